@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
+use tribunal_results::compact::boxed;
 
 use super::exit;
 pub(super) use crate::program::runtime;
@@ -70,7 +71,7 @@ pub(super) fn on_signal_with(
 ) -> std::io::Result<watch::Receiver<bool>> {
     let mut signals = SignalStreams::new()?;
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         loop {
             let asked = signals.next().await;
             match (*stop.borrow(), asked) {
@@ -80,7 +81,7 @@ pub(super) fn on_signal_with(
             }
             stop.send_replace(true);
         }
-    });
+    }));
     Ok(stopped)
 }
 

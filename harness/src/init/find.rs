@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use tribunal_results::compact::CompactSort as _;
 use tribunal_targets::custom::compose::FILES;
 use tribunal_targets::program;
 
@@ -386,7 +387,7 @@ fn stem_of_first(folder: &Path, extension: &str) -> Option<String> {
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let all = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut all: Vec<PathBuf> = all.take(ENTRIES_MAX).map(|entry| entry.path()).collect();
-    all.sort();
+    all.sort_compact();
     all
 }
 

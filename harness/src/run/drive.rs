@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::client::Clients as _;
+use tribunal_results::compact::boxed;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
 use tribunal_targets::client::Session;
 use tribunal_workloads::generator::{
@@ -305,7 +306,7 @@ impl ClientDriver {
         let open = Arc::clone(&self.open);
         let mut session = open(at, process);
         let report = self.report.clone();
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             if let Some(connects) = connects {
                 if let Err(reason) = connect(&mut session).await {
                     let _nobody_waits = connects.send(reason).await;
@@ -329,7 +330,7 @@ impl ClientDriver {
                 };
                 reply.outcome = Some(session.perform(&operation).await);
             }
-        });
+        }));
         requests
     }
 }

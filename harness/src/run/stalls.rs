@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::AbortHandle;
+use tribunal_results::compact::boxed;
 use tribunal_results::fault::covered;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, MachineStall, Nanos, Process};
@@ -158,13 +159,13 @@ impl StallMonitor {
                 }
             })?;
         let probe = Arc::clone(&processor);
-        let timer = tokio::spawn(async move {
+        let timer = tokio::spawn(boxed(async move {
             loop {
                 probe.begin(PROBE_EVERY);
                 tokio::time::sleep(PROBE_EVERY).await;
                 probe.end();
             }
-        });
+        }));
         Ok(Self {
             recorder: Arc::clone(recorder),
             probes: [processor, disk],

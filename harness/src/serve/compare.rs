@@ -4,6 +4,7 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::Value as Json;
+use tribunal_results::compact::CompactSort as _;
 use tribunal_results::report::text::{clip, count, duration, evidence_line, percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::Evidence;
@@ -180,7 +181,7 @@ fn faults(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
             .chain(e.recoveries.keys())
     });
     let mut names: Vec<&String> = names.collect();
-    names.sort();
+    names.sort_compact();
     names.dedup();
     let told = |evidence: Option<&Evidence>, name: &String| {
         let Some(e) = evidence else {
@@ -220,7 +221,7 @@ fn checkers(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
         .flatten()
         .map(|v| &v.checker)
         .collect();
-    names.sort();
+    names.sort_compact();
     names.dedup();
     let told = |of: &[tribunal_results::Verdict], name: &String| {
         let found = of.iter().find(|verdict| verdict.checker == *name);

@@ -11,6 +11,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::event::EventType;
 use tribunal_results::journal::index::{IndexedOperation, JournalIndex};
 use tribunal_results::report::window::{
@@ -279,7 +280,7 @@ fn visible_operations(
     let places: BTreeSet<u32> = all
         .into_iter()
         .chain(pinned.iter().filter(overlaps).copied())
-        .collect();
+        .collect_compact();
     VisibleOperations {
         places: places.into_iter().collect(),
         thinned,

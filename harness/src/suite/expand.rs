@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json, json};
+use tribunal_results::compact::CompactCollect as _;
 
 use super::document::{check_keys, mapping};
 use super::error::{SuiteProblem, SuiteProblems};
@@ -128,7 +129,7 @@ fn fields<'a>(map: &'a Map<String, Json>, at: &ValuePath) -> DraftFields<'a> {
         Some((field, LocatedValue { value, path }))
     };
     let names = FIELDS.iter().copied().chain(["name"]);
-    names.filter_map(given).collect()
+    names.filter_map(given).collect_compact()
 }
 
 /// Expands an item of `runs` to at most `room` runs.

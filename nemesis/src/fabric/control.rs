@@ -9,6 +9,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tribunal_results::NodeId;
+use tribunal_results::compact::{CompactCollect as _, CompactSort as _, boxed};
 use tribunal_targets::Router;
 
 use super::links::fate::CorruptionContext;
@@ -70,7 +71,7 @@ impl LinkFactory {
         mut nodes: Vec<NodeId>,
         seed: u64,
     ) -> std::io::Result<Self> {
-        nodes.sort();
+        nodes.sort_compact();
         nodes.dedup();
         Ok(Self {
             options,
@@ -224,9 +225,9 @@ impl Fabric {
                 let pair = (spec.from, spec.to);
                 addresses.entry(pair).or_insert(listener.local_addr()?);
             }
-            servers.push(tokio::spawn(
+            servers.push(tokio::spawn(boxed(
                 Arc::new(door).serve(listener, stop.subscribe()),
-            ));
+            )));
         }
         Ok(Arc::new(Self {
             addresses,
@@ -261,7 +262,7 @@ impl Fabric {
                 let link = Arc::new(maker.link(from, to));
                 ((Arc::clone(from), Arc::clone(to)), link)
             })
-            .collect();
+            .collect_compact();
         let switch = switch::Switch::start(private, nodes, |from, to| {
             let name = |end: Option<&NodeId>| Arc::clone(end.unwrap_or(clients));
             links.get(&(name(from), name(to))).cloned()
@@ -271,7 +272,7 @@ impl Fabric {
             Some(((Arc::clone(from), Arc::clone(to)), home.listen))
         };
         Ok(Arc::new(Self {
-            addresses: links.keys().filter_map(address).collect(),
+            addresses: links.keys().filter_map(address).collect_compact(),
             links,
             // Packets are not read as lines.
             is_framed: false,

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tribunal_results::NodeId;
+use tribunal_results::compact::CompactCollect as _;
 
 use crate::fault::{Fault, Injection};
 use crate::faults::aim;
@@ -67,7 +68,10 @@ impl FaultClaim {
                 injection.nodes.clone()
             },
             links: injection.links.clone(),
-            disabled: fault.disables(injection, field).into_iter().collect(),
+            disabled: fault
+                .disables(injection, field)
+                .into_iter()
+                .collect_compact(),
         }
     }
 

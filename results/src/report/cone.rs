@@ -8,6 +8,7 @@
 use rustc_hash::FxHashMap;
 
 use super::text::clip;
+use crate::compact::CompactSort as _;
 use crate::history::message::{MessageAction, MessageEvent, MessageJournal};
 use crate::{Anomaly, Call, Nanos};
 
@@ -151,7 +152,7 @@ pub(super) fn of<'a>(
         passages.sort_by_cached_key(close);
         passages.truncate(PASSAGES_MAX);
     }
-    passages.sort_by_key(|passage| (passage.sent, passage.message, passage.to));
+    passages.sort_compact_by_key(|passage| (passage.sent, passage.message, passage.to));
     Some(AnomalyMessages { passages, left_out })
 }
 
@@ -165,7 +166,7 @@ pub(super) fn all(messages: &MessageJournal) -> Vec<MessageTransmission<'_>> {
         until: Nanos::MAX,
         late: seen.late(),
     });
-    passages.sort_by_key(|passage| (passage.sent, passage.message, passage.to));
+    passages.sort_compact_by_key(|passage| (passage.sent, passage.message, passage.to));
     passages
 }
 
@@ -202,10 +203,10 @@ impl<'a> JournalExcerpt<'a> {
             }
         }
         for events in &mut seen.nodes {
-            events.sort_by_key(|event| event.step);
+            events.sort_compact_by_key(|event| event.step);
         }
         for receives in seen.receives.values_mut() {
-            receives.sort_by_key(|event| event.time);
+            receives.sort_compact_by_key(|event| event.time);
         }
         seen
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use crate::compact::CompactCollect as _;
 use crate::run::RunInfo;
 use crate::{Anomaly, ResultClass, RunVerdict};
 
@@ -57,7 +58,7 @@ impl Signature {
             };
             named.into_iter().map(|name| one(&verdict.checker, &name))
         });
-        let mut all: BTreeSet<Self> = found.collect();
+        let mut all: BTreeSet<Self> = found.collect_compact();
         if verdict.reason == MISSING {
             all.insert(one(NO_CHECKER, MISSING));
         }

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
+use tribunal_results::compact::boxed;
 
 use super::stderr::note;
 use super::wire::{LineReader, Message, MessageBody, NextLine, WireError};
@@ -54,7 +55,7 @@ pub(super) async fn listen(listener: TcpListener, inbox: mpsc::Sender<SocketEven
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
                     next += 1;
-                    connections.spawn(serve(stream, next, inbox.clone()));
+                    connections.spawn(boxed(serve(stream, next, inbox.clone())));
                 }
                 Ok(_) => note("too many connections: one more was closed"),
                 Err(e) => {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof};
 use tribunal_results::{Call, Scalar};
 
@@ -94,7 +95,11 @@ pub(super) fn find(
 ) -> Result<Option<Proof>, VerificationError> {
     claim.at_most(CALLS_MAX)?;
     let observers: BTreeSet<Option<u64>> = match rule.is_of_client {
-        true => claim.calls.iter().map(|call| Some(call.process)).collect(),
+        true => claim
+            .calls
+            .iter()
+            .map(|call| Some(call.process))
+            .collect_compact(),
         false => BTreeSet::from([None]),
     };
     let mut found = observers.into_iter().filter_map(|observer| {
@@ -116,7 +121,7 @@ pub(super) fn find(
                     kind != FactKind::Replaced || fact.fact != FactKind::ReadFrom
                 });
                 // What rests on other facts comes last.
-                all.sort_by_key(|(fact, _)| fact.fact == FactKind::Overwritten);
+                all.sort_compact_by_key(|(fact, _)| fact.fact == FactKind::Overwritten);
                 let starts = all.iter().filter(|(fact, is_anti)| match kind {
                     FactKind::Replaced => {
                         use FactKind::{Missed, Overwritten, Replaced};
@@ -174,7 +179,7 @@ fn cycle_from<'f>(
 /// The named calls that took effect. Of one whose end is unknown, only a reader knows that.
 fn nodes<'a>(claim: &AnomalyClaim<'a>) -> Vec<(&'a Call, CallAccesses<'a>)> {
     let mut calls = claim.calls.clone();
-    calls.sort_by_key(|call| call.invoked.index);
+    calls.sort_compact_by_key(|call| call.invoked.index);
     calls.dedup_by_key(|call| call.invoked.index);
     let all = || calls.iter().map(|call| (*call, CallAccesses::of(call)));
     let seen: Vec<(&Scalar, &Scalar)> = all()
@@ -246,7 +251,7 @@ impl<'a> CycleSearch<'_, 'a> {
             return Vec::new();
         }
         let keys = self.nodes.iter().flat_map(|(_, accesses)| &accesses.wrote);
-        let keys: BTreeSet<&Scalar> = keys.map(|(key, _)| *key).collect();
+        let keys: BTreeSet<&Scalar> = keys.map(|(key, _)| *key).collect_compact();
         let longest = keys.into_iter().filter_map(|key| {
             let calls = self.claim.index.object(key)?.calls.iter();
             let reads = calls.flat_map(|call| {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashSet;
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, Quantity};
 use tribunal_results::{
     Answer, Call, EventStamp, Operation, OperationKind, Outcome, Scalar, TableRow,
@@ -111,7 +112,7 @@ impl FactCheck<'_> {
             }
             Quantity::Rows => {
                 let known = object.calls.iter().filter_map(|call| inserted(call));
-                let known: BTreeSet<i64> = known.map(|row| row.value).collect();
+                let known: BTreeSet<i64> = known.map(|row| row.value).collect_compact();
                 let strange = |row: &&TableRow| {
                     Some(&row.value) > known.first() && !known.contains(&row.value)
                 };
@@ -248,14 +249,15 @@ fn reported(fact: &Fact, call: &Call) -> Option<(i128, PossibleRange)> {
     let numbers: BTreeSet<i128> = fields
         .filter_map(|field| match field.as_array() {
             Some(all) => {
-                let different: BTreeSet<String> = all.iter().map(ToString::to_string).collect();
+                let different: BTreeSet<String> =
+                    all.iter().map(ToString::to_string).collect_compact();
                 Some(different.len() as i128)
             }
             None => field
                 .as_u64()
                 .map(|number| i128::from(number).min(i64::MAX.into())),
         })
-        .collect();
+        .collect_compact();
     let mut values = fact.values.iter().map(|value| match value {
         Scalar::Int(value) => numbers.get(&i128::from(*value)).copied(),
         Scalar::Text(_) => None,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::message::MessageAction;
 use tribunal_results::{FaultSpan, RunRecord};
 
@@ -10,7 +11,9 @@ use tribunal_results::{FaultSpan, RunRecord};
 pub(super) fn is_moot(fault: &str, spans: &[FaultSpan], record: &RunRecord) -> bool {
     let links = spans.iter().filter(|span| span.fault == fault);
     let links = links.flat_map(|span| &span.links);
-    let ends: BTreeSet<&str> = links.flat_map(|(from, to)| [&**from, &**to]).collect();
+    let ends: BTreeSet<&str> = links
+        .flat_map(|(from, to)| [&**from, &**to])
+        .collect_compact();
     let journal = &record.messages;
     let is_end = |place: u32| {
         let node = journal.nodes.get(place as usize);

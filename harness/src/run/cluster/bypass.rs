@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
+use tribunal_results::compact::{CompactCollect as _, boxed};
 use tribunal_targets::command::errand;
 
 use super::{Cluster, procfs};
@@ -33,7 +34,7 @@ impl BypassMonitor {
     pub fn start(cluster: &Arc<Cluster>) -> Self {
         let found: Arc<Mutex<Option<String>>> = Arc::default();
         let (searched, result) = (Arc::clone(cluster), Arc::clone(&found));
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(boxed(async move {
             let (clock, mut pause) = (RunClock::start(), EVERY);
             loop {
                 sleep(pause).await;
@@ -46,7 +47,7 @@ impl BypassMonitor {
                     return;
                 }
             }
-        });
+        }));
         Self {
             cluster: Arc::clone(cluster),
             found,
@@ -93,7 +94,7 @@ impl Cluster {
         if foreign.is_empty() {
             return None;
         }
-        let mut others: BTreeSet<u32> = procfs::marked(&self.marker).into_iter().collect();
+        let mut others: BTreeSet<u32> = procfs::marked(&self.marker).into_iter().collect_compact();
         for node in &self.nodes {
             let group = node.now.borrow().pid;
             let family = group.map_or_else(BTreeSet::new, |group| node.family(group));

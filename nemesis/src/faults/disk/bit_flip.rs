@@ -9,6 +9,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
+use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::options::OptionError;
 
 use crate::chance::stream;
@@ -70,7 +71,7 @@ impl ProcessFault for BitFlip {
         drawn
             .map(|(name, value)| (name.into(), value))
             .into_iter()
-            .collect()
+            .collect_compact()
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
@@ -126,7 +127,7 @@ pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
-    found.sort();
+    found.sort_compact();
     Ok(found)
 }
 

@@ -31,6 +31,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
+use tribunal_results::compact::CompactSort as _;
 use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
@@ -292,7 +293,7 @@ pub fn links_of(
             }
         }
     }
-    links.sort();
+    links.sort_compact();
     links.dedup();
     links
 }

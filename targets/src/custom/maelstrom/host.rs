@@ -17,6 +17,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tribunal_results::NodeId;
+use tribunal_results::compact::boxed;
 
 use super::board::{EndpointIndex, Switchboard};
 use super::envelope::{LINE_BYTES_MAX, ProtocolError};
@@ -140,8 +141,8 @@ impl SwitchboardThreads {
         }
         let PipeEnds { to, from } = ends;
         let shared = || Arc::clone(&self.shared);
-        self.handle.spawn(write(shared(), node, life, to));
-        self.handle.spawn(read(shared(), node, life, from));
+        self.handle.spawn(boxed(write(shared(), node, life, to)));
+        self.handle.spawn(boxed(read(shared(), node, life, from)));
     }
 }
 

@@ -12,6 +12,7 @@ use tribunal_results::OperationKind::{
     self, Add, Cas, Count, Custom, Generate, Increment, Members, Read, Txn, Write,
 };
 use tribunal_results::assumptions::ProtocolErrorPolicy;
+use tribunal_results::compact::boxed;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, Reason};
 
@@ -140,7 +141,7 @@ impl Maelstrom {
             greeting.set(HandshakeState::Greeted);
             let shared = Arc::clone(&host.shared);
             host.handle
-                .spawn(client::greet(shared, at, words, greeting.clone()));
+                .spawn(boxed(client::greet(shared, at, words, greeting.clone())));
         }
         let detail = match (greeting.state(), missing) {
             (HandshakeState::Ready, _) => String::new(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use super::entries::CacheEntries;
@@ -202,7 +203,7 @@ impl CacheNode {
         out: &mut Outbox,
     ) {
         let stamp = self.number();
-        let mut missing: BTreeSet<NodeId> = self.ring.owners(key).into_iter().collect();
+        let mut missing: BTreeSet<NodeId> = self.ring.owners(key).into_iter().collect_compact();
         missing.remove(&self.id);
         if self.bug == Some(Bug::StaleAfterDelete) && value.is_none() {
             missing.clear();
@@ -364,7 +365,7 @@ impl HashRing {
             (0..POINTS).map(point)
         });
         Self {
-            points: points.collect(),
+            points: points.collect_compact(),
             replicas: replicas.min(nodes.len()),
             bug,
         }

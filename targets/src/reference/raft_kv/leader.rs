@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{NodeId, Scalar};
 
 use super::Bug;
@@ -54,7 +55,7 @@ impl RaftLeader {
             followers: peers
                 .iter()
                 .map(|id| (id.clone(), follower.clone()))
-                .collect(),
+                .collect_compact(),
             round: 0,
             begun: VecDeque::new(),
             lease: 0,

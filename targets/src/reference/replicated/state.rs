@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use super::command::{ReplicatedAction, ReplicatedCommand};
@@ -106,7 +107,7 @@ pub(crate) struct ReplicatedState {
 impl ReplicatedState {
     pub(crate) fn new(members: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
-            members: members.into_iter().collect(),
+            members: members.into_iter().collect_compact(),
             ..Self::default()
         }
     }

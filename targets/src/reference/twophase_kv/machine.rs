@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{NodeId, ReadObservation, Scalar};
 
 use super::Bug;
@@ -246,9 +247,9 @@ impl TwoPhaseNode {
         let Some(txn) = self.coordinator.undecided.remove(&number) else {
             return;
         };
-        let mut parts: BTreeSet<NodeId> = txn.parts.keys().cloned().collect();
+        let mut parts: BTreeSet<NodeId> = txn.parts.keys().cloned().collect_compact();
         if self.bug == Some(Bug::PartialCommit) {
-            parts = parts.into_iter().take(1).collect();
+            parts = parts.into_iter().take(1).collect_compact();
         }
         if !parts.is_empty() {
             let record = TwoPhaseLogRecord::Decided {

@@ -8,6 +8,7 @@
 use std::sync::Mutex;
 
 use serde_json::{Value as Json, json};
+use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{NodeId, Reason};
 
 use super::connection::NatsConnection;
@@ -55,7 +56,7 @@ impl NatsMembership {
             });
         }
         let mut members = members?;
-        members.sort();
+        members.sort_compact();
         members.dedup();
         Some(members)
     }

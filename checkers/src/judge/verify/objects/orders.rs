@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use tribunal_results::Assumptions;
+use tribunal_results::compact::CompactSort as _;
 
 use super::effect::{CallEffect, CallEffects, ReplayState};
 use crate::judge::verify::VerificationError;
@@ -64,7 +65,7 @@ impl<'a> ObjectOrderSearch<'a> {
     pub(super) fn optional(&mut self, lasted: (u64, u64), effect: CallEffect<'a>) {
         let known = self.optional.entry(effect).or_default();
         known.push(lasted);
-        known.sort_unstable();
+        known.sort_compact();
     }
 
     /// How many optional effects there are.

@@ -6,6 +6,7 @@
 //! order explains these.
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use tribunal_results::compact::CompactSort as _;
 
 use crate::linearizability::exact::register::{ABSENT, RegisterCallStep, RegisterStep, ValueId};
 
@@ -23,7 +24,7 @@ pub(super) fn contradiction<'s, 'a>(
     let certain = prefix.iter().filter(|entry| entry.op.ret.is_some());
     let mut latest: Vec<&RegisterCallStep<'a>> = certain.collect();
     // `last` returned after all others.
-    latest.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.op.ret));
+    latest.sort_compact_by_key(|entry| std::cmp::Reverse(entry.op.ret));
     debug_assert!(
         latest.first().is_none_or(|first| first.is(last)),
         "it returned last"
@@ -49,7 +50,7 @@ pub(super) fn contradiction<'s, 'a>(
             found = fewer;
         }
     }
-    found.sort_unstable_by_key(|entry| entry.op.call);
+    found.sort_compact_by_key(|entry| entry.op.call);
     Some(found)
 }
 
