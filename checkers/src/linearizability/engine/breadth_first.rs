@@ -3,6 +3,7 @@
 use super::LinearizationProgress::{self, Decided, Ended, Until};
 use super::configuration::{Antichain, Configuration};
 use super::pending::PendingOperations;
+use super::transitions::TransitionCache;
 use super::{LinearizationSearchOutcome, LinearizationStrategy, Model, OperationEvent, TimedStep};
 use crate::checker::Budget;
 
@@ -22,12 +23,11 @@ pub(super) enum ConfigurationPruning {
 }
 
 /// Just-in-time linearization of a whole history.
-pub(super) struct BreadthFirstStrategy<'o, M: Model> {
-    ops: &'o [TimedStep<M::Step>],
+pub(super) struct BreadthFirstStrategy<'o> {
     timeline: &'o [OperationEvent],
     next: usize,
     bits: Vec<u128>,
-    pending: PendingOperations<&'o M>,
+    pending: PendingOperations<'o>,
     budget: Budget,
     pruning: ConfigurationPruning,
     steps: u64,
@@ -52,18 +52,17 @@ struct UnfinishedReturn {
     counted: u64,
 }
 
-impl<'o, M: Model> BreadthFirstStrategy<'o, M> {
-    pub(super) fn new(
+impl<'o> BreadthFirstStrategy<'o> {
+    pub(super) fn new<M: Model>(
         model: &'o M,
         ops: &'o [TimedStep<M::Step>],
         timeline: &'o [OperationEvent],
         budget: Budget,
         pruning: ConfigurationPruning,
     ) -> Self {
-        let mut pending = PendingOperations::new(model);
+        let mut pending = PendingOperations::new(TransitionCache::new(model, ops));
         let state = pending.transitions.initial();
         Self {
-            ops,
             timeline,
             next: 0,
             bits: vec![0; ops.len()],
@@ -79,10 +78,10 @@ impl<'o, M: Model> BreadthFirstStrategy<'o, M> {
 
     /// Adds a call. Returns false if too many operations are open.
     fn call(&mut self, at: usize) -> bool {
-        let (Some(op), Some(bit)) = (self.ops.get(at), self.bits.get_mut(at)) else {
+        let Some(bit) = self.bits.get_mut(at) else {
             return true;
         };
-        let Some(open) = self.pending.call(at as u32, op) else {
+        let Some(open) = self.pending.call(at) else {
             return false;
         };
         *bit = open.bit;
@@ -221,7 +220,7 @@ impl ConfigurationQueue {
     }
 }
 
-impl<M: Model> LinearizationStrategy for BreadthFirstStrategy<'_, M> {
+impl LinearizationStrategy for BreadthFirstStrategy<'_> {
     fn run(&mut self, steps: u64) -> LinearizationProgress {
         self.budget.steps = steps;
         let is_exact = self.pruning == ConfigurationPruning::All;
@@ -266,9 +265,9 @@ const QUICK_STEPS: u64 = 500_000;
 const QUICK_STEPS_PER_OPERATION: u64 = 40;
 
 /// An exact search, interrupted by a narrowed one that is much faster, but can only refute.
-pub(super) struct NarrowingStrategy<'o, M: Model> {
-    all: BreadthFirstStrategy<'o, M>,
-    merged: BreadthFirstStrategy<'o, M>,
+pub(super) struct NarrowingStrategy<'o> {
+    all: BreadthFirstStrategy<'o>,
+    merged: BreadthFirstStrategy<'o>,
     turn: NarrowingPhase,
     /// Step limit of the exact search before the narrowed one begins.
     quick: u64,
@@ -283,8 +282,8 @@ enum NarrowingPhase {
     AllAgain,
 }
 
-impl<'o, M: Model> NarrowingStrategy<'o, M> {
-    pub(super) fn new(
+impl<'o> NarrowingStrategy<'o> {
+    pub(super) fn new<M: Model>(
         model: &'o M,
         ops: &'o [TimedStep<M::Step>],
         timeline: &'o [OperationEvent],
@@ -301,7 +300,7 @@ impl<'o, M: Model> NarrowingStrategy<'o, M> {
     }
 }
 
-impl<M: Model> LinearizationStrategy for NarrowingStrategy<'_, M> {
+impl LinearizationStrategy for NarrowingStrategy<'_> {
     fn run(&mut self, steps: u64) -> LinearizationProgress {
         loop {
             let reached = match self.turn {

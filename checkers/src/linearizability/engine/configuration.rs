@@ -3,7 +3,7 @@
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-use super::pending::StepClass;
+use super::transitions::StepClass;
 
 /// How often indeterminate operations of one class were used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

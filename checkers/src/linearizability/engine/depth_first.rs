@@ -12,6 +12,7 @@ use super::LinearizationProgress::{self, Decided, Ended, Until};
 use super::breadth_first::COMPARISONS_PER_STEP;
 use super::configuration::Configuration;
 use super::pending::{PendingOperation, PendingOperations};
+use super::transitions::TransitionCache;
 use super::{LinearizationSearchOutcome, LinearizationStrategy, Model, OperationEvent, TimedStep};
 use crate::checker::Budget;
 
@@ -24,9 +25,8 @@ pub(crate) const BYTES_SHARE: u64 = 4;
 /// Only configurations with equal keys are compared: the event and their group.
 type DominanceKey = (u32, (u32, bool, u128));
 
-pub(super) struct DepthFirstStrategy<'o, M: Model> {
-    pending: PendingOperations<&'o M>,
-    ops: &'o [TimedStep<M::Step>],
+pub(super) struct DepthFirstStrategy<'o> {
+    pending: PendingOperations<'o>,
     timeline: &'o [OperationEvent],
     budget: Budget,
     /// All operations called so far, for when the search goes back.
@@ -47,18 +47,17 @@ pub(super) struct DepthFirstStrategy<'o, M: Model> {
     found: Option<Configuration>,
 }
 
-impl<'o, M: Model> DepthFirstStrategy<'o, M> {
-    pub(super) fn new(
+impl<'o> DepthFirstStrategy<'o> {
+    pub(super) fn new<M: Model>(
         model: &'o M,
         ops: &'o [TimedStep<M::Step>],
         timeline: &'o [OperationEvent],
         budget: Budget,
     ) -> Self {
-        let mut pending = PendingOperations::new(model);
+        let mut pending = PendingOperations::new(TransitionCache::new(model, ops));
         let state = pending.transitions.initial();
         Self {
             pending,
-            ops,
             timeline,
             budget,
             opened: vec![None; ops.len()],
@@ -120,7 +119,7 @@ impl<'o, M: Model> DepthFirstStrategy<'o, M> {
         match opened {
             // After going back, it must get the same bit again.
             Some(open) => self.pending.open(*open),
-            None => *opened = self.pending.call(at as u32, self.ops.get(at)?),
+            None => *opened = self.pending.call(at),
         }
         *opened
     }
@@ -159,7 +158,7 @@ impl<'o, M: Model> DepthFirstStrategy<'o, M> {
     }
 }
 
-impl<M: Model> LinearizationStrategy for DepthFirstStrategy<'_, M> {
+impl LinearizationStrategy for DepthFirstStrategy<'_> {
     fn run(&mut self, steps: u64) -> LinearizationProgress {
         let event = |at: usize| self.timeline.get(at).map_or(0, |(event, ..)| *event);
         while self.steps() <= steps {

@@ -28,6 +28,7 @@ mod breadth_first;
 mod configuration;
 mod depth_first;
 mod pending;
+mod transitions;
 
 use crate::checker::Budget;
 pub(crate) use crate::linearizability::model::{Model, TimedStep};

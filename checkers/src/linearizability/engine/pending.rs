@@ -1,8 +1,7 @@
 //! The operations that are open between two events, and the transitions that they allow.
 
 use super::configuration::{Configuration, LinearizationTree};
-use super::{Model, TimedStep};
-use crate::linearizability::model::ValueInterner;
+use super::transitions::{StepClass, TransitionCache};
 
 #[derive(Clone, Copy)]
 pub(super) struct PendingOperation {
@@ -21,8 +20,8 @@ struct IndeterminateOperations {
 }
 
 /// The operations that are open between two events, and the transitions that they allow.
-pub(super) struct PendingOperations<M: Model> {
-    pub(super) transitions: TransitionCache<M>,
+pub(super) struct PendingOperations<'o> {
+    pub(super) transitions: TransitionCache<'o>,
     pub(super) log: LinearizationTree,
     /// Completed operations that change the state, sorted by their return.
     mutators: Vec<PendingOperation>,
@@ -33,10 +32,10 @@ pub(super) struct PendingOperations<M: Model> {
     optional: Vec<IndeterminateOperations>,
 }
 
-impl<M: Model> PendingOperations<M> {
-    pub(super) fn new(model: M) -> Self {
+impl<'o> PendingOperations<'o> {
+    pub(super) fn new(transitions: TransitionCache<'o>) -> Self {
         Self {
-            transitions: TransitionCache::new(model),
+            transitions,
             log: LinearizationTree::new(),
             mutators: Vec::new(),
             observers: Vec::new(),
@@ -56,8 +55,9 @@ impl<M: Model> PendingOperations<M> {
     }
 
     /// Adds operation number `at`, which is called. `None` if too many are open.
-    pub(super) fn call(&mut self, at: u32, op: &TimedStep<M::Step>) -> Option<PendingOperation> {
-        let class = self.transitions.class(&op.step);
+    pub(super) fn call(&mut self, at: usize) -> Option<PendingOperation> {
+        let op = self.transitions.operation(at)?;
+        let class = op.step;
         let bit = match op.ret {
             None => 0,
             Some(_) if self.free == 0 => return None,
@@ -67,7 +67,7 @@ impl<M: Model> PendingOperations<M> {
             bit,
             class,
             ret: op.ret.unwrap_or(u64::MAX),
-            op: at,
+            op: at as u32,
             unobserved: op.unobserved && class.overwrites,
         };
         self.open(open);
@@ -263,122 +263,5 @@ impl<M: Model> PendingOperations<M> {
             .map(|o| o.class);
         open.chain(optional)
             .any(|class| transitions.apply(state, class.id).is_some())
-    }
-}
-
-/// Size of the cache of transitions. A power of two.
-const REMEMBERED: usize = 1 << 12;
-/// Below this number of states, unused ones are not removed.
-const SWEEP_MIN: usize = 1 << 14;
-/// The target of a transition that the model does not allow.
-const IMPOSSIBLE: u32 = u32::MAX;
-
-/// Equal steps have the same class.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct StepClass {
-    pub(super) id: u32,
-    pub(super) observes: bool,
-    pub(super) overwrites: bool,
-    /// The class of [`Model::stronger`]; its own id if there is none.
-    pub(super) family: u32,
-}
-
-impl StepClass {
-    /// Whether steps of this class can replace those of the other.
-    pub(super) const fn covers(&self, other: &Self) -> bool {
-        self.id == other.id || self.id == other.family
-    }
-}
-
-/// Numbers the model's states and steps, and remembers its transitions.
-pub(super) struct TransitionCache<M: Model> {
-    model: M,
-    states: ValueInterner<M::State>,
-    steps: ValueInterner<M::Step>,
-    /// A direct-mapped cache: class + 1, state, and next state, at a hash of class and state.
-    /// Allocated with the first transition.
-    known: Vec<[u32; 3]>,
-    bytes: u64,
-    /// Number of states at which unused ones are removed.
-    sweep_at: usize,
-}
-
-impl<M: Model> TransitionCache<M> {
-    pub(super) fn new(model: M) -> Self {
-        Self {
-            model,
-            states: ValueInterner::default(),
-            steps: ValueInterner::default(),
-            known: Vec::new(),
-            bytes: 0,
-            sweep_at: SWEEP_MIN,
-        }
-    }
-
-    fn state_id(&mut self, state: &M::State) -> u32 {
-        let before = self.states.values.len();
-        let id = self.states.id(state);
-        if self.states.values.len() > before {
-            // Each state is stored twice: in the list and as a key of the map.
-            self.bytes += 2 * self.model.weight(state) as u64;
-        }
-        id
-    }
-
-    pub(super) const fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Removes all states except `kept`, if there are many, and renumbers these.
-    pub(super) fn sweep<'c>(&mut self, kept: impl Iterator<Item = &'c mut u32>) {
-        if self.states.values.len() < self.sweep_at {
-            return;
-        }
-        let old = std::mem::take(&mut self.states);
-        self.bytes = 0;
-        for id in kept {
-            if let Some(state) = old.values.get(*id as usize) {
-                *id = self.state_id(state);
-            }
-        }
-        self.known.fill([0; 3]);
-        self.sweep_at = (2 * self.states.values.len()).max(SWEEP_MIN);
-    }
-
-    pub(super) fn initial(&mut self) -> u32 {
-        let state = self.model.initial();
-        self.state_id(&state)
-    }
-
-    pub(super) fn class(&mut self, step: &M::Step) -> StepClass {
-        let id = self.steps.id(step);
-        let stronger = self.model.stronger(step);
-        StepClass {
-            id,
-            observes: self.model.observes(step),
-            overwrites: self.model.overwrites(step),
-            family: stronger.map_or(id, |step| self.steps.id(&step)),
-        }
-    }
-
-    /// The state after a step of `class`, or `None` if the model does not allow it.
-    pub(super) fn apply(&mut self, state: u32, class: u32) -> Option<u32> {
-        let mixed = (u64::from(state) << 32 | u64::from(class)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        let place = (mixed >> 32) as usize % REMEMBERED;
-        if let Some(&[c, s, to]) = self.known.get(place)
-            && c == class + 1
-            && s == state
-        {
-            return (to != IMPOSSIBLE).then_some(to);
-        }
-        let from = self.states.values.get(state as usize)?;
-        let step = self.steps.values.get(class as usize)?;
-        let to = self.model.apply(from, step);
-        let to = to.map(|to| self.state_id(&to));
-        self.known.resize(REMEMBERED, [0; 3]);
-        if let Some(known) = self.known.get_mut(place) {
-            *known = [class + 1, state, to.unwrap_or(IMPOSSIBLE)];
-        }
-        to
     }
 }
