@@ -14,6 +14,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
 use tribunal_results::{Answer, MicroOp, Operation, Outcome, ReadObservation, Scalar};
 use tribunal_targets::client::Session;
+use tribunal_targets::systems::database::SqlDatabase;
 use tribunal_targets::{
     ClientSpec, NodeSpec, StopMethod, System, Target, mariadb, postgres, rabbitmq, zookeeper,
 };
@@ -264,6 +265,31 @@ async fn mariadb_keeps_what_transactions_do() {
     if let Some(server) = Server::start(&mariadb::TARGET, json!({})).await {
         keeps_what_transactions_do(&server).await;
     }
+}
+
+#[tokio::test]
+async fn mariadb_admits_a_user_by_its_password_and_answers_with_cells_of_any_length() {
+    let Some(server) = Server::start(&mariadb::TARGET, json!({})).await else {
+        return;
+    };
+    let run = async |user: &str, statement: &str| {
+        let database = SqlDatabase::at(&format!("mysql://{user}@{}", server.address)).unwrap();
+        database.run(statement).await
+    };
+    let set_up = "create user ann identified by 'p@ß'; set global max_allowed_packet = 1 << 25";
+    assert_eq!(run("tribunal", set_up).await, Ok(Vec::new()));
+    let refused = run("ann:wrong", "select 1").await.unwrap_err();
+    assert!(refused.text.starts_with("Access denied"), "{refused}");
+
+    // Each length has another encoding, and the last needs two packets.
+    for length in [0, 250, 251, 1 << 16, 1 << 24] {
+        let select = format!("select repeat('x', {length}), null, 'ä🦀'; select 2");
+        let rows = run("ann:p%40ß", &select).await.unwrap();
+        let expected = [[Some("x".repeat(length)), None, Some("ä🦀".into())]];
+        assert!(rows == expected, "{length}");
+    }
+    let second_fails = run("tribunal", "select 1; select nothing").await;
+    assert_eq!(second_fails.unwrap_err().code, "1054");
 }
 
 #[tokio::test]

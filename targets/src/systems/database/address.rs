@@ -7,7 +7,7 @@ use tribunal_results::Reason;
 
 use super::program::SqlProgram;
 use crate::systems::sql::{SqlConnection, SqlDialect, SqlUpsert};
-use crate::target::{Failure, locked};
+use crate::target::{Failure, Pending, locked};
 
 /// The first bytes of every SQLite file.
 const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
@@ -49,10 +49,7 @@ impl SqlDatabase {
         let scheme = address.split_once("://").map(|(scheme, _)| scheme);
         let (protocol, words) = match scheme {
             Some("postgres" | "postgresql") => (SqlProtocol::Postgres, vec![address.to_owned()]),
-            Some("mysql" | "mariadb") => {
-                let address = address.replacen("mariadb://", "mysql://", 1);
-                (SqlProtocol::MySql, vec![address])
-            }
+            Some("mysql" | "mariadb") => (SqlProtocol::MySql, vec![address.to_owned()]),
             Some(other) if !other.contains(char::is_whitespace) => {
                 return Err(format!(
                     "no database is known at `{other}://`; there are postgres://, mysql:// and \
@@ -129,7 +126,12 @@ impl SqlDatabase {
     ///
     /// # Errors
     /// Why there is none.
-    pub async fn open(&self) -> Result<Box<dyn SqlConnection>, Reason> {
+    pub fn open(&self) -> Pending<'_, Result<Box<dyn SqlConnection>, Reason>> {
+        // Boxed, so that the crates that call this do not compile the clients again.
+        Box::pin(self.connect())
+    }
+
+    async fn connect(&self) -> Result<Box<dyn SqlConnection>, Reason> {
         let url = self.words.first().map(String::as_str).unwrap_or_default();
         match self.protocol {
             SqlProtocol::Postgres => open_postgres(url).await,
@@ -219,15 +221,13 @@ async fn open_postgres(_: &str) -> Result<Box<dyn SqlConnection>, Reason> {
 
 #[cfg(feature = "mariadb")]
 async fn open_mysql(url: &str) -> Result<Box<dyn SqlConnection>, Reason> {
-    use crate::systems::mariadb::MariaDbConnection;
-    use mysql_async::{Error, Opts, OptsBuilder};
-    let options = Opts::from_url(url).map_err(|e| Reason::new("wrong-address", e.to_string()))?;
-    let options = OptsBuilder::from_opts(options).prefer_socket(false);
-    let connecting = MariaDbConnection::to(options);
+    use crate::systems::mariadb::{MariaDbConnection, MySqlError, MySqlLogin};
+    let login = MySqlLogin::parse(url).map_err(|why| Reason::new("wrong-address", why))?;
+    let connecting = MariaDbConnection::to(&login);
     let connected = tokio::time::timeout(super::CONNECT_WITHIN, connecting).await;
     let late = |_| Reason::new("no-connection", "the server does not answer");
-    let refused = |e: Error| match e {
-        Error::Server(said) => Reason::new("no-connection", said.message),
+    let refused = |e| match e {
+        MySqlError::Server { message, .. } => Reason::new("no-connection", message),
         other => Reason::new("no-connection", other.to_string()),
     };
     Ok(Box::new(connected.map_err(late)?.map_err(refused)?))
