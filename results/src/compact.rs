@@ -10,7 +10,7 @@ use std::pin::Pin;
 
 /// Stable sorts that find the order of the places first, and then move the items.
 pub trait CompactSort<T> {
-    /// Sorts by a number, about as fast as `sort_by_key`.
+    /// Sorts by a number, which is faster than by dynamic comparisons.
     fn sort_by_number(&mut self, number: impl Fn(&T) -> u64);
 
     /// Sorts like `sort_by`, with a dynamic call for each comparison.
@@ -42,8 +42,12 @@ impl<T> CompactSort<T> for [T] {
     }
 }
 
+/// The places of the items in their new order; none if all stay where they are.
 #[inline(never)]
 fn places_by_number(count: usize, number: &dyn Fn(usize) -> u64) -> Vec<usize> {
+    if (0..count).is_sorted_by_key(number) {
+        return Vec::new();
+    }
     let mut numbered: Vec<_> = (0..count).map(|place| (number(place), place)).collect();
     numbered.sort_by_key(|(number, _)| *number);
     numbered.into_iter().map(|(_, place)| place).collect()
@@ -51,6 +55,9 @@ fn places_by_number(count: usize, number: &dyn Fn(usize) -> u64) -> Vec<usize> {
 
 #[inline(never)]
 fn places_by(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+    if (1..count).all(|place| compare(place - 1, place).is_le()) {
+        return Vec::new();
+    }
     let mut places: Vec<usize> = (0..count).collect();
     places.sort_by(|a, b| compare(*a, *b));
     places
@@ -108,8 +115,8 @@ mod tests {
             let items: Vec<(u64, usize)> = keys.into_iter().zip(0..).collect();
             let mut expected = items.clone();
             expected.sort_by_key(|item| item.0);
-            let sorts: [fn(&mut [(u64, usize)]); 3] = [
-                |items| items.sort_by_number(|item| item.0),
+            let sorts: [fn(&mut [_]); 3] = [
+                |items| items.sort_by_number(|item: &(u64, usize)| item.0),
                 |items| items.sort_compact_by_key(|item| item.0),
                 |items| items.sort_compact(),
             ];

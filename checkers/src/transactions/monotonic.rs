@@ -5,7 +5,6 @@ use std::fmt;
 
 use rustc_hash::FxHashMap;
 use serde_json::json;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Proof, Quantity};
 use tribunal_results::{
     Answer, Call, NodeId, Operation, OperationKind, Outcome, RunRecord, Scalar, TableRow, Verdict,
@@ -261,7 +260,7 @@ fn orders<'a>(
 ) {
     let mut rows = rows.to_vec();
     // Rows of one timestamp may have come in any order.
-    rows.sort_compact_by_key(|row| (row.timestamp, row.value));
+    rows.sort_by_key(|row| (row.timestamp, row.value));
     let mut of_process: FxHashMap<u64, TableRow> = FxHashMap::default();
     let mut on_node: FxHashMap<&NodeId, TableRow> = FxHashMap::default();
     let mut before: Option<TableRow> = None;

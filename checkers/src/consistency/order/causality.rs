@@ -97,12 +97,16 @@ impl<'s, 'a> CausalPast<'s, 'a> {
     fn last_writes(&self, read: OpId) -> impl Iterator<Item = OpId> {
         let ops = &self.sessions.ops;
         let lines = self.sessions.lines_of(ops[read].key).iter();
-        lines.filter_map(move |line| {
-            let behind = self.of_session(read, line.session);
-            let before = |write: &OpId| ops[*write].place < behind;
-            let count = line.writes.partition_point(before);
-            line.writes.get(count.checked_sub(1)?).copied()
-        })
+        // As a call of its own, this makes the whole check a third slower.
+        lines.filter_map(
+            #[inline(always)]
+            move |line| {
+                let behind = self.of_session(read, line.session);
+                let before = |write: &OpId| ops[*write].place < behind;
+                let count = line.writes.partition_point(before);
+                line.writes.get(count.checked_sub(1)?).copied()
+            },
+        )
     }
 }
 

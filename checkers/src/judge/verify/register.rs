@@ -1,6 +1,5 @@
 //! Registers: one order of many calls.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
 
 type RegisterContent<'a> = Option<&'a Scalar>;
@@ -55,7 +54,7 @@ fn told(call: &Call) -> Option<u64> {
 pub fn order<'a>(calls: impl Iterator<Item = &'a Call>, order: &[u64]) -> Result<(), String> {
     let mut left: Vec<(u64, Option<&Call>)> =
         calls.map(|call| (call.invoked.index, Some(call))).collect();
-    left.sort_by_number(|(index, _)| *index);
+    left.sort_by_key(|(index, _)| *index);
     let (mut content, mut latest): (RegisterContent<'_>, u64) = (None, 0);
     for index in order {
         let refuse = |why: &str| Err(format!("the call at event {index} {why}"));

@@ -9,7 +9,6 @@
 use std::cmp::Reverse;
 
 use tribunal_results::OperationKind;
-use tribunal_results::compact::CompactSort as _;
 
 use super::{
     ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, outcome,
@@ -137,14 +136,14 @@ fn lower(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
         .rows()
         .filter(|row| row.kind == OperationKind::Increment && row.ret < read.call)
         .collect();
-    between.sort_compact_by_key(|row| Reverse(row.call));
+    between.sort_unstable_by_key(|row| Reverse(row.call));
     let mut others: Vec<ObjectOperation> = object
         .rows()
         .filter(|row| {
             row.kind == OperationKind::Count && row.ret < read.call && row.answer != OUTSIDE
         })
         .collect();
-    others.sort_compact_by_key(|row| Reverse(row.ret));
+    others.sort_unstable_by_key(|row| Reverse(row.ret));
     let mut best: Option<(usize, Option<ObjectOperation>)> = None;
     let mut consider = |needed: usize, counted: usize, other| {
         if needed <= counted && best.is_none_or(|(least, _)| needed < least) {

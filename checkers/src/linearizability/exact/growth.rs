@@ -6,7 +6,6 @@
 //! only has to be checked against real time ([`GroupPrecedence`]).
 
 use tribunal_results::OperationKind;
-use tribunal_results::compact::CompactSort as _;
 
 use super::queue::phantom;
 use super::{ExactFinding, ExactOutcome, GroupPrecedence, SentencePart, outcome};
@@ -163,7 +162,7 @@ impl<'a> GrowOnlyHistory<'a> {
             reads: Vec::new(),
             shown: Vec::new(),
         };
-        reads.sort_by_number(|read| growth.read(*read).len() as u64);
+        reads.sort_by_key(|read| growth.read(*read).len());
         growth.reads = reads;
         Some(growth)
     }

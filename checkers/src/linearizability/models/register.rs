@@ -7,7 +7,6 @@ mod stale;
 mod window;
 
 use rustc_hash::FxHashSet;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Call, OperationKind};
 
 use super::{DataType, ModelledObject};
@@ -179,7 +178,7 @@ pub(crate) fn refusing<'a>(
     entries.extend(
         refused.map(|(value, call)| RegisterCallStep::new(call, RegisterStep::Not(value), 1)),
     );
-    entries.sort_by_number(|entry| entry.op.call);
+    entries.sort_by_key(|entry| entry.op.call);
     Some(of_entries(columns, entries))
 }
 

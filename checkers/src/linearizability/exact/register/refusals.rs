@@ -13,7 +13,6 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::Call;
-use tribunal_results::compact::CompactSort as _;
 
 use super::{ABSENT, RegisterCallStep, ValueId, needed};
 use crate::graph::{JaggedArray, positions};
@@ -242,7 +241,7 @@ fn slots<'a>(
             needs_spare,
         });
     }
-    found.sort_by_number(|slot| slot.at as u64);
+    found.sort_by_key(|slot| slot.at);
     with_spares(sequence, &ends, &found, spares)
 }
 
