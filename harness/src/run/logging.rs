@@ -5,18 +5,23 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Mutex;
 
-use tracing_subscriber::fmt::MakeWriter;
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::program::lock;
 
 static FILE: Mutex<Option<File>> = Mutex::new(None);
 
-/// Starts logging to the file of the current run. `TRIBUNAL_LOG` sets the level (default `info`).
+/// Starts logging to the file of the current run. `TRIBUNAL_LOG` sets the level (default `info`), or
+/// that of each module: `warn,tribunal::run=debug`.
 pub fn start() {
-    let filter = EnvFilter::try_from_env("TRIBUNAL_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = std::env::var("TRIBUNAL_LOG")
+        .ok()
+        .and_then(|levels| levels.parse().ok())
+        .unwrap_or_else(|| Targets::new().with_default(Level::INFO));
     let to_file = fmt::layer().with_writer(FileLogger).with_ansi(false);
     // Tests may start logging more than once.
     let _already = tracing_subscriber::registry()
