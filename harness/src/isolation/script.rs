@@ -229,12 +229,8 @@ impl Stage<'_> {
         for _ in 0..count {
             let (line, asked) = mpsc::channel(steps.len() + 1);
             let connection = self.database.open().await?;
-            sessions.spawn(boxed(serve(
-                connection,
-                level.begin.clone(),
-                asked,
-                told.clone(),
-            )));
+            let session = serve(connection, level.begin.clone(), asked, told.clone());
+            sessions.spawn(boxed(session));
             lines.push(line);
         }
         let mut trace = Trace::default();
