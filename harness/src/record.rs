@@ -10,7 +10,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tribunal_nemesis::Fault;
 use tribunal_results::assertion::{AssertionLine, AssertionTally};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::journal::{self, Journal};
 use tribunal_results::report::futures::FutureShare;
 use tribunal_results::report::{self, RunReport};
@@ -238,7 +237,7 @@ pub fn cutting(own: &[&'static dyn Fault]) -> Vec<&'static str> {
 
 /// The colour in which reports show each built-in fault.
 pub fn colours() -> BTreeMap<String, String> {
-    tribunal_nemesis::ALL.iter().map(colour).collect_compact()
+    tribunal_nemesis::ALL.iter().map(colour).collect()
 }
 
 fn colour(fault: &&'static dyn Fault) -> (String, String) {

@@ -17,8 +17,6 @@
 //! | `report` | HTML, JUnit and Markdown reports (feature `report`) |
 
 pub mod assertion;
-#[doc(hidden)]
-pub mod compact;
 pub mod export;
 pub mod history;
 pub mod import;

@@ -4,7 +4,6 @@ use schemars::{Schema, schema_for};
 use serde_json::{Value as Json, json};
 
 use crate::RunVerdict;
-use crate::compact::CompactSort as _;
 use crate::history::event::EventLine;
 use crate::history::journal::JournalHeader;
 use crate::history::message::{MessageJournalHeader, MessageLine};
@@ -81,7 +80,7 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
 fn verdict(anomalies: &[&str]) -> Schema {
     let mut schema = schema_for!(RunVerdict);
     let mut names = anomalies.to_vec();
-    names.sort_compact();
+    names.sort_unstable();
     names.dedup();
     let unknown = reasons::all().filter(|reason| reason.of != ReasonScope::Run);
     let unknown: Vec<&str> = unknown.map(|reason| reason.code).collect();

@@ -10,7 +10,6 @@
 
 use rustc_hash::FxHashMap;
 use serde_json::Value as Json;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof, Quantity};
 use tribunal_results::{
     Answer, Assumptions, Call, Nanos, Operation, Outcome, RunRecord, Scalar, Verdict,
@@ -217,7 +216,7 @@ fn inspect(call: &Call, told: &Json, findings: &mut RankedFindings) {
         };
     if let (Some(owners), Some(replicas)) = (told["owners"].as_array(), number("replicas")) {
         let mut different: Vec<&Json> = owners.iter().collect();
-        different.sort_compact_by_key(|owner| owner.to_string());
+        different.sort_by_cached_key(|owner| owner.to_string());
         different.dedup();
         let count = different.len() as u64;
         if count < replicas {

@@ -6,7 +6,6 @@ use std::collections::BinaryHeap;
 
 use rustc_hash::FxHashMap;
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Proof, Quantity};
 use tribunal_results::{
     Answer, Assumptions, Call, History, Operation, OperationKind, Outcome, Scalar, Verdict,
@@ -256,7 +255,7 @@ fn entry(read: &CounterRead<'_>) -> Json {
 
 /// Finds a read that returned before a read of a smaller value was invoked.
 fn fallen<'a>(key: &'a Scalar, mut sound: Vec<(i64, &'a Call)>, findings: &mut RankedFindings) {
-    sound.sort_compact_by_key(|(value, _)| *value);
+    sound.sort_by_key(|(value, _)| *value);
     let mut latest: Option<(i64, &Call)> = None;
     for level in sound.chunk_by(|a, b| a.0 == b.0) {
         for &(value, call) in level {
@@ -329,7 +328,7 @@ fn certain<'a>(calls: &[&'a Call], read: &Call, low: bool, value: i128) -> Vec<&
             certain.push((by, call));
         }
     }
-    certain.sort_compact_by_key(|(by, _)| Reverse(by.unsigned_abs()));
+    certain.sort_by_key(|(by, _)| Reverse(by.unsigned_abs()));
     let mut named = Vec::new();
     for (by, call) in certain {
         if if low { sum > value } else { sum < value } {

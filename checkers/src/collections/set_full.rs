@@ -8,7 +8,6 @@
 //! is undecided.
 
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{
     Assumptions, Call, EventStamp, Nanos, OperationKind, RunRecord, Scalar, Verdict,
@@ -282,7 +281,7 @@ impl<'a> SetFullTally<'a> {
 }
 
 fn worst(stale: &mut [(Nanos, &Scalar, &Scalar)]) -> Json {
-    stale.sort_compact_by(|a, b| b.0.cmp(&a.0).then((a.1, a.2).cmp(&(b.1, b.2))));
+    stale.sort_by(|a, b| b.0.cmp(&a.0).then((a.1, a.2).cmp(&(b.1, b.2))));
     let entry = |(latency, key, element): &(Nanos, &Scalar, &Scalar)| json!({"key": key, "element": element, "latency-ms": latency / 1_000_000});
     stale.iter().take(WORST_STALE_MAX).map(entry).collect()
 }

@@ -6,7 +6,6 @@
 //! element that must have been taken first. Only the remaining elements are lost.
 
 use smallvec::SmallVec;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Proof, Quantity};
 use tribunal_results::{
     Answer, Call, Operation, OperationKind, Outcome, RunRecord, Scalar, Verdict,
@@ -231,7 +230,7 @@ impl<'a> TotalQueueTally<'a> {
                 .map(|enqueue| (seen_empty(enqueue), *enqueue))
                 .collect();
             // The elements that were taken are assumed to be those that had to be taken first.
-            stay.sort_by_number(|(empty, _)| empty.map_or(u64::MAX, tally::end));
+            stay.sort_by_key(|(empty, _)| empty.map_or(u64::MAX, tally::end));
             for (empty, enqueue) in stay.into_iter().skip(entry.taken) {
                 let value = entry.value;
                 match empty {
@@ -247,7 +246,7 @@ impl<'a> TotalQueueTally<'a> {
                 }
             }
         }
-        missing.sort_compact_by_key(|m| (tally::end(m.empty), m.enqueue.invoked.index));
+        missing.sort_by_key(|m| (tally::end(m.empty), m.enqueue.invoked.index));
         self.judge(key, &missing, &queue.unknown, findings);
     }
 

@@ -3,7 +3,6 @@
 //! All figures are certain: lower bounds that hold in every order of the updates that their times
 //! allow (`replicas/stale.rs`).
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly, Quantity};
 use tribunal_results::{Nanos, RunRecord, Verdict};
@@ -63,9 +62,8 @@ impl<'o, 'a> StalenessTally<'o, 'a> {
     }
 
     fn verdict(mut self, allowed_ms: Option<u64>) -> Verdict {
-        self.stale.sort_compact_by_key(|(_, stale)| {
-            (std::cmp::Reverse(stale.age), stale.read.invoked.index)
-        });
+        self.stale
+            .sort_by_key(|(_, stale)| (std::cmp::Reverse(stale.age), stale.read.invoked.index));
         let verdict = self.judge(allowed_ms);
         let mut ages: Vec<Nanos> = self.stale.iter().map(|(_, stale)| stale.age).collect();
         ages.reverse();

@@ -1,6 +1,5 @@
 //! Proofs in words.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof, Quantity};
 use tribunal_results::{Answer, Call, OperationKind, Outcome, Scalar};
 
@@ -14,7 +13,7 @@ const OTHERS_MAX: usize = 8;
 /// What calls did and when: all that can be said without a proof.
 pub(crate) fn describe_calls(calls: &[&Call]) -> Vec<String> {
     let mut calls = calls.to_vec();
-    calls.sort_compact_by_key(|call| call.invoked.index);
+    calls.sort_by_key(|call| call.invoked.index);
     calls.dedup_by_key(|call| call.invoked.index);
     let more = calls.len().saturating_sub(FACTS_MAX);
     let told = calls

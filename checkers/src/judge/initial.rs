@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{
     Answer, Call, History, InitialContent, InitialState, MicroOp, Operation, Outcome,
     ReadObservation, RunRecord, Scalar, Validity, Verdict,
@@ -222,6 +221,6 @@ fn unwritten<'h>(history: &'h History) -> Option<InitialState> {
         return Some(InitialState::All(first));
     }
     let keys = held.into_iter().map(|(key, held)| (key.to_string(), held));
-    let keys: BTreeMap<String, InitialContent> = keys.collect_compact();
+    let keys: BTreeMap<String, InitialContent> = keys.collect();
     (keys.len() <= SUGGESTED_MAX).then_some(InitialState::Each(keys))
 }

@@ -4,7 +4,6 @@
 //! [`History`] is. The crate's description has an example.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Call, History, Scalar, Verdict};
 
 use crate::checker::Budget;
@@ -105,6 +104,6 @@ fn objects<'m, 'h, M: Model>(
             object.entries.push(CallStep::new(call, step, 1));
         }
     }
-    objects.sort_compact_by(|one, other| one.key.cmp(&other.key));
+    objects.sort_by(|one, other| one.key.cmp(&other.key));
     objects
 }

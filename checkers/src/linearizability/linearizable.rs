@@ -14,7 +14,6 @@ mod tally;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Assumptions, Call, History, OperationKind, RunRecord, Verdict};
 
@@ -81,7 +80,7 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
 pub fn check(history: &History, assume: &Assumptions, budget: Budget, threads: usize) -> Verdict {
     let mut objects = groups(history, threads);
     // Short objects first: if the budget runs out, more of them are decided.
-    objects.sort_by_number(|object| object.len() as u64);
+    objects.sort_by_key(CallGroup::len);
     let known = judge_in_parallel(&objects, assume, budget, threads);
     let mut checking = LinearizabilityCheck::new(assume, budget, ANOMALIES_LISTED_MAX);
     for (object, known) in objects.iter().zip(known) {
@@ -98,7 +97,7 @@ pub(crate) fn by_model<M: Model>(
     mut objects: Vec<ModelledObject<'_, &M>>,
     budget: Budget,
 ) -> Verdict {
-    objects.sort_by_number(|object| object.entries.len() as u64);
+    objects.sort_by_key(|object| object.entries.len());
     let assume = Assumptions::default();
     let mut checking = LinearizabilityCheck::new(&assume, budget, ANOMALIES_LISTED_MAX);
     objects.iter().for_each(|object| checking.search(object));

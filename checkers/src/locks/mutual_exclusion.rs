@@ -6,7 +6,6 @@
 //! `leases` judges whether such a call may be acknowledged.
 
 use rustc_hash::FxHashSet;
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::held::HoldTimes;
 use tribunal_results::verdict::proof::ProvenAnomaly;
@@ -135,7 +134,7 @@ impl HistoryFold for MutualExclusionFold {
         anomalies.extend(holds::told(self.foreign.iter(), |foreign| {
             self.foreign_release_anomaly(history, *foreign)
         }));
-        anomalies.sort_compact_by_key(|anomaly| (anomaly.span.1, anomaly.calls.clone()));
+        anomalies.sort_by_key(|anomaly| (anomaly.span.1, anomaly.calls.clone()));
         // A hold can exclude only clients that hold the same lock at another time.
         let (mut certain, mut holders) = (0_usize, 0);
         for lock in locks {
@@ -156,7 +155,7 @@ fn held(history: &History, pairs: &[OverlappingHolds<'_>]) -> HoldTimes {
         let grant = holds::call(history, hold.grant)?;
         Some((grant.event(), (hold.from.0, hold.until().0)))
     });
-    held.collect_compact()
+    held.collect()
 }
 
 fn verdict(

@@ -7,7 +7,6 @@
 //! last release.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly, Quantity};
 use tribunal_results::{Answer, Assumptions, Call, History, Operation, Outcome, Verdict};
 
@@ -204,7 +203,7 @@ fn tell(
         }
     };
     let mut calls: Vec<&Call> = [grant].into_iter().chain(between).chain([call]).collect();
-    calls.sort_compact_by_key(|call| call.invoked.index);
+    calls.sort_by_key(|call| call.invoked.index);
     calls.dedup_by_key(|call| call.invoked.index);
     Some(ProvenFinding::new(name, sentence, calls, proof).into_anomaly(anomaly))
 }

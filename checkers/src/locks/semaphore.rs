@@ -15,7 +15,6 @@ mod held;
 use std::collections::BTreeSet;
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly, Quantity};
 use tribunal_results::{
@@ -216,7 +215,7 @@ impl PermitPool {
         }
         let last = self.grants.last().map(|grant| grant.owner);
         let of = |owner: &u64| held.get(owner).copied().unwrap_or_default();
-        owners.sort_compact_by_key(|owner| (Some(*owner) != last, u64::MAX - of(owner).0, *owner));
+        owners.sort_by_key(|owner| (Some(*owner) != last, u64::MAX - of(owner).0, *owner));
         let (mut sum, mut acquires) = (0, Vec::new());
         for owner in owners.into_iter().take_while(|owner| {
             let enough = sum > permits;
@@ -494,7 +493,7 @@ fn over_grant(
 ) -> Option<ProvenAnomaly> {
     let calls = acquires.iter().filter_map(|at| holds::call(history, *at));
     let mut calls: Vec<&Call> = calls.collect();
-    calls.sort_compact_by_key(|call| holds::ended(call));
+    calls.sort_by_key(|call| holds::ended(call));
     let last = calls.last()?;
     let sentence = format!(
         "{depth} permits of semaphore {key} were held at {}, after a grant to p{}, but there {} \

@@ -12,7 +12,6 @@
 //! them.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly, Quantity};
 use tribunal_results::{
@@ -207,7 +206,7 @@ impl<'a> PermitQueue<'a> {
             })
         };
         let mut waits: Vec<TimedOutRequest<'a>> = self.requests.iter().filter_map(judged).collect();
-        waits.sort_compact_by_key(|wait| wait.queued);
+        waits.sort_by_key(|wait| wait.queued);
         waits
     }
 
@@ -256,8 +255,7 @@ impl WakeupTally {
 
     fn verdict(mut self) -> Verdict {
         let verdict = if self.total > 0 {
-            self.anomalies
-                .sort_compact_by_key(|a| (a.span.1, a.calls.clone()));
+            self.anomalies.sort_by_key(|a| (a.span.1, a.calls.clone()));
             Verdict::proven(NAME, self.anomalies, self.total as u64)
         } else if self.judged == 0 {
             let requests = explain::count(self.requests, "request");

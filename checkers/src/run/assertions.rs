@@ -1,7 +1,6 @@
 //! `assertions`: what the system asserts about itself was never violated.
 
 use tribunal_results::assertion::{Assertion, AssertionLine, AssertionTally};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, Nanos, NodeLog, NodeState, RunRecord, Scalar, Verdict};
 
@@ -35,7 +34,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             );
         }
     }
-    found.sort_compact_by_key(|anomaly: &Anomaly| anomaly.span);
+    found.sort_by_key(|anomaly: &Anomaly| anomaly.span);
     let total = found.len() as u64;
     let verdict = if found.is_empty() && tally.is_empty() {
         let text = problems.first().cloned();

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::{
     Answer, Call, Evidence, FaultSpan, History, MachineStall, MicroOp, Nanos, Operation, Outcome,
@@ -110,7 +109,7 @@ fn missed(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
         .chain(evidence.faults_idle.keys())
         .chain(evidence.faults_skipped.keys())
         .chain(&record.faults)
-        .collect_compact();
+        .collect();
     let spans = record.history.fault_spans();
     for fault in faults {
         let bit = bitten.get(fault).copied().unwrap_or_default();
@@ -200,7 +199,7 @@ fn skip_reasons(spans: &[FaultSpan]) -> BTreeMap<String, String> {
         }
     }
     let mut by_count: Vec<_> = counts.into_iter().collect();
-    by_count.sort_compact_by_key(|(_, count)| std::cmp::Reverse(*count));
+    by_count.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let mut reasons = BTreeMap::new();
     for ((fault, why), _) in by_count {
         reasons
@@ -325,7 +324,7 @@ fn cross_counts(history: &History) -> u64 {
             Operation::Increment { key, .. } => Some((key, call.process)),
             _ => None,
         })
-        .collect_compact();
+        .collect();
     let crosses = |call: &&Call| match (&call.operation, &call.outcome) {
         (Operation::Count { key }, Outcome::Ok(Answer::Value(Some(count)))) => {
             *count != Scalar::Int(0) && !own.contains(&(key, call.process))
@@ -360,7 +359,7 @@ fn cross_balances(history: &History) -> u64 {
                 let seen = balances
                     .iter()
                     .map(|(account, balance)| (account, held(balance)));
-                let seen: BTreeMap<&Scalar, i128> = seen.collect_compact();
+                let seen: BTreeMap<&Scalar, i128> = seen.collect();
                 let expected = known.insert((key, call.process), seen.clone());
                 crossings += u64::from(expected.is_some_and(|expected| expected != seen));
             }

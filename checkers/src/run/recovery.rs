@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{
     Anomaly, Call, History, Nanos, NodeEvent, NodeId, NodeState, OperationKind, Outcome, RunRecord,
     Verdict,
@@ -222,7 +221,7 @@ fn last_states(history: &History) -> BTreeMap<&NodeId, (Nanos, NodeState)> {
     let before = events.filter(|(_, event)| event.state != NodeState::Stopped);
     before
         .map(|(time, event)| (&event.node, (*time, event.state)))
-        .collect_compact()
+        .collect()
 }
 
 /// Why the system may not have been alive at the end: a node, or every operation, failed.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::{History, OperationKind, Outcome, Reason, RunRecord, Verdict};
 
@@ -119,7 +118,7 @@ impl<'h> ErrorCounts<'h> {
     /// The most common errors, each with its count and an example.
     fn told(&self) -> Vec<String> {
         let mut codes: Vec<&str> = self.0.keys().copied().collect();
-        codes.sort_compact_by_key(|code| std::cmp::Reverse(self.count(code)));
+        codes.sort_by_key(|code| std::cmp::Reverse(self.count(code)));
         let told = codes.into_iter().take(REASONS_TOLD_MAX);
         told.filter_map(|code| self.example(code)).collect()
     }

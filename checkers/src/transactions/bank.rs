@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashSet;
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::verdict::proof::{Proof, Quantity};
 use tribunal_results::{
     Answer, Assumptions, Call, History, Operation, OperationKind, Outcome, Scalar, Verdict,
@@ -295,7 +294,7 @@ impl BankTally {
             .figure("read-count", self.reads)
             .figure("error-count", total)
             .figure("first-error", first)
-            .figure("errors", Json::Object(errors.collect_compact()))
+            .figure("errors", Json::Object(errors.collect()))
     }
 }
 

@@ -6,7 +6,6 @@
 //! the reads returned.
 
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof};
 use tribunal_results::{Call, RunRecord, Scalar, Verdict};
 
@@ -128,7 +127,7 @@ fn of_set(set: &SetCalls<'_>, account: &mut CausalReverseTally) {
             acknowledged.push(((added.element, add), number));
         }
     }
-    acknowledged.sort_by_number(|((_, add), _)| tally::end(add));
+    acknowledged.sort_by_key(|((_, add), _)| tally::end(add));
     let mut marks = vec![usize::MAX; set.elements.len()];
     for (at, &(read, values)) in set.reads.iter().enumerate() {
         let mut seen = None;

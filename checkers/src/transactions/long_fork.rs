@@ -7,7 +7,6 @@
 use rustc_hash::FxHashMap;
 use serde_json::{Value as Json, json};
 use smallvec::SmallVec;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof};
 use tribunal_results::{Call, RunRecord, Scalar, Verdict};
 
@@ -88,7 +87,7 @@ fn judge<'a>(
     forks: &mut Vec<Json>,
     findings: &mut RankedFindings,
 ) {
-    group.sort_by_number(|read| read.keys.iter().filter(|(_, there)| *there).count() as u64);
+    group.sort_by_key(|read| read.keys.iter().filter(|(_, there)| *there).count());
     for pair in group.windows(2) {
         let [less, more] = pair else { continue };
         // One that the smaller read saw and the larger one did not.

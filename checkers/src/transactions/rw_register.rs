@@ -11,7 +11,6 @@
 mod order;
 mod strictly;
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{History, RunRecord, Validity, Verdict};
 
 use crate::checker::{Budget, define_checker};
@@ -76,7 +75,7 @@ pub(crate) fn infer(history: &History, level: Option<&str>, budget: Budget) -> V
         .into_iter()
         .zip(edges.counts)
         .map(|(source, count)| (source.name().to_owned(), count.into()))
-        .collect_compact();
+        .collect();
     let mut all = registers.iter();
     let is_complete = txns.written_twice().is_none() && all.all(|r| r.is_chain(&txns));
     let inferred = TransactionAnalysis {

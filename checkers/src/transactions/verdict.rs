@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, Scalar, Verdict};
 
@@ -104,8 +103,8 @@ pub(crate) fn judge<V: VersionOrder>(
         anomalies.push(cycle_anomaly(txns, cycle, &told, others));
     }
     let rank = |anomaly: &Anomaly| names.iter().position(|name| *name == anomaly.name);
-    anomalies.sort_compact_by_key(|a| (rank(a), a.calls.len(), a.span.1, a.calls.first().copied()));
-    let types: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect_compact();
+    anomalies.sort_by_key(|a| (rank(a), a.calls.len(), a.span.1, a.calls.first().copied()));
+    let types: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
     let left = dependencies::models_left(types.iter().map(String::as_str));
     anomalies.retain(|anomaly| !inferred.permits(&anomaly.name));
     let transactions = happened(txns).count();

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use tribunal_results::ResultClass;
-use tribunal_results::compact::CompactSort as _;
 
 use crate::campaign::recorded::RecordedRun;
 use crate::record;
@@ -89,7 +88,7 @@ pub fn full(
             continue;
         } else {
             cut = true;
-            all.sort_compact_by_key(|file| file.bytes);
+            all.sort_by_key(|file| file.bytes);
         }
         let mut missing = Vec::new();
         for file in &all {
@@ -166,8 +165,8 @@ fn files(folder: &Path, depth: usize) -> anyhow::Result<Vec<ArtifactFile>> {
             inner.push(path);
         }
     }
-    found.sort_compact_by(|a, b| a.path.cmp(&b.path));
-    inner.sort_compact();
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    inner.sort();
     for folder in inner {
         found.extend(files(&folder, depth - 1)?);
     }

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::gates::{FIGURES, GateMetric, MetricUnit};
 use tribunal_results::report::text::listed;
 use tribunal_results::run::RunInfo;
@@ -125,7 +124,7 @@ impl Baseline {
     /// Collects the metrics of all runs that [count](counts).
     pub fn of(runs: &[RecordedRun]) -> Self {
         let mut counted: Vec<&RecordedRun> = runs.iter().filter(|run| counts(run)).collect();
-        counted.sort_compact_by(|a, b| b.info.started.cmp(&a.info.started));
+        counted.sort_by(|a, b| b.info.started.cmp(&a.info.started));
         let latest = counted.first().map(|run| &run.info);
         let mut plans: Vec<PlanMetrics> = Vec::new();
         for run in &counted {
@@ -135,7 +134,7 @@ impl Baseline {
                 None => plans.push(PlanMetrics::first(what, run)),
             }
         }
-        plans.sort_compact_by(|a, b| a.what.partial_cmp(&b.what).unwrap_or(Ordering::Equal));
+        plans.sort_by(|a, b| a.what.partial_cmp(&b.what).unwrap_or(Ordering::Equal));
         Self {
             format: FORMAT.into(),
             version: VERSION,

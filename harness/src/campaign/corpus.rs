@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tribunal_results::RunVerdict;
-use tribunal_results::compact::CompactSort as _;
 
 use crate::suite::plan::Plan;
 use crate::suite::{self, Catalogue, Overrides, SuiteSource};
@@ -31,7 +30,7 @@ impl Corpus {
         let mut files: Vec<PathBuf> =
             files.with_context(|| format!("cannot read {}", self.folder.display()))?;
         files.retain(|path| path.extension().is_some_and(|ending| ending == "yaml"));
-        files.sort_compact();
+        files.sort();
         let mut kept = Vec::new();
         for file in files {
             let loaded = suite::load(

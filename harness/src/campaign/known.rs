@@ -1,7 +1,6 @@
 //! Matches violations with known issues, and finds issues that expired or became more frequent.
 
 use jiff::civil::Date;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::rate::MeasuredRate;
 use tribunal_results::run::RunInfo;
 use tribunal_results::{ResultClass, RunVerdict, Signature};
@@ -96,7 +95,7 @@ pub fn tickets(
         .map(|signature| Some(known(signature)?.issue.ticket.clone()))
         .collect();
     let mut tickets = tickets.filter(|_| nothing_hidden).unwrap_or_default();
-    tickets.sort_compact();
+    tickets.sort();
     tickets.dedup();
     tickets
 }

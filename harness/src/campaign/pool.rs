@@ -13,7 +13,6 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tribunal_results::RunVerdict;
-use tribunal_results::compact::boxed;
 use tribunal_results::run::{RunDir, RunInfo};
 
 use crate::program::child::die_with_parent;
@@ -46,7 +45,7 @@ pub async fn run<F>(
         while begins && under_way.len() < jobs.max(1) && !*stop.borrow() {
             match work.next() {
                 Some(piece) => {
-                    under_way.spawn(boxed(piece));
+                    under_way.spawn(piece);
                 }
                 None => begins = false,
             }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::proof::{ControlResult, Detection, MeasuredRate, UnexpectedTrial};
 use tribunal_results::run::RunDir;
 use tribunal_results::{Nanos, ResultClass, journal};
@@ -75,7 +74,7 @@ pub async fn prove(
         };
         of_subject.extend(row);
         if ask.until_found || of_subject.len() as u64 == ask.seeds {
-            of_subject.sort_compact_by_key(|(seed, ..)| *seed);
+            of_subject.sort_by_key(|(seed, ..)| *seed);
             done += 1;
             if let Some(subject) = subjects.get(place) {
                 tell(count(subject, ask, of_subject), done, total);
@@ -349,7 +348,7 @@ fn detection(
             TrialOutcome::Broken(why) => broken.push(miss(why.clone())),
         }
     }
-    times.sort_compact_by(f64::total_cmp);
+    times.sort_by(f64::total_cmp);
     operations.sort_unstable();
     let hits = times.len() as u64;
     let plan = &subject.plan;

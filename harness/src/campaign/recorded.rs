@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 
@@ -81,7 +80,7 @@ fn search_folder(
             found.parts.push(show::read_json(&path)?);
         }
     }
-    inner.sort_compact();
+    inner.sort();
     inner
         .iter()
         .try_for_each(|path| search_folder(path, depth - 1, seen, found))

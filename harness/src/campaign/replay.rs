@@ -9,7 +9,6 @@ use serde_json::Value as Json;
 use tokio::sync::watch;
 use tribunal_nemesis::Injection;
 use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepAction, StepStart};
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Anomaly, FaultPhase, History, Nanos, ResultClass, RunVerdict};
@@ -28,12 +27,9 @@ pub struct SoughtAnomalies(BTreeSet<String>);
 impl SoughtAnomalies {
     /// The anomalies of a verdict. All that the plan expects count as the same finding.
     pub fn of(plan: &Plan, verdict: &RunVerdict) -> Self {
-        let mut names: BTreeSet<String> = verdict
-            .anomalies()
-            .map(|a| a.name.clone())
-            .collect_compact();
+        let mut names: BTreeSet<String> = verdict.anomalies().map(|a| a.name.clone()).collect();
         if plan.expect.iter().any(|name| names.contains(name)) {
-            names = plan.expect.iter().cloned().collect_compact();
+            names = plan.expect.iter().cloned().collect();
         }
         Self(names)
     }
@@ -167,7 +163,7 @@ fn executed(history: &History, plan: &NemesisPlan) -> Vec<ScheduleStep> {
         })
     };
     let mut steps: Vec<(u64, RecordedFault)> = faults.into_iter().collect();
-    steps.sort_compact_by_key(|(_, moments)| moments.inject);
+    steps.sort_by_key(|(_, moments)| moments.inject);
     steps.into_iter().filter_map(step).collect()
 }
 

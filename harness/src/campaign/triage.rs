@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::rate::MeasuredRate;
 use tribunal_results::report::markdown::{cell, code};
 use tribunal_results::{Anomaly, Nanos, Signature};
@@ -42,7 +41,7 @@ pub fn groups(runs: &[RecordedRun]) -> Vec<ViolationGroup<'_>> {
     let mut groups: Vec<ViolationGroup<'_>> = each
         .filter_map(|(signature, these)| group(runs, signature, these))
         .collect();
-    groups.sort_compact_by_key(|group| std::cmp::Reverse(group.runs.len()));
+    groups.sort_by_key(|group| std::cmp::Reverse(group.runs.len()));
     groups
 }
 
@@ -51,7 +50,7 @@ fn group<'a>(
     signature: Signature,
     mut these: Vec<&'a RecordedRun>,
 ) -> Option<ViolationGroup<'a>> {
-    these.sort_compact_by(|a, b| a.info.started.cmp(&b.info.started));
+    these.sort_by(|a, b| a.info.started.cmp(&b.info.started));
     let after = |run: &RecordedRun| {
         matching_anomalies(run, &signature)
             .map(|anomaly| anomaly.span.1)

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tribunal_results::ResultClass;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::gates::{self, FIGURES};
 use tribunal_results::report::markdown::cell;
 use tribunal_results::report::text::counted;
@@ -130,7 +129,7 @@ impl CompareArgs {
             all: all.map_or(NOISE, |(_, share)| *share),
             of: of
                 .filter_map(|(figure, share)| Some((figure.clone()?, *share)))
-                .collect_compact(),
+                .collect(),
         }
     }
 }

@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use tempfile::TempPath;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::export::{self, ExportError, ExportFormat, ExportedHistory, FORMATS};
 use tribunal_results::journal::JournalHeader;
 use tribunal_results::report::text::{counted, some_of};
@@ -300,6 +299,6 @@ fn read(record: &Path) -> anyhow::Result<(JournalHeader, History, Option<u64>)> 
 /// The nodes to which clients were bound, if the history names them.
 fn nodes_of(history: &History) -> Vec<String> {
     let nodes = history.calls().iter().filter_map(|call| call.node.as_ref());
-    let nodes: std::collections::BTreeSet<&NodeId> = nodes.collect_compact();
+    let nodes: std::collections::BTreeSet<&NodeId> = nodes.collect();
     nodes.into_iter().map(ToString::to_string).collect()
 }

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand, ValueEnum};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_targets::maelstrom::{MaelstromWorkload, WIRE_LOG};
 
 use super::campaign::CampaignArgs;
@@ -240,7 +239,7 @@ fn show(test: &MaelstromTestArgs, run: &Path) -> anyhow::Result<()> {
 fn show_stderr(nodes: &Path) -> anyhow::Result<()> {
     let folders = std::fs::read_dir(nodes)?.collect::<Result<Vec<_>, _>>()?;
     let mut folders: Vec<PathBuf> = folders.iter().map(std::fs::DirEntry::path).collect();
-    folders.sort_compact();
+    folders.sort();
     for folder in folders {
         let node = folder.file_name().unwrap_or_default().to_string_lossy();
         print_lines(&format!("{node}: "), &folder.join("stderr"))?;

@@ -3,7 +3,6 @@
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tribunal_results::compact::boxed;
 
 use super::exit;
 pub(super) use crate::program::runtime;
@@ -71,7 +70,7 @@ pub(super) fn on_signal_with(
 ) -> std::io::Result<watch::Receiver<bool>> {
     let mut signals = SignalStreams::new()?;
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(boxed(async move {
+    tokio::spawn(async move {
         loop {
             let asked = signals.next().await;
             match (*stop.borrow(), asked) {
@@ -81,7 +80,7 @@ pub(super) fn on_signal_with(
             }
             stop.send_replace(true);
         }
-    }));
+    });
     Ok(stopped)
 }
 

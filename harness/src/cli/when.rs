@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::report::futures::{FutureShare, NOWHERE, decisive};
 use tribunal_results::report::text::{counted, instant, percent};
 use tribunal_results::{Anomaly, FaultPhase, History, Nanos};
@@ -149,7 +148,7 @@ fn events(
         );
     }
     events.retain(|(time, what)| stretch.contains(time) && !what.is_empty());
-    events.sort_compact();
+    events.sort();
     let calls = history.calls().iter();
     let operations = calls.filter(|call| stretch.contains(&call.invoked.time));
     (events, operations.count() as u64)

@@ -6,7 +6,6 @@ use std::fmt;
 
 use serde_json::json;
 use tribunal_checkers::{Budget, forbids};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_targets::database;
 
 use super::Case;
@@ -111,7 +110,7 @@ fn names(case: &Case, seed: u64, checkers: &[&str]) -> anyhow::Result<BTreeSet<S
     let checkers = checkers.filter_map(|name| tribunal_checkers::find(name));
     let verdicts = checkers.map(|checker| checker.check(&record, Budget::default()));
     let anomalies = verdicts.flat_map(|verdict| verdict.anomalies);
-    Ok(anomalies.map(|anomaly| anomaly.name).collect_compact())
+    Ok(anomalies.map(|anomaly| anomaly.name).collect())
 }
 
 impl fmt::Display for AnomalyMatrix {

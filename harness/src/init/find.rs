@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_targets::custom::compose::FILES;
 use tribunal_targets::program;
 
@@ -387,7 +386,7 @@ fn stem_of_first(folder: &Path, extension: &str) -> Option<String> {
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let all = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut all: Vec<PathBuf> = all.take(ENTRIES_MAX).map(|entry| entry.path()).collect();
-    all.sort_compact();
+    all.sort();
     all
 }
 

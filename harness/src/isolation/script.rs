@@ -8,7 +8,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tribunal_results::Reason;
-use tribunal_results::compact::{CompactSort as _, boxed};
 use tribunal_targets::systems::database::{SqlConnection, SqlDatabase, SqlLevel, SqlRow};
 
 use super::cases::{ALL, Case};
@@ -203,7 +202,7 @@ impl Stage<'_> {
         case: &Case,
     ) -> Result<Option<String>, Reason> {
         let mut steps = case.steps.to_vec();
-        steps.sort_compact_by_key(|step| step.0);
+        steps.sort_by_key(|step| step.0);
         let trace = self.play_once(level, &steps, STUCK_AFTER).await?;
         Ok(trace.refusal().map(str::to_owned))
     }
@@ -229,8 +228,7 @@ impl Stage<'_> {
         for _ in 0..count {
             let (line, asked) = mpsc::channel(steps.len() + 1);
             let connection = self.database.open().await?;
-            let session = serve(connection, level.begin.clone(), asked, told.clone());
-            sessions.spawn(boxed(session));
+            sessions.spawn(serve(connection, level.begin.clone(), asked, told.clone()));
             lines.push(line);
         }
         let mut trace = Trace::default();

@@ -197,7 +197,7 @@ async fn read_verdicts(
     if let Some(output) = child.stdout.take() {
         let mut lines = BufReader::new(output).lines();
         while let Some(line) = lines.next_line().await? {
-            match serde_json::from_slice(line.as_bytes()) {
+            match serde_json::from_str(&line) {
                 Ok(message) => judgement.add(message),
                 Err(e) => judgement.fail(format!("the judging process said {line:?}: {e}")),
             }

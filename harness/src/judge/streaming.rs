@@ -278,7 +278,7 @@ impl LiveCheckProcess {
         if let Some(output) = self.child.stdout.take() {
             let mut lines = BufReader::new(output).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                match serde_json::from_slice(line.as_bytes()) {
+                match serde_json::from_str(&line) {
                     Ok(JudgeMessage::Verdict(verdict)) => return Some(*verdict),
                     Ok(JudgeMessage::Followed(count)) => {
                         self.followed.store(count, Ordering::Relaxed);

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use serde_json::{Map, Value as Json};
 use tokio::task::AbortHandle;
-use tribunal_results::compact::boxed;
 use tribunal_results::run::RunDir;
 use tribunal_results::{Nanos, NodeId};
 use tribunal_targets::target::assertion_files;
@@ -68,14 +67,14 @@ impl AssertionCollector {
         let places = nodes.chain([record::clients(dir)]).map(place);
         let places = Arc::new(Mutex::new(places.collect::<Vec<_>>()));
         let looked_at = Arc::clone(&places);
-        let task = tokio::spawn(boxed(async move {
+        let task = tokio::spawn(async move {
             let mut ticks = tokio::time::interval(LOOK_EVERY);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
                 look(&looked_at, clock.now());
             }
-        }));
+        });
         Self {
             places,
             clock,

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::client::Clients as _;
-use tribunal_results::compact::boxed;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
 use tribunal_targets::client::Session;
 use tribunal_workloads::generator::{
@@ -306,7 +305,7 @@ impl ClientDriver {
         let open = Arc::clone(&self.open);
         let mut session = open(at, process);
         let report = self.report.clone();
-        tokio::spawn(boxed(async move {
+        tokio::spawn(async move {
             if let Some(connects) = connects {
                 if let Err(reason) = connect(&mut session).await {
                     let _nobody_waits = connects.send(reason).await;
@@ -330,7 +329,7 @@ impl ClientDriver {
                 };
                 reply.outcome = Some(session.perform(&operation).await);
             }
-        }));
+        });
         requests
     }
 }

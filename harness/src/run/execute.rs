@@ -10,7 +10,6 @@ use tokio::task::JoinHandle;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::schedule::{NemesisChange, StepTriggers};
 use tribunal_nemesis::{FaultContext, schedule};
-use tribunal_results::compact::boxed;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{FaultEvent, ResultClass, RunVerdict};
 use tribunal_workloads::SystemFacts;
@@ -261,9 +260,9 @@ fn inject(
 ) -> JoinHandle<()> {
     let (plan, seed) = (plan.nemesis.clone(), seed::stream(plan.seed, "nemesis"));
     let (field, reports) = (field.clone(), reports.clone());
-    tokio::spawn(boxed(async move {
+    tokio::spawn(async move {
         schedule::conduct(&plan, &field, seed, &reports, triggers, finished).await;
-    }))
+    })
 }
 
 /// Step 5: heals everything and waits until every node is ready again. This is the liveness check;

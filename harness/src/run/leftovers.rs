@@ -16,7 +16,6 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::run::RunDir;
 
 use super::cluster::{OrphanProcess, hold, is_held, is_running, orphans, started};
@@ -152,7 +151,7 @@ pub(crate) fn directories(dir: &Path) -> Vec<PathBuf> {
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.path())
         .collect();
-    found.sort_compact();
+    found.sort();
     found
 }
 

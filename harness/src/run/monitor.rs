@@ -17,7 +17,6 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::schedule::{StepTriggers, TriggerEvent};
-use tribunal_results::compact::boxed;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, LeaderEvent, NodeId, NodeState, Process, Verdict};
 use tribunal_targets::{Status, System};
@@ -65,18 +64,13 @@ impl NodeMonitors {
                 triggers: triggers.want_status().then(|| Arc::clone(triggers)),
                 recorder: Arc::clone(system.recorder),
             };
-            tasks.spawn(boxed(monitor.poll_status()));
+            tasks.spawn(monitor.poll_status());
         }
         for node in field.nodes.iter().filter(|_| triggers.want_lines()) {
             for name in ["stdout", "stderr"] {
                 let path = dir.node(node).join(name);
                 let growth = FileGrowthWatcher::of(&path)?;
-                tasks.spawn(boxed(read_log(
-                    path,
-                    growth,
-                    node.clone(),
-                    Arc::clone(triggers),
-                )));
+                tasks.spawn(read_log(path, growth, node.clone(), Arc::clone(triggers)));
             }
         }
         Ok(Self { _tasks: tasks })
@@ -220,7 +214,7 @@ impl FailFastMonitor {
     ) -> Self {
         let (halt, halted) = watch::channel(false);
         let (field, mut stop) = (field.clone(), stop.clone());
-        let task = tokio::spawn(boxed(async move {
+        let task = tokio::spawn(async move {
             let anomaly = tokio::select! {
                 biased;
                 Ok(_) = stop.wait_for(|stopped| *stopped) => None,
@@ -237,7 +231,7 @@ impl FailFastMonitor {
             };
             halt.send_replace(true);
             frozen
-        }));
+        });
         Self { task, halted }
     }
 
@@ -261,13 +255,13 @@ async fn pause_nodes(field: &FaultContext, verdict: &Verdict) -> FrozenRun {
     let mut pauses = JoinSet::new();
     for node in &field.nodes {
         let (node, processes) = (node.clone(), Arc::clone(&field.processes));
-        pauses.spawn(boxed(async move {
+        pauses.spawn(async move {
             if processes.state(&node) != NodeState::Paused
                 && let Err(e) = processes.pause(&node).await
             {
                 tracing::warn!("{node} is not stopped: {e}");
             }
-        }));
+        });
     }
     pauses.join_all().await;
     let pid = |node: &NodeId| Some((node.to_string(), field.processes.pid(node)?));

@@ -8,7 +8,6 @@ use anyhow::Context as _;
 use tokio::sync::mpsc;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::fabric::{Fabric, FabricKind, LinkSpec, Nature, TapSetup};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId};
 use tribunal_targets::{NodeSpec, Router, System, Target};
@@ -94,7 +93,7 @@ impl RunNetwork {
     ) -> anyhow::Result<ClusterSetup<'a>> {
         let (block, fabric) = (&self.block, &self.fabric);
         let home = |node: &NodeId| Some((node.clone(), fabric.home(node)?.clone()));
-        let homes: BTreeMap<NodeId, NodeNetwork> = nodes.iter().filter_map(home).collect_compact();
+        let homes: BTreeMap<NodeId, NodeNetwork> = nodes.iter().filter_map(home).collect();
         Ok(ClusterSetup {
             target,
             specs: node_specs(plan, dir, nodes, block, fabric)?,

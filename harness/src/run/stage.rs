@@ -10,7 +10,6 @@ use tokio::task::JoinHandle;
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::field::{ClusterRoles, FaultTasks};
-use tribunal_results::compact::boxed;
 use tribunal_results::journal::JournalHeader;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
@@ -197,7 +196,7 @@ impl Recording {
         let (nodes, mut node_events) = mpsc::unbounded_channel();
         let (faults, mut fault_events) = mpsc::channel(FAULT_REPORTS_WAITING_MAX);
         let task_recorder = Arc::clone(&recorder);
-        let reports = tokio::spawn(boxed(async move {
+        let reports = tokio::spawn(async move {
             loop {
                 let body = tokio::select! {
                     Some(event) = node_events.recv() => EventBody::Node(event),
@@ -206,7 +205,7 @@ impl Recording {
                 };
                 task_recorder.record(Process::Nemesis, None, body);
             }
-        }));
+        });
         Ok((Self { recorder, reports }, EventSenders { nodes, faults }))
     }
 

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::AbortHandle;
-use tribunal_results::compact::boxed;
 use tribunal_results::fault::covered;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, MachineStall, Nanos, Process};
@@ -159,13 +158,13 @@ impl StallMonitor {
                 }
             })?;
         let probe = Arc::clone(&processor);
-        let timer = tokio::spawn(boxed(async move {
+        let timer = tokio::spawn(async move {
             loop {
                 probe.begin(PROBE_EVERY);
                 tokio::time::sleep(PROBE_EVERY).await;
                 probe.end();
             }
-        }));
+        });
         Ok(Self {
             recorder: Arc::clone(recorder),
             probes: [processor, disk],

@@ -65,7 +65,7 @@ fn continue_as_next_run() {
     let next = vm::next_work().and_then(|next| {
         let change = NemesisChange {
             seed: next.seed,
-            nemesis: serde_json::from_slice(next.plan.as_bytes())?,
+            nemesis: serde_json::from_str(&next.plan)?,
         };
         Ok((next, change))
     });

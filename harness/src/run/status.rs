@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use tribunal_results::compact::{CompactCollect as _, boxed};
 use tribunal_results::report::text::{count, duration, some_of};
 use tribunal_results::{Nanos, NodeState};
 
@@ -157,7 +156,7 @@ impl StatusDisplay {
         };
         let shared = Arc::clone(&self.shared);
         let recorder = Arc::downgrade(recorder);
-        tokio::spawn(boxed(async move {
+        tokio::spawn(async move {
             let mut samples = VecDeque::with_capacity(RATE_SAMPLES);
             loop {
                 tokio::time::sleep(interval).await;
@@ -166,7 +165,7 @@ impl StatusDisplay {
                 };
                 shared.show(&recorder, measure(&recorder, &mut samples));
             }
-        }));
+        });
     }
 }
 
@@ -249,7 +248,7 @@ impl RunGoals {
                 .nemesis
                 .kinds()
                 .map(|kind| (kind.to_owned(), floor))
-                .collect_compact(),
+                .collect(),
         }
     }
 }

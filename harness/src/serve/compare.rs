@@ -4,7 +4,6 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::Value as Json;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::report::text::{clip, count, duration, evidence_line, percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::Evidence;
@@ -181,7 +180,7 @@ fn faults(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
             .chain(e.recoveries.keys())
     });
     let mut names: Vec<&String> = names.collect();
-    names.sort_compact();
+    names.sort();
     names.dedup();
     let told = |evidence: Option<&Evidence>, name: &String| {
         let Some(e) = evidence else {
@@ -221,7 +220,7 @@ fn checkers(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
         .flatten()
         .map(|v| &v.checker)
         .collect();
-    names.sort_compact();
+    names.sort();
     names.dedup();
     let told = |of: &[tribunal_results::Verdict], name: &String| {
         let found = of.iter().find(|verdict| verdict.checker == *name);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribunal_results::ResultClass;
-use tribunal_results::compact::CompactSort as _;
 
 use super::list::RunsByTest;
 use super::shelf::RunOverview;
@@ -80,7 +79,7 @@ fn of_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
 pub(super) fn groups(tests: &RunsByTest<'_>) -> Vec<FailureGroup> {
     let mut groups: BTreeMap<(FailureState, String, String), FailureGroup> = BTreeMap::new();
     let mut of_tests: Vec<FailureGroup> = tests.values().filter_map(|runs| of_test(runs)).collect();
-    of_tests.sort_compact_by(|a, b| b.run.info.started.cmp(&a.run.info.started));
+    of_tests.sort_by(|a, b| b.run.info.started.cmp(&a.run.info.started));
     for found in of_tests {
         let run = &found.run;
         let key = (found.state, run.target(), run.verdict.reason.clone());
@@ -93,7 +92,7 @@ pub(super) fn groups(tests: &RunsByTest<'_>) -> Vec<FailureGroup> {
         }
     }
     let mut groups: Vec<FailureGroup> = groups.into_values().collect();
-    groups.sort_compact_by(|a, b| {
+    groups.sort_by(|a, b| {
         let newest = b.run.info.started.cmp(&a.run.info.started);
         a.state.cmp(&b.state).then(newest)
     });

@@ -7,7 +7,6 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde::Deserialize;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::report::text::{self, count, duration};
 
 use super::failures::{self, FailureGroup};
@@ -145,7 +144,7 @@ pub(super) async fn page(
 
 fn list_page(runs: Vec<Arc<RunOverview>>, asked: RunListQuery, place: String) -> RunListPage {
     let names = |of: fn(&RunOverview) -> &String| {
-        let names: BTreeSet<&String> = runs.iter().map(|run| of(run)).collect_compact();
+        let names: BTreeSet<&String> = runs.iter().map(|run| of(run)).collect();
         names
             .into_iter()
             .filter(|n| !n.is_empty())

@@ -16,7 +16,6 @@ use axum::response::{IntoResponse as _, Response};
 use futures_core::Stream;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tribunal_results::compact::boxed;
 use tribunal_results::event::{EventBody, EventType};
 use tribunal_results::journal::skim::{SkimmedLine, skim};
 use tribunal_results::run::{RunDir, RunInfo};
@@ -229,11 +228,11 @@ pub(super) async fn events(
     });
     let tail = found.await?;
     let (tell, told) = mpsc::channel(2);
-    tokio::spawn(boxed(async move {
+    tokio::spawn(async move {
         if let Err(e) = follow(tail, &site, (suite, name), &tell, permit).await {
             tracing::debug!("a live view ended: {e:#}");
         }
-    }));
+    });
     Ok(Sse::new(EventStream(told)).into_response())
 }
 

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tribunal_results::compact::boxed;
 use tribunal_results::run::RunDir;
 
 use crate::judge::LiveCheckProcess;
@@ -38,7 +37,7 @@ impl LiveCheck {
     fn start(dir: &RunDir) -> Self {
         let (tell, found) = watch::channel(None);
         let (has_plan, dir) = (dir.plan().exists(), dir.path().to_owned());
-        let task = tokio::spawn(boxed(async move {
+        let task = tokio::spawn(async move {
             if !has_plan {
                 return;
             }
@@ -50,7 +49,7 @@ impl LiveCheck {
                 let first = verdict.anomalies.into_iter().next();
                 tell.send_replace(Some(first.map_or(verdict.summary, |it| it.sentence)));
             }
-        }));
+        });
         Self { found, task }
     }
 

@@ -11,7 +11,6 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::event::EventType;
 use tribunal_results::journal::index::{IndexedOperation, JournalIndex};
 use tribunal_results::report::window::{
@@ -280,7 +279,7 @@ fn visible_operations(
     let places: BTreeSet<u32> = all
         .into_iter()
         .chain(pinned.iter().filter(overlaps).copied())
-        .collect_compact();
+        .collect();
     VisibleOperations {
         places: places.into_iter().collect(),
         thinned,

@@ -9,7 +9,6 @@ use axum::extract::{Path as Segments, Request, State};
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use tower_http::services::ServeFile;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::report::text::count;
 use tribunal_results::run::RunDir;
 
@@ -100,7 +99,7 @@ fn gather(root: &Path, below: &Path, depth: usize, found: &mut Vec<(PathBuf, u64
     };
     let mut entries: Vec<_> = entries.flatten().take(10 * FILES_MAX).collect();
     let is_dir = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
-    entries.sort_compact_by_key(|entry| (is_dir(entry), entry.file_name()));
+    entries.sort_by_key(|entry| (is_dir(entry), entry.file_name()));
     for entry in entries {
         let path = below.join(entry.file_name());
         if found.len() > FILES_MAX {

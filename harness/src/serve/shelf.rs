@@ -9,7 +9,6 @@ use std::time::SystemTime;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tribunal_results::ResultClass;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::report::text::{clip, sign};
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::{OutcomeCounts, RecoveryTimes};
@@ -200,7 +199,7 @@ impl RunCache {
                 .iter()
                 .map(|known| Arc::clone(&known.run))
                 .collect();
-            runs.sort_compact_by(|a, b| (&b.info.started, &b.id).cmp(&(&a.info.started, &a.id)));
+            runs.sort_by(|a, b| (&b.info.started, &b.id).cmp(&(&a.info.started, &a.id)));
             read.newest_first = runs;
         }
         read.newest_first.clone()

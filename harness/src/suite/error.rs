@@ -4,7 +4,6 @@ use std::fmt;
 use std::ops::Range;
 
 use annotate_snippets::{AnnotationKind, Element, Group, Level, Origin, Renderer, Snippet};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::options::OptionError;
 
 use super::locate::{DuplicateKey, EntryPart, SpanIndex, ValuePath};
@@ -254,7 +253,7 @@ impl SuiteError {
             help: problem.help,
         };
         let mut findings: Vec<LocatedProblem> = problems.0.into_iter().map(finding).collect();
-        findings.sort_compact_by_key(|finding| finding.mark.as_ref().map(|(range, _)| range.start));
+        findings.sort_by_key(|finding| finding.mark.as_ref().map(|(range, _)| range.start));
         Self::of(file, text, findings)
     }
 

@@ -8,7 +8,6 @@ use std::sync::LazyLock;
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::compact::CompactCollect as _;
 
 use super::document::{check_keys, mapping};
 use super::error::{SuiteProblem, SuiteProblems};
@@ -129,7 +128,7 @@ fn fields<'a>(map: &'a Map<String, Json>, at: &ValuePath) -> DraftFields<'a> {
         Some((field, LocatedValue { value, path }))
     };
     let names = FIELDS.iter().copied().chain(["name"]);
-    names.filter_map(given).collect_compact()
+    names.filter_map(given).collect()
 }
 
 /// Expands an item of `runs` to at most `room` runs.

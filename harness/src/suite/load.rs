@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::forms::{As, FileNameFormat};
 use tribunal_results::options::{self, HumanDuration};
 
@@ -45,7 +44,7 @@ impl Overrides {
         let given = given.as_object().into_iter().flatten();
         let given = given.filter(|(_, value)| !value.is_null());
         let given = given.map(|(key, value)| (key.clone(), value.clone()));
-        let read = options::decode::<Plan>(&Json::Object(given.collect_compact()));
+        let read = options::decode::<Plan>(&Json::Object(given.collect()));
         read.map(drop).map_err(|error| {
             let mut problem = SuiteProblem::from(error);
             problem.title = problem.title.replacen('`', "`--", 1);

@@ -6,7 +6,6 @@ mod faults;
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric;
 use tribunal_nemesis::schedule::{OwnFaults, StepAction};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{NodeId, OperationKind, gates, options};
 use tribunal_targets::custom::command::template::stray_variable;
 use tribunal_workloads::WorkloadContext;
@@ -77,7 +76,7 @@ impl<'a> Resolver<'a> {
         });
         let full =
             given.map(|(field, given)| ((*field).to_owned(), expand::full(field, given.value)));
-        let mut fields = Json::Object(full.collect_compact());
+        let mut fields = Json::Object(full.collect());
         loop {
             let problem = match options::decode::<Plan>(&fields) {
                 Ok(plan) => return plan,

@@ -5,7 +5,6 @@
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 
 use super::Catalogue;
 use super::expand::FIELDS;
@@ -37,7 +36,7 @@ pub fn schema(catalogue: &Catalogue) -> Json {
         )
     });
     let about = "several values for some fields; stands for all combinations";
-    let matrix = object(lists.collect_compact(), about);
+    let matrix = object(lists.collect(), about);
     let mut run = fields;
     run.insert("matrix".into(), matrix);
     suite["properties"]["defaults"] = json!({
@@ -58,7 +57,7 @@ fn add_names(definitions: &mut Json, catalogue: &Catalogue) {
     let faults: Vec<&str> = catalogue.faults.iter().map(|fault| fault.name).collect();
     let all = catalogue.workloads.iter().flat_map(|load| &load.anomalies);
     let mut anomalies: Vec<&str> = all.copied().collect();
-    anomalies.sort_compact();
+    anomalies.sort_unstable();
     anomalies.dedup();
     definitions["TargetPlan"]["properties"]["type"]["enum"] = json!(targets);
     definitions["WorkloadPlan"]["properties"]["type"]["enum"] = json!(workloads);

@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use serde::Serialize;
 use serde_json::Value as Json;
 use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepAction};
-use tribunal_results::compact::CompactSort as _;
 
 use super::plan::Plan;
 
@@ -79,7 +78,7 @@ fn ordered(value: &Json) -> Vec<(String, Json)> {
     };
     let fields = map.iter().filter(says);
     let mut fields: Vec<(String, Json)> = fields.map(|(k, v)| (k.clone(), v.clone())).collect();
-    fields.sort_compact_by_key(|(key, _)| place(key).unwrap_or(usize::MAX));
+    fields.sort_by_key(|(key, _)| place(key).unwrap_or(usize::MAX));
     fields
 }
 

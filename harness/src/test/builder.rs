@@ -9,7 +9,6 @@ use serde_json::{Map, Value as Json, json};
 use tokio::sync::watch;
 use tribunal_checkers::Checker;
 use tribunal_nemesis::Fault;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_targets::{Target, program};
 use tribunal_workloads::Workload;
 
@@ -204,7 +203,7 @@ impl Test {
         let floor = floor
             .into_iter()
             .map(|(name, least)| (name.to_owned(), least.into()));
-        self.set("evidence", Json::Object(floor.collect_compact()))
+        self.set("evidence", Json::Object(floor.collect()))
     }
 
     /// Sets any other field of a run, with the value that it would have in a suite.

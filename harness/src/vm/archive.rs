@@ -6,7 +6,6 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use cpio::newc::{Builder, Reader, trailer};
-use tribunal_results::compact::CompactSort as _;
 
 /// The bits of a mode for the type of a file, and their values.
 const TYPE: u32 = 0o170_000;
@@ -104,7 +103,7 @@ pub(crate) fn pack(
         let entries = fs::read_dir(directory.join(&folder))?;
         let names = entries.map(|entry| Ok(folder.join(entry?.file_name())));
         let mut names: Vec<PathBuf> = names.collect::<io::Result<_>>()?;
-        names.sort_compact();
+        names.sort();
         for name in names.into_iter().filter(|name| !is_left_out(name)) {
             let path = directory.join(&name);
             archive.add(&name.to_string_lossy(), &path)?;

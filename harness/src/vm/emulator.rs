@@ -9,7 +9,6 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_targets::program;
 
 use super::console::Console;
@@ -185,7 +184,7 @@ fn parse_types(help: &str) -> BTreeMap<String, Option<String>> {
         let alias = alias.and_then(|(_, rest)| rest.split_once(')'));
         Some((name.to_owned(), alias.map(|(name, _)| name.to_owned())))
     };
-    help.lines().filter_map(parse).collect_compact()
+    help.lines().filter_map(parse).collect()
 }
 
 impl MachineSpec<'_> {

@@ -19,7 +19,6 @@ use nix::sys::termios::{self, LocalFlags, SetArg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, fork};
 use tribunal_nemesis::fabric::switch;
-use tribunal_results::compact::CompactSort as _;
 
 use super::image::{self, WorkEnvironment};
 use super::work::{self, GuestWork};
@@ -108,7 +107,7 @@ fn load_modules(fits: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let entries = fs::read_dir(image::MODULES)?;
     let paths = entries.map(|entry| Ok(entry?.path()));
     let mut paths: Vec<PathBuf> = paths.collect::<io::Result<_>>()?;
-    paths.sort_compact();
+    paths.sort();
     for path in paths.iter().filter(|path| fits(&path.to_string_lossy())) {
         finit_module(File::open(path)?, c"", ModuleInitFlags::empty())
             .with_context(|| format!("cannot load {}", path.display()))?;

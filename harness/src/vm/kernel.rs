@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
-use tribunal_results::compact::CompactSort as _;
 
 use crate::program::cache::{self, CacheAddition};
 
@@ -89,7 +88,7 @@ impl Kernel {
         let version = fs::read_to_string(folder.join(READY)).ok()?;
         let files = fs::read_dir(folder.join("modules")).ok()?.flatten();
         let mut modules: Vec<PathBuf> = files.map(|entry| entry.path()).collect();
-        modules.sort_compact();
+        modules.sort();
         let path = folder.join(KERNEL);
         Some(Self {
             path,

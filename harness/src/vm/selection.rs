@@ -11,7 +11,6 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::compact::CompactCollect as _;
 
 use super::image::ImageFiles;
 use crate::program::cache;
@@ -80,9 +79,7 @@ impl FileSelection {
             .iter()
             .chain(&lookups.programs)
             .filter(|path| path.exists());
-        let folders: BTreeSet<PathBuf> = folders
-            .filter_map(|path| own_folder(path))
-            .collect_compact();
+        let folders: BTreeSet<PathBuf> = folders.filter_map(|path| own_folder(path)).collect();
         let is_near = |path: &Path| path.ancestors().any(|above| folders.contains(above));
         let is_free = |path: &Path| personal(path).is_none() || is_near(path);
         let (mut chosen, mut withheld) = (BTreeSet::new(), BTreeSet::new());
@@ -141,7 +138,7 @@ impl FileSelection {
     pub(crate) fn missing(&self, inside: &FileLookups) -> BTreeSet<PathBuf> {
         let unknown = inside.files.difference(&self.lookups.files);
         let missing = unknown.filter(|path| is_here(path) && !self.files.has(&real(path)));
-        missing.cloned().collect_compact()
+        missing.cloned().collect()
     }
 
     /// Adds the files that were looked up in the machine.
@@ -179,12 +176,12 @@ pub(crate) fn real(path: &Path) -> PathBuf {
 /// All files of the packages that these belong to, or else of the same library.
 fn companions(chosen: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let files = chosen.iter().filter(|path| !path.is_dir());
-    let files: BTreeSet<PathBuf> = files.map(|path| real(path)).collect_compact();
+    let files: BTreeSet<PathBuf> = files.map(|path| real(path)).collect();
     let mut found = packaged(&files);
     let folders: BTreeSet<&Path> = files
         .difference(&found)
         .filter_map(|path| path.parent())
-        .collect_compact();
+        .collect();
     let siblings: Vec<PathBuf> = folders.into_iter().flat_map(library).collect();
     found.extend(siblings);
     let is_wanted = |path: &PathBuf| {
@@ -266,9 +263,7 @@ fn packaged(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
         .lines()
         .filter(|line| !line.starts_with("diversion "));
     let owners = owners.filter_map(|line| line.split_once(": "));
-    let packages: BTreeSet<&str> = owners
-        .flat_map(|(names, _)| names.split(", "))
-        .collect_compact();
+    let packages: BTreeSet<&str> = owners.flat_map(|(names, _)| names.split(", ")).collect();
     if packages.is_empty() {
         return BTreeSet::new();
     }
@@ -281,7 +276,7 @@ fn packaged(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
         let share = path.strip_prefix("/usr/share").unwrap_or(Path::new(""));
         !FOR_PEOPLE.iter().any(|part| share.starts_with(part))
     };
-    paths.filter(is_used).map(real).collect_compact()
+    paths.filter(is_used).map(real).collect()
 }
 
 /// The output of a command, even if it failed for some of its arguments.

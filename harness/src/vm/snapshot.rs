@@ -7,7 +7,6 @@ use std::time::SystemTime;
 
 use anyhow::ensure;
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactSort as _;
 
 use super::console::Console;
 use super::emulator::{Emulator, IcountShift, MachineSpec, QmpConnection, machine_type, settings};
@@ -380,7 +379,7 @@ fn forget_old(cache: &Path) {
         .flatten()
         .filter_map(|entry| about(entry.path()))
         .collect();
-    all.sort_compact();
+    all.sort();
     let (mut bytes, mut forks) = (0, 0);
     for (nth, (_, path, is_fork)) in all.iter().rev().enumerate() {
         bytes += allocated(path);

@@ -9,7 +9,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tribunal_results::NodeId;
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _, boxed};
 use tribunal_targets::Router;
 
 use super::links::fate::CorruptionContext;
@@ -71,7 +70,7 @@ impl LinkFactory {
         mut nodes: Vec<NodeId>,
         seed: u64,
     ) -> std::io::Result<Self> {
-        nodes.sort_compact();
+        nodes.sort();
         nodes.dedup();
         Ok(Self {
             options,
@@ -225,9 +224,9 @@ impl Fabric {
                 let pair = (spec.from, spec.to);
                 addresses.entry(pair).or_insert(listener.local_addr()?);
             }
-            servers.push(tokio::spawn(boxed(
+            servers.push(tokio::spawn(
                 Arc::new(door).serve(listener, stop.subscribe()),
-            )));
+            ));
         }
         Ok(Arc::new(Self {
             addresses,
@@ -262,7 +261,7 @@ impl Fabric {
                 let link = Arc::new(maker.link(from, to));
                 ((Arc::clone(from), Arc::clone(to)), link)
             })
-            .collect_compact();
+            .collect();
         let switch = switch::Switch::start(private, nodes, |from, to| {
             let name = |end: Option<&NodeId>| Arc::clone(end.unwrap_or(clients));
             links.get(&(name(from), name(to))).cloned()
@@ -272,7 +271,7 @@ impl Fabric {
             Some(((Arc::clone(from), Arc::clone(to)), home.listen))
         };
         Ok(Arc::new(Self {
-            addresses: links.keys().filter_map(address).collect_compact(),
+            addresses: links.keys().filter_map(address).collect(),
             links,
             // Packets are not read as lines.
             is_framed: false,

@@ -35,7 +35,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::{OptionError, decode};
 
 use crate::fault::{Fault, LIMIT};
@@ -128,7 +127,7 @@ pub async fn heal_all(field: &FaultContext) -> Vec<String> {
         .filter_map(|(node, answer)| Some(format!("cannot heal {node}: {}", answer.err()?)))
         .collect();
     let tokens = field.tasks.debts().into_iter().map(|debt| debt.token);
-    let tokens: std::collections::BTreeSet<u64> = tokens.collect_compact();
+    let tokens: std::collections::BTreeSet<u64> = tokens.collect();
     for token in tokens {
         problems.extend(field.pay(token).await);
     }

@@ -26,7 +26,6 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
-use tribunal_results::compact::{CompactSort as _, boxed};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::{MemberChange, Pending, Status};
 
@@ -358,13 +357,13 @@ async fn ask_within(field: &FaultContext, within: Duration) -> (ClusterRoles, bo
     let following = |node: &NodeId| followers.get(node).copied().unwrap_or_default();
     roles
         .leaders
-        .sort_compact_by_key(|node| std::cmp::Reverse(following(node)));
+        .sort_by_key(|node| std::cmp::Reverse(following(node)));
     roles.members = roles.leaders.iter().find_map(|node| members.remove(node));
     let inside = field.clients.inside();
     roles
         .holders
         .extend(inside.into_iter().filter_map(|held| held.node));
-    roles.holders.sort_compact();
+    roles.holders.sort();
     roles.holders.dedup();
     (roles, is_complete)
 }
@@ -394,13 +393,13 @@ impl FaultTasks {
         W: Future<Output = Result<(), String>> + Send,
     {
         let (stop, mut stopped) = oneshot::channel();
-        let count = tokio::spawn(boxed(async move {
+        let count = tokio::spawn(async move {
             let mut count = 0;
             while stopped.try_recv() == Err(TryRecvError::Empty) && work().await.is_ok() {
                 count += 1;
             }
             count
-        }));
+        });
         let task = FaultTask { stop, count };
         locked(&self.0).tasks.insert(node.clone(), task);
     }

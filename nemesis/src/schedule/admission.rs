@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tribunal_results::NodeId;
-use tribunal_results::compact::CompactCollect as _;
 
 use crate::fault::{Fault, Injection};
 use crate::faults::aim;
@@ -68,10 +67,7 @@ impl FaultClaim {
                 injection.nodes.clone()
             },
             links: injection.links.clone(),
-            disabled: fault
-                .disables(injection, field)
-                .into_iter()
-                .collect_compact(),
+            disabled: fault.disables(injection, field).into_iter().collect(),
         }
     }
 

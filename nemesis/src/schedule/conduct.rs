@@ -10,7 +10,6 @@ use serde_json::{Value as Json, json};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tribunal_results::compact::boxed;
 use tribunal_results::{FaultEvent, FaultPhase};
 
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
@@ -44,11 +43,7 @@ pub async fn conduct(
     let conductor = Arc::new(NemesisRunner::new(plan, field, seed, report, cues));
     let mut parts = JoinSet::new();
     for step in 0..plan.schedule.len() {
-        parts.spawn(boxed(Arc::clone(&conductor).step(
-            step,
-            changes.clone(),
-            stop.clone(),
-        )));
+        parts.spawn(Arc::clone(&conductor).step(step, changes.clone(), stop.clone()));
     }
     let mut mix = Arc::new(FaultMix::new(plan.clone(), seed));
     loop {
@@ -58,11 +53,7 @@ pub async fn conduct(
         };
         for _ in 0..at_once {
             let mix = Arc::clone(&mix);
-            parts.spawn(boxed(Arc::clone(&conductor).draw(
-                mix,
-                changes.clone(),
-                stop.clone(),
-            )));
+            parts.spawn(Arc::clone(&conductor).draw(mix, changes.clone(), stop.clone()));
         }
         if !parts_end(&mut parts, &mut changes).await {
             return;
@@ -411,7 +402,7 @@ pub(super) async fn guard<T: Send + 'static>(
     what: &str,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, String> {
-    let mut task = tokio::spawn(boxed(work));
+    let mut task = tokio::spawn(work);
     match timeout(LIMIT, &mut task).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(e)) if e.is_panic() => {

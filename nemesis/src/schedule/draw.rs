@@ -7,7 +7,6 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 use tokio::time::{Instant, sleep_until};
-use tribunal_results::compact::CompactSort as _;
 
 use super::NemesisPlan;
 use crate::chance::stream;
@@ -151,7 +150,7 @@ fn turns(plan: &NemesisPlan, entries: &[Arc<MixedFault>], seed: u64, round: u64)
             }
         })
         .collect();
-    turns.sort_compact_by_key(|turn| turn.place);
+    turns.sort_by_key(|turn| turn.place);
     turns
 }
 

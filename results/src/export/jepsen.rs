@@ -8,7 +8,6 @@ use std::io::Write;
 
 use super::words::{self, JepsenDialect, KeywordStyle};
 use super::{ExportError, ExportEvent, ExportEvents, ExportFormat};
-use crate::compact::CompactSort as _;
 use crate::history::event::EventType;
 use crate::import::edn::EdnValue;
 use crate::import::entry::NEW_CLIENTS;
@@ -246,7 +245,7 @@ fn is_same(a: &Outcome, b: &Outcome) -> bool {
         (Outcome::Ok(Answer::Balances(a)), Outcome::Ok(Answer::Balances(b))) => {
             let sorted = |accounts: &[_]| {
                 let mut accounts = accounts.to_vec();
-                accounts.sort_compact();
+                accounts.sort();
                 accounts
             };
             sorted(a) == sorted(b)

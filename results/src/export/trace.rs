@@ -10,7 +10,6 @@ use std::io::Write;
 use serde_json::{Value as Json, json};
 
 use super::{ExportError, ExportFormat, ExportedHistory};
-use crate::compact::CompactCollect as _;
 use crate::{Call, FaultSpan, Nanos, Outcome};
 
 pub(super) static FORMAT: ExportFormat = ExportFormat {
@@ -81,7 +80,7 @@ fn clients(
     };
     writer.name(CLIENTS, None, "clients")?;
     let calls = exported.history.calls();
-    let rows: BTreeSet<u64> = calls.iter().map(row).collect_compact();
+    let rows: BTreeSet<u64> = calls.iter().map(row).collect();
     for tid in rows {
         writer.name(CLIENTS, Some(tid), &format!("p{tid}"))?;
     }

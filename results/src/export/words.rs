@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 
-use crate::compact::CompactCollect as _;
 use crate::import::edn::{EdnForm, EdnValue};
 use crate::import::{ImportedObjectKind, is_word};
 use crate::{Answer, MicroOp, Operation, ReadObservation, Reason, Scalar, TableRow};
@@ -99,7 +98,7 @@ impl KeywordStyle {
 
     fn map(self, fields: [(&str, EdnValue); 3]) -> EdnValue {
         let fields = fields.map(|(name, value)| (self.word(name), EdnForm::nowhere(value)));
-        EdnValue::Map(fields.into_iter().collect_compact())
+        EdnValue::Map(fields.into_iter().collect())
     }
 }
 
@@ -205,7 +204,7 @@ pub(super) fn answered(dialect: JepsenDialect, operation: &Operation, answer: &A
                 let balance = balance.map_or(EdnValue::Nil, EdnValue::Int);
                 (style.name(name), EdnForm::nowhere(balance))
             };
-            EdnValue::Map(accounts.iter().map(account).collect_compact())
+            EdnValue::Map(accounts.iter().map(account).collect())
         }
     };
     keyed(dialect, operation, value)
@@ -257,7 +256,7 @@ fn row(style: KeywordStyle, row: TableRow) -> EdnValue {
     let timestamp = i64::try_from(row.timestamp).unwrap_or(i64::MAX);
     let fields = [("val", row.value), ("sts", timestamp)];
     let field = |(name, n)| (style.word(name), EdnForm::nowhere(EdnValue::Int(n)));
-    EdnValue::Map(fields.into_iter().map(field).collect_compact())
+    EdnValue::Map(fields.into_iter().map(field).collect())
 }
 
 /// Writes a text in quotes. Control characters are escaped, since they could move a terminal's cursor.

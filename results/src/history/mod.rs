@@ -16,7 +16,6 @@ pub mod message;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
-use crate::compact::CompactCollect as _;
 use crate::history::event::HistoryEvent;
 use crate::history::fault::{
     FaultEvent, FaultPhase, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered,
@@ -276,7 +275,7 @@ impl History {
     /// The keys of all single operations, which transactions are not.
     pub fn keys(&self) -> BTreeSet<&Scalar> {
         let keys = self.calls.iter().filter_map(|call| call.operation.key());
-        keys.collect_compact()
+        keys.collect()
     }
 
     /// A history for each key of a single operation. Each has all events of the nemesis.

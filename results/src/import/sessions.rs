@@ -11,7 +11,6 @@
 use rustc_hash::FxHashSet;
 
 use super::{EventPositions, FileLocation, ImportedHistory};
-use crate::compact::CompactSort as _;
 use crate::history::HistoryBuilder;
 use crate::history::event::{EventBody, HistoryEvent, Process};
 use crate::{
@@ -116,7 +115,7 @@ const fn is_zero(step: &MicroOp) -> bool {
 /// Removes the writes of 0 that change nothing, and the transactions that contain nothing else.
 fn remove_initial_writes(sessions: &mut [Vec<ImportedTransaction>]) {
     let mut all: Vec<&mut ImportedTransaction> = sessions.iter_mut().flatten().collect();
-    all.sort_by_number(|transaction| transaction.at.1);
+    all.sort_by_key(|transaction| transaction.at.1);
     let mut has_begun = false;
     for transaction in all {
         let committed = transaction.committed;

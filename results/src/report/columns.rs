@@ -21,7 +21,6 @@ use super::text::clip;
 use super::window::{TimelineOperation, lane_count};
 use super::{ReportError, RunReport};
 use crate::assertion::AssertionLine;
-use crate::compact::CompactSort as _;
 use crate::history::fault::{FaultSpan, LeaderEvent, MachineStall, NodeEvent};
 use crate::history::journal::index::NameInterner;
 use crate::{Anomaly, Call, Nanos, OperationKind, Verdict};
@@ -164,7 +163,7 @@ fn chosen<'a>(report: &RunReport<'a>, spans: &[FaultSpan], max: usize) -> Vec<&'
         let room = max - kept.len();
         kept.extend(evenly(tier, room));
     }
-    kept.sort_by_number(|call| call.invoked.index);
+    kept.sort_by_key(|call| call.invoked.index);
     kept
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::compact::CompactCollect as _;
 use crate::{Anomaly, Call, History, Nanos, NodeId, NodeState, RunVerdict};
 
 /// A pattern needs at least this many contradictions.
@@ -100,7 +99,7 @@ fn restart(last: &[&Call], history: &History) -> Option<String> {
         let gap = |call: &Call| latest(call).map(|restart| call.invoked.time - restart);
         let gaps: Option<Vec<Nanos>> = last.iter().map(|call| gap(call)).collect();
         let longest = gaps?.into_iter().max().filter(|gap| *gap <= SHORTLY)?;
-        let different: BTreeSet<_> = last.iter().map(|call| latest(call)).collect_compact();
+        let different: BTreeSet<_> = last.iter().map(|call| latest(call)).collect();
         let calls = history.calls().iter();
         let as_soon = calls.filter(|call| gap(call).is_some_and(|gap| gap <= longest));
         let is_striking = is_striking(different.len(), as_soon.count(), history.calls().len());

@@ -8,7 +8,6 @@
 use rustc_hash::FxHashMap;
 
 use super::text::clip;
-use crate::compact::CompactSort as _;
 use crate::history::message::{MessageAction, MessageEvent, MessageJournal};
 use crate::{Anomaly, Call, Nanos};
 
@@ -152,7 +151,7 @@ pub(super) fn of<'a>(
         passages.sort_by_cached_key(close);
         passages.truncate(PASSAGES_MAX);
     }
-    passages.sort_compact_by_key(|passage| (passage.sent, passage.message, passage.to));
+    passages.sort_by_key(|passage| (passage.sent, passage.message, passage.to));
     Some(AnomalyMessages { passages, left_out })
 }
 
@@ -166,7 +165,7 @@ pub(super) fn all(messages: &MessageJournal) -> Vec<MessageTransmission<'_>> {
         until: Nanos::MAX,
         late: seen.late(),
     });
-    passages.sort_compact_by_key(|passage| (passage.sent, passage.message, passage.to));
+    passages.sort_by_key(|passage| (passage.sent, passage.message, passage.to));
     passages
 }
 
@@ -203,10 +202,10 @@ impl<'a> JournalExcerpt<'a> {
             }
         }
         for events in &mut seen.nodes {
-            events.sort_compact_by_key(|event| event.step);
+            events.sort_by_key(|event| event.step);
         }
         for receives in seen.receives.values_mut() {
-            receives.sort_compact_by_key(|event| event.time);
+            receives.sort_by_key(|event| event.time);
         }
         seen
     }

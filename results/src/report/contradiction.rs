@@ -17,7 +17,6 @@ use super::scale::{
 };
 use super::text::{clip, instant};
 use super::totals::{self, TotalCurve};
-use crate::compact::CompactSort as _;
 use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, Outcome, Scalar, Verdict};
 
 const CALLS_MAX: usize = 40;
@@ -206,7 +205,7 @@ fn strip(
     let drawn = |most: usize| {
         let mut around: Vec<&Call> = near.iter().take(most).copied().collect();
         around.extend(&calls);
-        around.sort_compact_by_key(|call| call.invoked);
+        around.sort_by_key(|call| call.invoked);
         let marks = DrawingMarks {
             culprit: None,
             framed: &anomaly.calls,
@@ -244,7 +243,7 @@ pub(super) fn calls_of<'a>(report: &RunReport<'a>, anomaly: &Anomaly) -> Vec<&'a
         .take(CALLS_MAX)
         .filter_map(|&index| report.history.call_at(index))
         .collect();
-    calls.sort_compact_by_key(|call| call.invoked);
+    calls.sort_by_key(|call| call.invoked);
     calls.dedup_by_key(|call| call.invoked.index);
     calls
 }
@@ -284,7 +283,7 @@ fn draw(
     let mut lanes = lanes(calls, marks, layout);
     let start = |call: &Call| held_by(call).map_or(call.invoked.time, |(from, _)| from);
     for lane in &mut lanes {
-        lane.sort_compact_by_key(|(call, _)| start(call));
+        lane.sort_by_key(|(call, _)| start(call));
     }
     let labels: Vec<LabelSpace> = lanes.iter().flat_map(|lane| spaces(lane, start)).collect();
     let scale = TimeAxis::with_room(times.collect(), layout.lanes, &labels);
@@ -367,7 +366,7 @@ fn lanes<'a>(
     let mut lanes: Vec<Vec<LabelledCall<'a>>> = processes.into_iter().map(lane).collect();
     if culprit.is_none() {
         let is_framed = |call: &Call| marks.framed.contains(&call.invoked.index);
-        lanes.sort_compact_by_key(|lane| !lane.iter().any(|(call, _)| is_framed(call)));
+        lanes.sort_by_key(|lane| !lane.iter().any(|(call, _)| is_framed(call)));
     }
     lanes
 }

@@ -6,7 +6,6 @@
 
 use super::scale::{fitting, text_width};
 use super::text::instant;
-use crate::compact::CompactSort as _;
 use crate::verdict::cycle::{DependencyEdge, Kind};
 use crate::{Answer, Call, History, MicroOp, Operation, Outcome, ReadObservation, Scalar};
 
@@ -118,7 +117,7 @@ fn steps(call: &Call, keys: &[&Scalar], room: f64) -> Vec<String> {
     let mut places: Vec<usize> = (0..micros.len()).collect();
     if micros.len() > STEPS_MAX {
         let matters = |at: &usize| micros.get(*at).is_some_and(|m| keys.contains(&m.key()));
-        places.sort_compact_by_key(|at| !matters(at));
+        places.sort_by_key(|at| !matters(at));
         places.truncate(STEPS_MAX - 1);
         places.sort_unstable();
     }

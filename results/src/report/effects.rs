@@ -1,6 +1,5 @@
 //! The effect of each fault on clients: rate, latency and errors, and the time to recover.
 
-use crate::compact::CompactSort as _;
 use crate::statistics::percentile;
 use crate::{FaultSpan, History, Nanos, Outcome};
 
@@ -56,7 +55,7 @@ pub(super) fn of(history: &History, spans: &[FaultSpan]) -> Vec<FaultEffect> {
             Some((completed.time, took, ok))
         })
         .collect();
-    ended.sort_by_number(|(time, ..)| *time);
+    ended.sort_unstable_by_key(|(time, ..)| *time);
     let ok: Vec<Nanos> = ended.iter().filter(|e| e.2).map(|e| e.0).collect();
     let mut work = WORK_MAX;
     let done = spans

@@ -6,7 +6,6 @@ use super::scale::{AxisTick, TimeAxis, as_pixels, text_width, ticks};
 use super::text::clip;
 use super::{RunReport, contradiction};
 use crate::Call;
-use crate::compact::CompactSort as _;
 use crate::history::message::MessageJournal;
 
 /// The most contradictions whose messages are drawn.
@@ -97,7 +96,7 @@ impl NodeLanes {
         let places = cone.passages.iter().flat_map(|p| [Some(p.from), p.to]);
         let seeds = seeds.iter().map(|seed| seed.node);
         let mut nodes: Vec<u32> = places.flatten().chain(seeds).collect();
-        nodes.sort_compact();
+        nodes.sort_unstable();
         nodes.dedup();
         Self { nodes, top }
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use super::RunReport;
 use super::contradiction::AnomalyDrawing;
 use super::text::{clip, instant};
-use crate::compact::CompactSort as _;
 use crate::history::EventStamp;
 use crate::{Anomaly, Call, Operation, Outcome, Scalar};
 
@@ -72,7 +71,7 @@ pub(super) fn nearest<'a>(
         near.select_nth_unstable_by_key(most, distance);
         near.truncate(most);
     }
-    near.sort_compact_by_key(distance);
+    near.sort_by_key(distance);
     near
 }
 

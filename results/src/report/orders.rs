@@ -1,7 +1,6 @@
 //! Explains why no order of an anomaly's calls explains their answers.
 
 use super::text::{clip, duration};
-use crate::compact::CompactSort as _;
 use crate::verdict::refuted::RefutedOrder;
 use crate::{Call, History};
 
@@ -46,7 +45,7 @@ pub(super) fn of(history: &History, refuted: &[RefutedOrder]) -> Option<OrdersDe
     }
     let culprit = refuted.first()?.calls.last();
     let is_one = refuted.iter().all(|order| order.calls.last() == culprit);
-    calls.sort_compact_by_key(|call| call.invoked);
+    calls.sort_by_key(|call| call.invoked);
     calls.dedup_by_key(|call| call.invoked);
     Some(OrdersDescription {
         fixed: fixed(&calls),

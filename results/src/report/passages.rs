@@ -9,7 +9,6 @@ use super::columns::{self, NODE_MAX, TEXT_MAX};
 use super::cone::{self, MessageTransmission};
 use super::text::clip;
 use crate::Nanos;
-use crate::compact::CompactSort as _;
 use crate::history::journal::index::NameInterner;
 
 const PASSAGES_MAX: usize = 50_000;
@@ -45,9 +44,9 @@ pub(super) fn of<'a>(report: &RunReport<'a>) -> Option<TransmissionColumns<'a>> 
         let middle = first.map_or(0, |(verdict, told)| {
             columns::span_of(report, verdict, told).0
         });
-        all.sort_compact_by_key(|passage| passage.sent.abs_diff(middle));
+        all.sort_by_key(|passage| passage.sent.abs_diff(middle));
         all.truncate(PASSAGES_MAX);
-        all.sort_compact_by_key(|passage| (passage.sent, passage.message, passage.to));
+        all.sort_by_key(|passage| (passage.sent, passage.message, passage.to));
         only = all.first().zip(all.last()).map(|(a, b)| (a.sent, b.sent));
     }
     let mut texts = NameInterner::default();

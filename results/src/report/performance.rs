@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use super::ReportError;
 use super::text::{count, duration};
-use crate::compact::CompactCollect as _;
 use crate::statistics::percentile;
 use crate::verdict::OutcomeCounts;
 use crate::{Call, History, Nanos, Outcome};
@@ -82,7 +81,7 @@ pub(super) fn over_time(history: &History) -> PerformanceSeries {
     let kinds = kinds.map(|(kind, calls)| (kind, kind_series(&calls, width)));
     PerformanceSeries {
         width,
-        kinds: kinds.collect_compact(),
+        kinds: kinds.collect(),
     }
 }
 

@@ -6,7 +6,6 @@ use super::ReportError;
 use super::html::STYLE;
 use super::markdown::cell;
 use super::text::{count, counted, percent};
-use crate::compact::CompactSort as _;
 use crate::statistics::proof::{
     ControlResult, Detection, MeasuredRate, ProofReport, UnexpectedTrial,
 };
@@ -164,7 +163,7 @@ pub fn markdown(proof: &ProofReport) -> String {
 pub fn detection_row(proof: &ProofReport, detection: &Detection) -> DetectionRow {
     let seconds = |s: Option<f64>| s.map_or_else(|| "–".to_owned(), |s| format!("{s:.2} s"));
     let mut anomalies: Vec<(&String, &u64)> = detection.anomalies.iter().collect();
-    anomalies.sort_compact_by_key(|(_, n)| std::cmp::Reverse(**n));
+    anomalies.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
     let anomalies = anomalies.iter().map(|(name, n)| format!("{name} ({n})"));
     DetectionRow {
         target: detection.target.clone(),

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::compact::CompactCollect as _;
 use crate::operation::Reason;
 use crate::verdict::gates::GateOutcome;
 use crate::verdict::proof::{Proof, ProvenAnomaly};
@@ -129,7 +128,7 @@ impl Verdict {
             .map(|a| a.sentence.clone())
             .unwrap_or_default();
         let total = total.max(anomalies.len() as u64);
-        let all: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect_compact();
+        let all: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
         let known = anomalies.len() > ANOMALIES_LISTED_MAX && anomalies.len() as u64 == total;
         let mut met: BTreeSet<String> = BTreeSet::new();
         let (mut listed, same): (Vec<_>, Vec<_>) =
@@ -152,7 +151,7 @@ impl Verdict {
         }
         let names: BTreeSet<String> = (self.names().chain(other.names()))
             .map(str::to_owned)
-            .collect_compact();
+            .collect();
         let are_complete = self.names_are_complete() && other.names_are_complete();
         self.anomalies_total += other.anomalies_total;
         if are_complete {

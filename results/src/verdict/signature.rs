@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::compact::CompactCollect as _;
 use crate::run::RunInfo;
 use crate::{Anomaly, ResultClass, RunVerdict};
 
@@ -58,7 +57,7 @@ impl Signature {
             };
             named.into_iter().map(|name| one(&verdict.checker, &name))
         });
-        let mut all: BTreeSet<Self> = found.collect_compact();
+        let mut all: BTreeSet<Self> = found.collect();
         if verdict.reason == MISSING {
             all.insert(one(NO_CHECKER, MISSING));
         }

@@ -13,7 +13,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
-use tribunal_results::compact::boxed;
 
 use super::stderr::note;
 use super::wire::{LineReader, Message, MessageBody, NextLine, WireError};
@@ -55,7 +54,7 @@ pub(super) async fn listen(listener: TcpListener, inbox: mpsc::Sender<SocketEven
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
                     next += 1;
-                    connections.spawn(boxed(serve(stream, next, inbox.clone())));
+                    connections.spawn(serve(stream, next, inbox.clone()));
                 }
                 Ok(_) => note("too many connections: one more was closed"),
                 Err(e) => {

@@ -16,7 +16,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tribunal_results::NodeId;
-use tribunal_results::compact::boxed;
 use tribunal_results::options::OptionError;
 
 use super::machine::{Input, Machine, Nanos, Outbox};
@@ -102,9 +101,9 @@ pub async fn run(
     let (inbox, events) = mpsc::channel(INBOX_MAX);
     let mut sockets = JoinSet::new();
     for (peer, address) in &spec.peers {
-        sockets.spawn(boxed(network::dial(peer.clone(), *address, inbox.clone())));
+        sockets.spawn(network::dial(peer.clone(), *address, inbox.clone()));
     }
-    sockets.spawn(boxed(network::listen(listener, inbox)));
+    sockets.spawn(network::listen(listener, inbox));
 
     let event_loop = EventLoop {
         routes: Routes::new(spec.id.clone(), spec.peers.iter().map(|(id, _)| id.clone())),

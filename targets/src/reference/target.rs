@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
@@ -203,7 +202,7 @@ pub(super) fn different<'de, D: Deserializer<'de>>(
 ) -> Result<Option<Vec<NodeId>>, D::Error> {
     let members = Option::<Vec<NodeId>>::deserialize(members)?;
     let all = members.as_deref().unwrap_or_default();
-    let different: BTreeSet<&NodeId> = all.iter().collect_compact();
+    let different: BTreeSet<&NodeId> = all.iter().collect();
     if different.len() < all.len() || members.as_ref().is_some_and(Vec::is_empty) {
         let text = "must name at least one node, and none twice";
         return Err(D::Error::custom(text));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::Value as Json;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{Call, History, Scalar};
 
@@ -207,7 +206,7 @@ impl<'a> Topic<'a> {
         let acknowledged =
             acknowledged.filter_map(|(text, sent)| Some((sent.offset?, text.clone(), sent.call)));
         let mut all: Vec<_> = acknowledged.chain(polled).collect();
-        all.sort_by_number(|(_, _, call)| call.invoked.index);
+        all.sort_by_key(|(_, _, call)| call.invoked.index);
         let mut at: FxHashMap<u64, (String, &Call)> = FxHashMap::default();
         let mut of: FxHashMap<String, (u64, &Call)> = FxHashMap::default();
         let mut told = FxHashSet::default();
@@ -242,7 +241,7 @@ impl<'a> Topic<'a> {
             .values()
             .filter_map(|sent| Some((sent.offset?, sent.call)))
             .collect();
-        sent.sort_by_number(|(_, call)| call.invoked.index);
+        sent.sort_by_key(|(_, call)| call.invoked.index);
         let mut last: FxHashMap<u64, (u64, &Call)> = FxHashMap::default();
         for (offset, call) in sent {
             let before = last.insert(call.process, (offset, call));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 use serde::Deserialize;
 use serde_json::Value as Json;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Answer, Call, History, Operation, Outcome, Scalar};
 
 pub(super) type OffsetMessage = (u64, Json);
@@ -55,7 +54,7 @@ fn read<T: for<'de> Deserialize<'de>>(json: &Json) -> Option<T> {
 fn known(offsets: OffsetsByLog) -> BTreeMap<Scalar, u64> {
     let known = |(key, offset): (Scalar, Option<i64>)| Some((key, u64::try_from(offset?).ok()?));
     let offsets = offsets.offsets.into_iter().flatten();
-    offsets.filter_map(known).collect_compact()
+    offsets.filter_map(known).collect()
 }
 
 impl LogOperation {

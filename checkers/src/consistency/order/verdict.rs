@@ -1,6 +1,5 @@
 //! From what a model's rule found to the verdict of its checker.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{RunRecord, Scalar, Verdict};
 
@@ -124,7 +123,7 @@ pub(crate) fn invalid(name: &str, found: BadPatterns<'_>) -> Verdict {
         .map(|(key, contradiction)| contradiction.about(key.as_ref()))
         .collect();
     // The clearest first: few calls, then early ones.
-    anomalies.sort_compact_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
+    anomalies.sort_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
     Verdict::invalid(name, anomalies, found.total)
 }
 

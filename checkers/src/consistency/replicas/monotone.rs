@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly};
 use tribunal_results::{Call, Operation, Scalar};
 
@@ -53,7 +52,7 @@ fn first_back<'a>(
     reads: &[(&'a Call, &ReplicaObservation<'a>)],
 ) -> Option<ProvenAnomaly> {
     let mut ended = reads.to_vec();
-    ended.sort_compact_by_key(|(call, _)| call.returned());
+    ended.sort_by_key(|(call, _)| call.returned());
     let mut ended = ended.into_iter().peekable();
     let mut shown = NodeObservations::default();
     for (call, state) in reads {

@@ -10,7 +10,6 @@
 //! for.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Call, EventStamp, Nanos, Scalar};
 
 use super::{ReplicaObservation, ReplicatedObject, put, taken};
@@ -241,7 +240,7 @@ pub(crate) fn of_elements<'a>(
         .iter()
         .filter_map(|version| Some((put(version.update)?, version.update, version.effect?)))
         .collect();
-    effects.sort_compact_by_key(|(_, _, effect)| effect.by);
+    effects.sort_by_key(|(_, _, effect)| effect.by);
     let mut staleness = ObjectStaleness::default();
     for (read, state) in &object.reads {
         let mut shown = state.elements().to_vec();

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 use serde_json::{Value as Json, json};
 use tribunal_results::Nanos;
-use tribunal_results::compact::CompactCollect as _;
 
 use super::stale::UpdateVersions;
 use super::{ReplicaObservation, ReplicatedObject};
@@ -65,7 +64,7 @@ impl<'a> VisibilityLatencies<'a> {
             });
             (node.to_owned(), figures)
         };
-        Json::Object(self.0.into_iter().map(of_node).collect_compact())
+        Json::Object(self.0.into_iter().map(of_node).collect())
     }
 }
 

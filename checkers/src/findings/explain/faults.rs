@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Call, FaultPhase, FaultSpan, History, Nanos, OperationKind, Outcome};
 
 use super::{client, ended, seconds, whose};
@@ -130,7 +129,7 @@ pub(super) fn tell(faults: &[FaultInterval], calls: &[&Call]) -> Vec<String> {
         fault.injecting.0 < to && fault.over().saturating_add(SHORTLY) >= from
     };
     let mut near: Vec<&FaultInterval> = faults.iter().filter(is_near).collect();
-    near.sort_compact_by_key(|fault| (fault.distance(calls), Reverse(fault.injecting.0)));
+    near.sort_by_key(|fault| (fault.distance(calls), Reverse(fault.injecting.0)));
     let told = near.iter().take(TOLD_MAX).map(|fault| fault.tell(calls));
     let more = match near.len().saturating_sub(TOLD_MAX) {
         0 => None,
@@ -146,7 +145,7 @@ pub(super) fn tell_at(faults: &[FaultInterval], time: Nanos) -> Vec<String> {
         fault.injecting.0 <= time && fault.over().saturating_add(SHORTLY) >= time
     };
     let mut near: Vec<&FaultInterval> = faults.iter().filter(is_near).collect();
-    near.sort_compact_by_key(|fault| Reverse(fault.injecting.0));
+    near.sort_by_key(|fault| Reverse(fault.injecting.0));
     let told = near.iter().take(TOLD_MAX).map(|fault| match fault.over() {
         over if over < time => {
             format!(

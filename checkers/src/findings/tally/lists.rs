@@ -1,7 +1,6 @@
 //! Lists as figures of a verdict. The last entry of a long one says how many are missing.
 
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::{Nanos, Scalar};
 
 /// The most entries of a list in the figures of a verdict.
@@ -41,7 +40,7 @@ impl<'a> ListedElements<'a> {
     /// Their names in order, with neighbouring integers as one, and the number of elements of each.
     fn sorted(&mut self) -> impl Iterator<Item = (String, usize)> + '_ {
         self.integers.sort_unstable();
-        self.texts.sort_compact();
+        self.texts.sort_unstable();
         let follows = |one: &i64, next: &i64| one.checked_add(1) == Some(*next);
         let runs = self.integers.chunk_by(follows).map(|run| match run {
             [first, .., last] => (format!("{first}..{last}"), run.len()),
@@ -73,8 +72,7 @@ impl<'a> ElementListing<'a> {
     /// `["1..3", "7"]`; with the object before each where there are several.
     pub(crate) fn json(mut self) -> Json {
         // Merges entries of the same key.
-        self.objects
-            .sort_compact_by(|one, other| one.key.cmp(other.key));
+        self.objects.sort_by(|one, other| one.key.cmp(other.key));
         self.objects.dedup_by(|next, kept| {
             let is_same = next.key == kept.key;
             if is_same {
@@ -125,7 +123,7 @@ pub(crate) fn quantiles(mut durations: Vec<Nanos>) -> Json {
     let figures = named
         .into_iter()
         .filter_map(|(name, percent)| Some((name.to_owned(), json!(quantile(percent)?))));
-    Json::Object(figures.collect_compact::<Map<_, _>>())
+    Json::Object(figures.collect::<Map<_, _>>())
 }
 
 #[cfg(test)]

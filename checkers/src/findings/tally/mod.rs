@@ -10,7 +10,6 @@ pub(crate) use follow::{ObjectFold, PerObjectFold};
 pub(crate) use lists::{ElementListing, bounded, quantiles};
 pub(crate) use registers::{GroupRead, GroupReads, first_value};
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{Call, History, OperationKind, Scalar, Verdict};
@@ -115,7 +114,7 @@ impl RankedFindings {
             return otherwise();
         }
         let mut listed = self.listed;
-        listed.sort_compact_by_key(|(rank, _)| *rank);
+        listed.sort_by_key(|(rank, _)| *rank);
         let anomalies = listed.into_iter().map(|(_, anomaly)| anomaly).collect();
         Verdict::proven(checker, anomalies, total)
     }

@@ -1,6 +1,5 @@
 //! The history of one object as columns of small numbers.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{OperationKind, Scalar};
 
 use super::ObjectKind;
@@ -337,7 +336,7 @@ impl ObjectHistory {
         let span = last.map_or(0, |last| last.saturating_sub(first) + 1);
         if span as usize > SPARSE * self.rets.len() {
             let mut order: Vec<u32> = ended.map(|(at, _)| at).collect();
-            order.sort_by_number(|at| self.rets[*at as usize].into());
+            order.sort_by_key(|at| self.rets.get(*at as usize));
             return order;
         }
         let ended = ended.map(|(at, ret)| (ret.saturating_sub(first), at));

@@ -1,7 +1,6 @@
 //! From a history to the columns of its objects.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Answer, Call, History, Operation, OperationKind, Outcome, Reason, Scalar};
 
 use super::{DONE, FailedOperation, NO, NONE, OPEN, OUTSIDE, ObjectHistory, ObjectOperation, YES};
@@ -123,7 +122,7 @@ pub(crate) fn placed(
             .collect()
     });
     // The sort is stable, so the calls of an object that several threads found stay in order.
-    objects.sort_compact_by_key(|it| (it.family, it.key));
+    objects.sort_by_key(|it| (it.family, it.key));
     objects.dedup_by(|later, first| {
         let same = (later.family, later.key) == (first.family, first.key);
         if same {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof, Quantity};
 use tribunal_results::{Answer, Call, Operation, OperationKind, Outcome};
 
@@ -54,7 +53,7 @@ fn amounts(
 ) -> Vec<Amount> {
     let events = claim.calls.iter();
     let mut events: Vec<u64> = events.flat_map(|c| [c.invoked.index, end(c)]).collect();
-    events.sort_compact();
+    events.sort_unstable();
     let place = |event: u64| {
         let at = events.partition_point(|named| *named < event);
         (at, events.get(at) == Some(&event))

@@ -1,7 +1,6 @@
 //! Clocks: the events that an anomaly names, and their past, walked backwards.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::message::{MessageAction, MessageEvent};
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof};
 use tribunal_results::{Anomaly, MessageJournal, RunRecord, Scalar};
@@ -115,7 +114,7 @@ impl<'a> MessagesByNode<'a> {
             }
         }
         for events in &mut nodes {
-            events.sort_by_number(|event: &&MessageEvent| event.step);
+            events.sort_by_key(|event: &&MessageEvent| event.step);
         }
         Self {
             messages,

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof};
 use tribunal_results::{Call, Scalar};
 
@@ -95,11 +94,7 @@ pub(super) fn find(
 ) -> Result<Option<Proof>, VerificationError> {
     claim.at_most(CALLS_MAX)?;
     let observers: BTreeSet<Option<u64>> = match rule.is_of_client {
-        true => claim
-            .calls
-            .iter()
-            .map(|call| Some(call.process))
-            .collect_compact(),
+        true => claim.calls.iter().map(|call| Some(call.process)).collect(),
         false => BTreeSet::from([None]),
     };
     let mut found = observers.into_iter().filter_map(|observer| {
@@ -121,7 +116,7 @@ pub(super) fn find(
                     kind != FactKind::Replaced || fact.fact != FactKind::ReadFrom
                 });
                 // What rests on other facts comes last.
-                all.sort_compact_by_key(|(fact, _)| fact.fact == FactKind::Overwritten);
+                all.sort_by_key(|(fact, _)| fact.fact == FactKind::Overwritten);
                 let starts = all.iter().filter(|(fact, is_anti)| match kind {
                     FactKind::Replaced => {
                         use FactKind::{Missed, Overwritten, Replaced};
@@ -179,7 +174,7 @@ fn cycle_from<'f>(
 /// The named calls that took effect. Of one whose end is unknown, only a reader knows that.
 fn nodes<'a>(claim: &AnomalyClaim<'a>) -> Vec<(&'a Call, CallAccesses<'a>)> {
     let mut calls = claim.calls.clone();
-    calls.sort_compact_by_key(|call| call.invoked.index);
+    calls.sort_by_key(|call| call.invoked.index);
     calls.dedup_by_key(|call| call.invoked.index);
     let all = || calls.iter().map(|call| (*call, CallAccesses::of(call)));
     let seen: Vec<(&Scalar, &Scalar)> = all()
@@ -251,7 +246,7 @@ impl<'a> CycleSearch<'_, 'a> {
             return Vec::new();
         }
         let keys = self.nodes.iter().flat_map(|(_, accesses)| &accesses.wrote);
-        let keys: BTreeSet<&Scalar> = keys.map(|(key, _)| *key).collect_compact();
+        let keys: BTreeSet<&Scalar> = keys.map(|(key, _)| *key).collect();
         let longest = keys.into_iter().filter_map(|key| {
             let calls = self.claim.index.object(key)?.calls.iter();
             let reads = calls.flat_map(|call| {

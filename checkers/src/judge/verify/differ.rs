@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::proof::Fact;
 use tribunal_results::{
     Answer, Call, FaultPhase, Operation, OperationKind, Outcome, Scalar, TableRow,
@@ -32,11 +31,7 @@ impl FactCheck<'_> {
         };
         let accounts = |call: &Call| -> Option<BTreeSet<Scalar>> {
             let accounts = quantities::balances(call)?.iter();
-            Some(
-                accounts
-                    .map(|(account, _)| account.clone())
-                    .collect_compact(),
-            )
+            Some(accounts.map(|(account, _)| account.clone()).collect())
         };
         match (calls, &last.operation) {
             ([read], Operation::Balances { .. }) => {
@@ -108,7 +103,7 @@ impl FactCheck<'_> {
             kind if kind != other.operation.kind() => false,
             OperationKind::Read => whole(one) && whole(other) && left != right,
             OperationKind::Members => {
-                let set = |values: Vec<Scalar>| values.into_iter().collect_compact::<BTreeSet<_>>();
+                let set = |values: Vec<Scalar>| values.into_iter().collect::<BTreeSet<_>>();
                 set(left) != set(right)
             }
             OperationKind::Elements => left != right,
@@ -236,7 +231,7 @@ fn is_no_sum(object: &IndexedObject<'_>, read: &Call) -> bool {
     let mut sums = BTreeSet::from([0_i128]);
     for call in updates(object, read) {
         let by = quantities::increment(call).unwrap_or_default();
-        let raised = sums.iter().map(|sum| sum + by).collect_compact();
+        let raised = sums.iter().map(|sum| sum + by).collect();
         match call.is_ok() {
             true => sums = raised,
             false => sums.extend(raised),
@@ -254,9 +249,9 @@ fn differ_in_rows(rows: &[TableRow], calls: &[&Call]) -> bool {
         .collect();
     let is_named = |row: &TableRow| inserted.len() < 2 || inserted.contains(&row.value);
     let mut named: Vec<TableRow> = rows.iter().copied().filter(is_named).collect();
-    named.sort_compact_by_key(|row| (row.timestamp, row.value));
+    named.sort_by_key(|row| (row.timestamp, row.value));
     let falls = named.windows(2).any(|pair| pair[0].value > pair[1].value);
-    named.sort_compact_by_key(|row| row.value);
+    named.sort_by_key(|row| row.value);
     let is_gap = |pair: &[TableRow]| i128::from(pair[1].value) - i128::from(pair[0].value) > 1;
     let is_odd = named.windows(2).any(is_gap) || !rows.is_sorted_by_key(|row| row.timestamp);
     falls || (inserted.is_empty() && is_odd)

@@ -3,7 +3,6 @@
 //! A grant counts from its answer on, a release from its invocation on, and a lease from its
 //! invocation on, by the fastest clock.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::proof::{Fact, Proof, Quantity};
 use tribunal_results::{Answer, Call, LockGrant, Operation, Outcome, Scalar};
 
@@ -164,7 +163,7 @@ impl<'a> FactCheck<'a> {
             let same = (one.process, token(one)) == (other.process, token(other));
             one.event() == other.event() || (is_lock && same && !self.has_left(one, other))
         };
-        held.sort_compact_by_key(|call| call.event());
+        held.sort_by_key(|call| call.event());
         held.dedup_by(|next, one| is_again(one, next));
         let most = match held.first().map(|call| &call.operation) {
             Some(Operation::AcquirePermits { .. }) => self.record.assume.permits.into(),
@@ -291,7 +290,7 @@ impl<'a> FactCheck<'a> {
         let live =
             |call: &&Call| call.is_ok() && permits_asked(call) > 0 && self.lease_end(call) > at.0;
         let mut live: Vec<&Call> = grants.iter().copied().filter(live).collect();
-        live.sort_compact_by_key(|call| (pool(call), call.event()));
+        live.sort_by_key(|call| (pool(call), call.event()));
         live.dedup_by_key(|call| call.event());
         let pools = live.chunk_by(|one, next| pool(one) == pool(next));
         let left = |taken: &[&Call]| {

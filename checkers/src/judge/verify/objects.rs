@@ -5,7 +5,6 @@ mod orders;
 
 use std::collections::BTreeSet;
 
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::{Assumptions, Call, Operation, Outcome, Scalar};
 
 use super::index::touched;
@@ -42,7 +41,7 @@ pub fn order<'a>(
     assume: &Assumptions,
 ) -> Result<(), String> {
     let mut all: Vec<&Call> = calls.collect();
-    all.sort_by_number(|call| call.invoked.index);
+    all.sort_unstable_by_key(|call| call.invoked.index);
     // A call with several effects may come several times.
     all.dedup_by_key(|call| call.invoked.index);
     // How many effects of each call there were; of how many, once it was met.
@@ -124,11 +123,7 @@ pub(super) fn contradiction(
     } else {
         u64::MAX
     };
-    let values: BTreeSet<&Scalar> = claim
-        .calls
-        .iter()
-        .flat_map(|call| named(call))
-        .collect_compact();
+    let values: BTreeSet<&Scalar> = claim.calls.iter().flat_map(|call| named(call)).collect();
     let all = if claim.in_transactions() || !is_timed {
         joined(claim)
     } else {
@@ -182,7 +177,7 @@ fn related<'a>(
     mut values: Vec<&'a Scalar>,
 ) -> Result<Vec<&'a Call>, VerificationError> {
     let object = claim.only_object()?;
-    let mut known: BTreeSet<&Scalar> = values.iter().copied().collect_compact();
+    let mut known: BTreeSet<&Scalar> = values.iter().copied().collect();
     let mut related = claim.calls.clone();
     while let Some(value) = values.pop() {
         for &call in object.changes(value) {
@@ -205,7 +200,7 @@ fn related<'a>(
     };
     let blind = object.calls.iter().filter(is_blind);
     related.extend(blind.take(2 * OTHERS_MAX));
-    related.sort_by_number(|call| call.invoked.index);
+    related.sort_unstable_by_key(|call| call.invoked.index);
     related.dedup_by_key(|call| call.invoked.index);
     if related.len() > OTHERS_MAX + CALLS_MAX {
         return Err(VerificationError::unable(
@@ -218,11 +213,7 @@ fn related<'a>(
 /// All calls on the objects of these, and on those that transactions touch together with them.
 fn joined<'a>(claim: &AnomalyClaim<'a>) -> Vec<&'a Call> {
     let history = claim.history().calls();
-    let mut keys: BTreeSet<&Scalar> = claim
-        .calls
-        .iter()
-        .flat_map(|c| touched(c))
-        .collect_compact();
+    let mut keys: BTreeSet<&Scalar> = claim.calls.iter().flat_map(|c| touched(c)).collect();
     loop {
         let before = keys.len();
         for call in history {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashSet;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::verdict::proof::{Fact, FactKind, Quantity};
 use tribunal_results::{
     Answer, Call, EventStamp, Operation, OperationKind, Outcome, Scalar, TableRow,
@@ -112,7 +111,7 @@ impl FactCheck<'_> {
             }
             Quantity::Rows => {
                 let known = object.calls.iter().filter_map(|call| inserted(call));
-                let known: BTreeSet<i64> = known.map(|row| row.value).collect_compact();
+                let known: BTreeSet<i64> = known.map(|row| row.value).collect();
                 let strange = |row: &&TableRow| {
                     Some(&row.value) > known.first() && !known.contains(&row.value)
                 };
@@ -249,15 +248,14 @@ fn reported(fact: &Fact, call: &Call) -> Option<(i128, PossibleRange)> {
     let numbers: BTreeSet<i128> = fields
         .filter_map(|field| match field.as_array() {
             Some(all) => {
-                let different: BTreeSet<String> =
-                    all.iter().map(ToString::to_string).collect_compact();
+                let different: BTreeSet<String> = all.iter().map(ToString::to_string).collect();
                 Some(different.len() as i128)
             }
             None => field
                 .as_u64()
                 .map(|number| i128::from(number).min(i64::MAX.into())),
         })
-        .collect_compact();
+        .collect();
     let mut values = fact.values.iter().map(|value| match value {
         Scalar::Int(value) => numbers.get(&i128::from(*value)).copied(),
         Scalar::Text(_) => None,

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::FxHashSet;
 
 use super::{AnomalyClaim, VerificationError};
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof};
 use tribunal_results::{
     Answer, Call, History, MicroOp, Operation, Outcome, ReadObservation, Scalar,
@@ -53,11 +52,7 @@ fn steps(call: &Call) -> Option<Vec<MicroOp>> {
 
 fn written(steps: &[MicroOp]) -> BTreeSet<&Scalar> {
     let is_write = |micro: &&MicroOp| matches!(micro, MicroOp::Write { .. });
-    steps
-        .iter()
-        .filter(is_write)
-        .map(MicroOp::key)
-        .collect_compact()
+    steps.iter().filter(is_write).map(MicroOp::key).collect()
 }
 
 /// Whether steps that begin in this state see what they say they saw.
@@ -201,7 +196,7 @@ fn started_in_time(history: &History, points: &[u64], kept: PreservedOrder) -> R
             moments.extend(ended(call).map(|end| (end, true, call)));
         }
     }
-    moments.sort_by_number(|(at, ..)| *at);
+    moments.sort_by_key(|(at, ..)| *at);
     let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
     for (_, is_end, call) in moments {
         let session = match kept {

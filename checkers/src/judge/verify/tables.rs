@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{
     Answer, Call, MicroOp, Operation, Outcome, ReadObservation, Scalar, TableStep,
@@ -40,7 +39,7 @@ fn changed(call: &Call) -> BTreeMap<TableRow<'_>, bool> {
         TableStep::Delete { class, row } => Some(((class, row), false)),
         TableStep::Select { .. } => None,
     });
-    changed.collect_compact()
+    changed.collect()
 }
 
 /// The rows that a call found.
@@ -71,17 +70,14 @@ pub(super) fn contradiction(
     let others = claim.history().calls().iter();
     let others = others.filter(|call| !call.is_fail() && !claim.names(call));
     let others = others.flat_map(changed);
-    let others: BTreeSet<(TableRow<'_>, bool)> = others.collect_compact();
+    let others: BTreeSet<(TableRow<'_>, bool)> = others.collect();
     let calls = || claim.calls.iter().copied();
     let rows: BTreeSet<TableRow<'_>> = calls()
         .flat_map(|call| changed(call).into_keys().chain(found(call)))
-        .collect_compact();
+        .collect();
     let txns = calls().filter(|call| !call.is_fail());
     let txns = txns.map(|call| (call, as_registers(call, &rows, &others)));
-    let empty: RegisterValues = rows
-        .iter()
-        .map(|row| (register(*row), 0.into()))
-        .collect_compact();
+    let empty: RegisterValues = rows.iter().map(|row| (register(*row), 0.into())).collect();
     let is_serial = OF_SERIAL_ORDERS.contains(&kind);
     impossible(txns.collect(), empty, kept, is_serial)
 }

@@ -25,7 +25,6 @@
 use std::collections::VecDeque;
 
 use tribunal_results::OperationKind;
-use tribunal_results::compact::CompactSort as _;
 
 use super::{
     ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, outcome, run_monitor,
@@ -430,7 +429,7 @@ impl QueueMonitor {
             kept && element.put_ret < ret && element.taken_call > call
         };
         let mut there: Vec<&QueueElement> = self.elements.iter().filter(there).collect();
-        there.sort_compact_by_key(|element| element.put_ret);
+        there.sort_unstable_by_key(|element| element.put_ret);
         let mut calls = vec![taker];
         let (mut until, mut candidates) = (call, there.into_iter().peekable());
         while until <= ret {

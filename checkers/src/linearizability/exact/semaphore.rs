@@ -11,7 +11,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tribunal_results::OperationKind;
-use tribunal_results::compact::CompactSort as _;
 
 use super::{
     ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, outcome,
@@ -111,7 +110,7 @@ fn explain(object: &ObjectHistory, permits: u32, last: &ObjectOperation) -> Exac
             moments.push((row.ret.min(last.ret), false));
         }
     }
-    moments.sort_compact_by_key(|(at, inside)| (Reverse(*at), *inside));
+    moments.sort_unstable_by_key(|(at, inside)| (Reverse(*at), *inside));
     let room = |since: Option<u32>| match (last.kind, since) {
         // No permit is held at the beginning.
         (OperationKind::ReleasePermits, None) => 0,
@@ -139,7 +138,7 @@ fn explain(object: &ObjectHistory, permits: u32, last: &ObjectOperation) -> Exac
     let mut within: Vec<&ObjectOperation> = prefix.iter().filter(within).collect();
     // The call that begins the stretch comes first, and is listed even if the next ones are not.
     if let Some(since) = since {
-        within.sort_compact_by_key(|row| (row.call != since, row.call));
+        within.sort_by_key(|row| (row.call != since, row.call));
     }
     describe(last, permits, &within, LISTED_MAX)
 }

@@ -1,6 +1,5 @@
 //! The figures of all objects, and the verdict.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Anomaly, Validity, Verdict};
 
 use super::{NAME, SHRINK_STEPS, SHRINK_STEPS_MAX};
@@ -92,7 +91,7 @@ impl LinearizabilityTally {
         let verdict = if !self.anomalies.is_empty() {
             // The clearest first: those with few calls, then early ones.
             self.anomalies
-                .sort_compact_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
+                .sort_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
             let total = self.anomalies.len() as u64;
             Verdict::invalid(NAME, std::mem::take(&mut self.anomalies), total)
         } else if !self.doubted.is_empty() {

@@ -1,7 +1,6 @@
 //! Sets. Each element is an object of its own, unless the whole set was read.
 
 use rustc_hash::FxHashSet;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
 
 use super::{CallGroup, DataType, ElementId, ElementInterner, ModelledObject};
@@ -164,7 +163,7 @@ pub(crate) fn objects<'a>(group: &CallGroup<'a>) -> Vec<ModelledObject<'a, SetMo
         return vec![object(group, named, steps)];
     }
     // The sort is stable, so calls stay in order.
-    steps.sort_by_number(|(element, ..)| u64::from(*element));
+    steps.sort_by_key(|(element, ..)| *element);
     let mut objects = Vec::new();
     while let Some(&(element, ..)) = steps.last() {
         let from = steps.partition_point(|(other, ..)| *other < element);

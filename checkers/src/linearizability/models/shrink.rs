@@ -10,7 +10,6 @@
 
 use rustc_hash::FxHashMap;
 use tribunal_results::Call;
-use tribunal_results::compact::CompactSort as _;
 
 use super::{DataType, ModelledObject, decide, ops};
 use crate::checker::Budget;
@@ -327,7 +326,7 @@ fn describe<'a, T: DataType>(
     let steps = kept.iter();
     let mut calls: Vec<(&'a Call, bool)> = steps.map(|it| (it.call, it.op.ret.is_some())).collect();
     // Of a call with several steps, a certain one counts.
-    calls.sort_compact_by_key(|(call, certain)| (call.invoked.index, !certain));
+    calls.sort_by_key(|(call, certain)| (call.invoked.index, !certain));
     calls.dedup_by_key(|(call, _)| call.invoked.index);
     let total = calls.len();
     let mut weak = 0;

@@ -1,7 +1,6 @@
 //! The holds of each lock, updated with each event.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{
     Answer, Assumptions, Call, History, LockGrant, Operation, OperationKind, Outcome, Scalar,
 };
@@ -188,7 +187,7 @@ impl LockHolds {
             // The lapses of one hold are sorted.
             let mine = |lapse: &&LeaseLapse| lapse.hold == one || lapse.hold == other;
             let mut lapses: Vec<&LeaseLapse> = self.lapses.iter().filter(mine).collect();
-            lapses.sort_compact_by_key(|lapse| lapse.from);
+            lapses.sort_by_key(|lapse| lapse.from);
             for lapse in lapses {
                 if lapse.from <= at && at < lapse.to {
                     at = lapse.to;

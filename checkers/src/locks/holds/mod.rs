@@ -14,7 +14,6 @@ mod clocks;
 mod hold;
 mod past;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::proof::{
     Contradiction, Fact, FactKind, Proof, ProvenAnomaly, Quantity,
@@ -72,7 +71,7 @@ pub(crate) fn told<T>(
 ) -> Vec<ProvenAnomaly> {
     let told = found.take(ANOMALIES_LISTED_MAX).filter_map(tell);
     let mut anomalies: Vec<ProvenAnomaly> = told.collect();
-    anomalies.sort_compact_by_key(|anomaly| (anomaly.span.1, anomaly.calls.clone()));
+    anomalies.sort_by_key(|anomaly| (anomaly.span.1, anomaly.calls.clone()));
     anomalies
 }
 

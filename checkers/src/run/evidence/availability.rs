@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::verdict::Availability;
 use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, Outcome, Reason};
 
@@ -34,7 +33,7 @@ pub(super) fn gather(history: &History, spans: &[FaultSpan]) -> Option<Availabil
         .calls()
         .iter()
         .filter_map(|c| c.node.as_ref())
-        .collect_compact();
+        .collect();
     let mut found = Availability {
         partitions: partitions.len() as u64,
         ..Availability::default()
@@ -96,9 +95,7 @@ fn majority(nodes: &BTreeSet<&NodeId>, cut: &[(NodeId, NodeId)]) -> BTreeSet<Nod
     let size = |side: usize| side_of.values().filter(|of| **of == side).count();
     let largest = (0..nodes.len()).find(|side| 2 * size(*side) > nodes.len());
     let members = side_of.iter().filter(|(_, side)| Some(**side) == largest);
-    members
-        .map(|(node, _)| NodeId::clone(node))
-        .collect_compact()
+    members.map(|(node, _)| NodeId::clone(node)).collect()
 }
 
 #[cfg(test)]

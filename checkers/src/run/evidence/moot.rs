@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::message::MessageAction;
 use tribunal_results::{FaultSpan, RunRecord};
 
@@ -11,9 +10,7 @@ use tribunal_results::{FaultSpan, RunRecord};
 pub(super) fn is_moot(fault: &str, spans: &[FaultSpan], record: &RunRecord) -> bool {
     let links = spans.iter().filter(|span| span.fault == fault);
     let links = links.flat_map(|span| &span.links);
-    let ends: BTreeSet<&str> = links
-        .flat_map(|(from, to)| [&**from, &**to])
-        .collect_compact();
+    let ends: BTreeSet<&str> = links.flat_map(|(from, to)| [&**from, &**to]).collect();
     let journal = &record.messages;
     let is_end = |place: u32| {
         let node = journal.nodes.get(place as usize);

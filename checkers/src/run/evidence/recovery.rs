@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::verdict::RecoveryTimes;
 use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, NodeState, Outcome};
 
@@ -37,7 +36,7 @@ pub(super) fn gather(history: &History, spans: &[FaultSpan]) -> BTreeMap<String,
     found
         .into_iter()
         .map(|(fault, all)| (fault, sum_up(&all)))
-        .collect_compact()
+        .collect()
 }
 
 fn sum_up(all: &[Option<Nanos>]) -> RecoveryTimes {
@@ -57,7 +56,7 @@ fn hit(span: &FaultSpan) -> Vec<&NodeId> {
     let ends = span.links.iter().flat_map(|(from, to)| [from, to]);
     let mut nodes: Vec<&NodeId> = span.nodes.iter().chain(ends).collect();
     nodes.retain(|node| &***node != CLIENTS);
-    nodes.sort_compact();
+    nodes.sort_unstable();
     nodes.dedup();
     nodes
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Call, Operation, Scalar};
 
 use super::BalanceRead;
@@ -58,11 +57,7 @@ pub(super) fn explain(read: &BalanceRead<'_>, calls: &[&Call], total: i128) -> O
         changes.entry(from).or_default().add(-amount, certain);
     }
 
-    let before: BTreeMap<_, _> = right
-        .balances
-        .iter()
-        .map(|(of, held)| (of, held))
-        .collect_compact();
+    let before: BTreeMap<_, _> = right.balances.iter().map(|(of, held)| (of, held)).collect();
     let wrong = read.balances.iter().filter_map(|(account, held)| {
         let change = i128::from((*held)?) - i128::from((**before.get(account)?)?);
         let allowed = changes.get(account).copied().unwrap_or_default();

@@ -1,6 +1,5 @@
 //! Whether a wrong total was there for one read only, or money was created or lost.
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Call, Nanos};
 
 use super::BalanceRead;
@@ -41,7 +40,7 @@ impl<'a> Aftermath<'a> {
             .iter()
             .filter_map(|call| BalanceRead::of(call))
             .collect();
-        reads.sort_by_number(|read| tally::end(read.call));
+        reads.sort_by_key(|read| tally::end(read.call));
         let ended = tally::end(read.call);
         let is_later = |later: &&BalanceRead<'_>| later.call.invoked.index > ended;
         let later: Vec<BalanceRead<'_>> = reads.iter().filter(is_later).copied().collect();

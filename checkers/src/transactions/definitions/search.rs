@@ -4,8 +4,6 @@
 //! tried. A partial order that contradicts the level is abandoned, since adding to it cannot
 //! resolve the contradiction.
 
-use tribunal_results::compact::CompactSort as _;
-
 use super::{KeptOrder, Rule};
 use crate::checker::Budget;
 use crate::graph::{
@@ -214,7 +212,7 @@ impl Part<'_, '_, '_> {
         for key in 0..self.search.writers.len() {
             let writers = self.search.writers.row(key).iter().copied();
             let mut writers: Vec<u32> = writers.filter(|txn| self.has(*txn)).collect();
-            writers.sort_compact_by_key(|txn| places.get(*txn as usize).copied());
+            writers.sort_by_key(|txn| places.get(*txn as usize).copied());
             guessed.extend(writers.windows(2).filter_map(|pair| match pair {
                 [one, next] => Some(Edge::new(*one, *next, Dependency::Overwritten)),
                 _ => None,

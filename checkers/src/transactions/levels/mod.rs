@@ -15,7 +15,6 @@ mod saturate;
 mod sessions;
 mod tell;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, RunRecord, Verdict};
 
@@ -88,7 +87,7 @@ impl WeakIsolationLevel {
         let rank = |anomaly: &Anomaly| ranked.iter().position(|name| *name == anomaly.name);
         found
             .anomalies
-            .sort_compact_by_key(|a| (rank(a), a.calls.len(), a.span.1, a.calls.first().copied()));
+            .sort_by_key(|a| (rank(a), a.calls.len(), a.span.1, a.calls.first().copied()));
         let verdict = if found.anomalies.is_empty() {
             clean(checker, &sessions, found.exhausted)
         } else {

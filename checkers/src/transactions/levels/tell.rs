@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Anomaly, Call, Scalar};
 
 use super::order::CommitOrderReason;
@@ -130,7 +129,7 @@ impl<'a> WeakIsolationExplainer<'_, 'a> {
             _ => "which is not what it had written itself before",
         };
         let case = ContradictoryCalls {
-            calls: odd.writer.into_iter().chain([odd.txn]).collect_compact(),
+            calls: odd.writer.into_iter().chain([odd.txn]).collect(),
             key: Some(step.key),
         };
         let sentence = format!("{reader} did {micro}, {why}");
@@ -141,7 +140,7 @@ impl<'a> WeakIsolationExplainer<'_, 'a> {
         let (first, second) = (self.read(one), self.read(other));
         let writers = [one.from, other.from].into_iter().filter(|w| *w != NONE);
         let case = ContradictoryCalls {
-            calls: writers.chain([txn]).collect_compact(),
+            calls: writers.chain([txn]).collect(),
             key: Some(one.key),
         };
         let sentence = format!("{} read {first} and then {second}", self.name(txn));

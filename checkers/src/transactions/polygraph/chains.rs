@@ -1,7 +1,5 @@
 //! The order that has to be kept, as chains of transactions and edges between them.
 
-use tribunal_results::compact::CompactSort as _;
-
 use super::problem::{INITIAL, RequiredOrder, StrongIsolation, Transactions};
 
 /// Nodes in chains, and the edges that the required order gives.
@@ -57,7 +55,7 @@ pub(super) fn base(
 fn by_session(txns: &Transactions) -> Vec<Vec<u32>> {
     let mut order: Vec<u32> = (0..txns.members.len() as u32).collect();
     let session = |txn: &u32| txns.members[*txn as usize].session;
-    order.sort_by_number(|txn| session(txn).into());
+    order.sort_by_key(session);
     order
         .chunk_by(|one, next| session(one) == session(next))
         .map(<[u32]>::to_vec)

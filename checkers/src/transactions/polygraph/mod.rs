@@ -22,7 +22,6 @@ mod problem;
 mod search;
 mod witness;
 
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{MicroOp, Operation, RunRecord, Verdict};
 
 use crate::checker::{Budget, CheckerEntry, CheckerRule};
@@ -106,7 +105,7 @@ impl StrongIsolationLevel {
         } else {
             let BoundedAnomalies { mut kept, dropped } = anomalies;
             let total = kept.len() as u64 + dropped;
-            kept.sort_compact_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
+            kept.sort_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
             Verdict::invalid(checker, kept, total)
         };
         verdict

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
 
 use tribunal_nemesis::network::cut_off;
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::history::fault::{FaultEvent, LeaderEvent, NodeEvent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{Call, FaultPhase, History, Nanos, NodeId, NodeState, Outcome};
@@ -51,7 +50,7 @@ pub(super) fn read_behaviours(dir: &RunDir, history: &History, nodes: &[NodeId])
         walk.observe(time, &moment);
     }
     let lines = nodes.iter().flat_map(|node| printed(dir, node));
-    let lines: BTreeSet<String> = lines.collect_compact();
+    let lines: BTreeSet<String> = lines.collect();
     let mut seen = walk.seen;
     seen.extend(lines.into_iter().take(LINES_MAX).map(|line| (line, None)));
     seen.extend(asserted::read(dir));
@@ -71,7 +70,7 @@ fn moments(history: &History) -> Vec<(Nanos, BehaviourEvent<'_>)> {
     all.extend(
         ends.filter_map(|call| Some((call.completed.as_ref()?.time, BehaviourEvent::Done(call)))),
     );
-    all.sort_compact_by_key(|(at, _)| *at);
+    all.sort_by_key(|(at, _)| *at);
     all
 }
 
@@ -92,8 +91,7 @@ impl<'a> BehaviourTracker<'a> {
             }
         };
         if let Some(said) = said {
-            let meanwhile: BTreeSet<&str> =
-                self.faults.values().map(String::as_str).collect_compact();
+            let meanwhile: BTreeSet<&str> = self.faults.values().map(String::as_str).collect();
             let meanwhile = Vec::from_iter(meanwhile).join(" and ");
             let said = match meanwhile.is_empty() {
                 true => said,
@@ -110,8 +108,7 @@ impl<'a> BehaviourTracker<'a> {
                 let hit = if cut.is_empty() { &event.nodes } else { &cut };
                 let said = format!("{} of {}", event.fault, self.role(hit));
                 // A fault is not described by itself.
-                let others: BTreeSet<&str> =
-                    self.faults.values().map(String::as_str).collect_compact();
+                let others: BTreeSet<&str> = self.faults.values().map(String::as_str).collect();
                 let meets = Vec::from_iter(others).join(" and ");
                 self.faults.insert(event.id, said.clone());
                 (!meets.is_empty()).then(|| format!("{said} begins after {meets}"))
@@ -234,7 +231,7 @@ impl BehaviourCoverage {
     /// The probability that the next run shows something new, by Good's estimate (1953).
     pub fn more(&self) -> f64 {
         let alone = self.seen.values().filter(|(_, again)| !again);
-        let alone: BTreeSet<u64> = alone.map(|(run, _)| *run).collect_compact();
+        let alone: BTreeSet<u64> = alone.map(|(run, _)| *run).collect();
         match self.runs {
             0 => 1.0,
             runs => alone.len() as f64 / runs as f64,

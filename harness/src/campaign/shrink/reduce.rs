@@ -8,7 +8,6 @@ use tribunal_nemesis::Injection;
 use tribunal_nemesis::network::cut_off;
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction, StepStart};
 use tribunal_results::NodeId;
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::options::HumanDuration;
 
 use crate::suite::plan::{Plan, node_names};
@@ -33,7 +32,7 @@ pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> 
         return plan;
     }
     let steps = &mut plan.nemesis.schedule;
-    steps.sort_compact_by_key(begins);
+    steps.sort_by_key(begins);
     // When all earlier faults are healed (in the old time), and how much time was removed.
     let (mut over, mut removed) = (Duration::ZERO, Duration::ZERO);
     for step in steps.iter_mut() {
@@ -208,7 +207,7 @@ pub(super) fn in_turn(
     let turns: Vec<Injection> = (0..nodes.len())
         .map(|by| rotated(injection, nodes, by))
         .collect();
-    let mut missed: BTreeSet<NodeId> = nodes.iter().cloned().collect_compact();
+    let mut missed: BTreeSet<NodeId> = nodes.iter().cloned().collect();
     let (mut steps, mut at) = (Vec::new(), gap);
     while !missed.is_empty() {
         let new = |turn: &&Injection| hit(turn, nodes).intersection(&missed).count();
@@ -234,8 +233,8 @@ pub(super) fn in_turn(
 fn hit(injection: &Injection, nodes: &[NodeId]) -> BTreeSet<NodeId> {
     let out = cut_off(&injection.links, nodes);
     match out.is_empty() {
-        true => injection.nodes.iter().cloned().collect_compact(),
-        false => out.into_iter().collect_compact(),
+        true => injection.nodes.iter().cloned().collect(),
+        false => out.into_iter().collect(),
     }
 }
 
@@ -287,7 +286,7 @@ fn detail(value: &Json, other: &NodeSubstitution<'_>) -> Json {
         Json::Array(items) => items.iter().map(|item| detail(item, other)).collect(),
         Json::Object(map) => {
             let renamed = map.iter().map(|(k, v)| (name(k), detail(v, other)));
-            Json::Object(renamed.collect_compact())
+            Json::Object(renamed.collect())
         }
         plain => plain.clone(),
     }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use tribunal_results::compact::{CompactCollect as _, boxed};
 use tribunal_targets::command::errand;
 
 use super::{Cluster, procfs};
@@ -34,7 +33,7 @@ impl BypassMonitor {
     pub fn start(cluster: &Arc<Cluster>) -> Self {
         let found: Arc<Mutex<Option<String>>> = Arc::default();
         let (searched, result) = (Arc::clone(cluster), Arc::clone(&found));
-        let task = tokio::spawn(boxed(async move {
+        let task = tokio::spawn(async move {
             let (clock, mut pause) = (RunClock::start(), EVERY);
             loop {
                 sleep(pause).await;
@@ -47,7 +46,7 @@ impl BypassMonitor {
                     return;
                 }
             }
-        }));
+        });
         Self {
             cluster: Arc::clone(cluster),
             found,
@@ -94,7 +93,7 @@ impl Cluster {
         if foreign.is_empty() {
             return None;
         }
-        let mut others: BTreeSet<u32> = procfs::marked(&self.marker).into_iter().collect_compact();
+        let mut others: BTreeSet<u32> = procfs::marked(&self.marker).into_iter().collect();
         for node in &self.nodes {
             let group = node.now.borrow().pid;
             let family = group.map_or_else(BTreeSet::new, |group| node.family(group));

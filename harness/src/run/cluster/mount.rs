@@ -36,7 +36,6 @@ use nix::unistd::{getegid, geteuid, write};
 use tokio::process::Command;
 use tokio::runtime::Handle;
 use tribunal_nemesis::disk::{Disk, PassThrough};
-use tribunal_results::compact::boxed;
 
 use crate::program::held_calls::{HeldSyscall, SyscallFilter};
 
@@ -252,10 +251,10 @@ fn answer_syncs(listener: OwnedFd, disk: &Disk, runtime: &Handle) {
         let written = write_back(&held, disk.root());
         match written.and_then(|()| disk.sync_all()) {
             Ok(None) => held.answer(Ok(())),
-            Ok(Some(late)) => drop(runtime.spawn(boxed(async move {
+            Ok(Some(late)) => drop(runtime.spawn(async move {
                 tokio::time::sleep(late).await;
                 held.answer(Ok(()));
-            }))),
+            })),
             Err(e) => held.answer(Err(e)),
         }
     }

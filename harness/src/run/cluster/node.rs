@@ -18,7 +18,6 @@ use tribunal_nemesis::disk::{Disk, DiskCounters};
 use tribunal_nemesis::skew::{ClockReading, Skew};
 use tribunal_nemesis::{FaultRequirement, Pending};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
-use tribunal_results::compact::boxed;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::command::PID_FILE;
 use tribunal_targets::target::assertion_files;
@@ -184,8 +183,8 @@ impl ClusterNode {
             now.version = self.version().map(|(_, says)| says.clone());
             self.report(now, pid);
         });
-        tokio::spawn(boxed(Arc::clone(self).reap(child, pid, disk_before)));
-        tokio::spawn(boxed(Arc::clone(self).watch_readiness(pid)));
+        tokio::spawn(Arc::clone(self).reap(child, pid, disk_before));
+        tokio::spawn(Arc::clone(self).watch_readiness(pid));
         Ok(pid)
     }
 

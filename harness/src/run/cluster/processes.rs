@@ -15,7 +15,6 @@ use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::field::HealDebt;
 use tribunal_nemesis::skew::{ClockReading, Skew};
 use tribunal_nemesis::{FaultRequirement, Pending, Processes};
-use tribunal_results::compact::boxed;
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::command::errand;
@@ -226,7 +225,7 @@ impl Cluster {
         let mut tasks = JoinSet::new();
         for node in &self.nodes {
             let node = Arc::clone(node);
-            tasks.spawn(boxed(async move { node.close().await }));
+            tasks.spawn(async move { node.close().await });
         }
         let mut problems = Vec::new();
         for closed in tasks.join_all().await {

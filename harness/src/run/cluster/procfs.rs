@@ -16,7 +16,6 @@ use nix::unistd::Pid;
 use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs_core::process::{FDTarget, Schedstat};
 use procfs_core::{ExplicitSystemInfo, FromBufReadSI, FromRead};
-use tribunal_results::compact::CompactCollect as _;
 
 /// The state of a listening socket in a table of sockets.
 const LISTENS: &str = "0A";
@@ -269,9 +268,7 @@ pub(super) fn connections_to(addresses: &[SocketAddr]) -> Vec<(SocketAddr, u64)>
     let open = own_sockets().filter(|socket| socket.state == TcpState::Established);
     let targets = open.map(|socket| (plain(socket.remote_address), socket.inode));
     // The kernel may list a row twice if the table changes meanwhile.
-    let found: BTreeSet<_> = targets
-        .filter(|(to, _)| addresses.contains(to))
-        .collect_compact();
+    let found: BTreeSet<_> = targets.filter(|(to, _)| addresses.contains(to)).collect();
     found.into_iter().collect()
 }
 

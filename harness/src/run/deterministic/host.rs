@@ -10,7 +10,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use tribunal_results::Nanos;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir, RunInfo};
 
 use super::programs::{GuestPrograms, add_named, list};
@@ -241,7 +240,7 @@ impl PreparedMachine {
         let MachinePlan {
             mut forks, ends, ..
         } = plan.deterministic.clone().unwrap_or_default();
-        forks.sort_compact_by_key(|fork| fork.at);
+        forks.sort_by_key(|fork| fork.at);
         forks.retain(|fork| nanos(fork.at.0) < until);
         let ends = ends.map(|ends| nanos(ends.0)).filter(|ends| *ends < until);
         let (until, part) = match ends {

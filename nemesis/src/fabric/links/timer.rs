@@ -11,7 +11,6 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tribunal_results::compact::CompactCollect as _;
 
 use crate::locked;
 
@@ -55,7 +54,7 @@ impl<T> DelayQueue<T> {
             let due = if hit(&item) { due.min(now) } else { due };
             ((due, number), item)
         });
-        self.items = hastened.collect_compact();
+        self.items = hastened.collect();
     }
 }
 

@@ -12,7 +12,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
-use tribunal_results::compact::boxed;
 
 use super::one_sided::{ProxiedSockets, parted};
 use super::pump::{CHUNK_BYTES, ConnectionReset, Pump};
@@ -60,10 +59,10 @@ impl ProxyListener {
                 (accepted, permit) = accept => match accepted {
                     Ok((client, near)) => {
                         let door = Arc::clone(&self);
-                        connections.spawn(boxed(async move {
+                        connections.spawn(async move {
                             door.lead(client, near).await;
                             drop(permit);
-                        }));
+                        });
                     }
                     Err(e) => {
                         let to = self.dials.first().map(|(_, dial)| dial.to);

@@ -9,7 +9,6 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::compact::{CompactCollect as _, CompactSort as _};
 use tribunal_results::options::OptionError;
 
 use crate::chance::stream;
@@ -71,7 +70,7 @@ impl ProcessFault for BitFlip {
         drawn
             .map(|(name, value)| (name.into(), value))
             .into_iter()
-            .collect_compact()
+            .collect()
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
@@ -127,7 +126,7 @@ pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
-    found.sort_compact();
+    found.sort();
     Ok(found)
 }
 

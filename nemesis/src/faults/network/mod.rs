@@ -31,7 +31,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
@@ -293,7 +292,7 @@ pub fn links_of(
             }
         }
     }
-    links.sort_compact();
+    links.sort();
     links.dedup();
     links
 }

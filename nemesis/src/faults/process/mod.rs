@@ -21,7 +21,6 @@ use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
@@ -325,7 +324,7 @@ fn choose(
     let pids: Map<String, Json> = nodes
         .iter()
         .map(|node| (node.to_string(), json!(field.processes.pid(node))))
-        .collect_compact();
+        .collect();
     let mut detail = drawn;
     detail.insert("pids".into(), pids.into());
     Ok(Injection {
@@ -362,7 +361,7 @@ pub fn proof_of(answers: NodeResults<Json>) -> Json {
             let answer = answer.unwrap_or_else(|problem| json!({ "problem": problem }));
             (node.to_string(), answer)
         })
-        .collect_compact::<Map<_, _>>()
+        .collect::<Map<_, _>>()
         .into()
 }
 

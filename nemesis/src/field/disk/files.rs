@@ -10,7 +10,6 @@ use std::time::Duration;
 use fuser::{FileHandle, INodeNo, OpenAccMode, OpenFlags};
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
-use tribunal_results::compact::CompactCollect as _;
 
 use super::session::{OpenFile, PassThrough};
 use super::tree::InodeTable;
@@ -41,7 +40,7 @@ impl DiskContent {
             }
         })?;
         let named = |(number, lost)| Some((tree.path(number)?, lost));
-        Ok(lost.into_iter().filter_map(named).collect_compact())
+        Ok(lost.into_iter().filter_map(named).collect())
     }
 
     pub(super) fn forget(&mut self, number: u64) {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use fuser::{FileAttr, FileHandle, FileType, INodeNo, Owner};
 use rustix::fs::{AtFlags, CWD, Gid, RenameFlags, Uid};
-use tribunal_results::compact::CompactSort as _;
 
 use super::DiskCall;
 use super::attributes::attributes;
@@ -225,7 +224,7 @@ impl PassThrough {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(e) => return Err(e),
         };
-        found.sort_compact_by_key(std::fs::DirEntry::file_name);
+        found.sort_by_key(std::fs::DirEntry::file_name);
         for entry in found {
             let metadata = match entry.metadata() {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,

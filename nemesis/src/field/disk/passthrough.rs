@@ -17,7 +17,6 @@ use fuser::{
     ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use rustix::fs::{CWD, FileType, Mode};
-use tribunal_results::compact::boxed;
 
 use super::DiskCall;
 use super::attributes::{AttributeChanges, attributes};
@@ -311,10 +310,10 @@ impl Filesystem for PassThrough {
     fn fsync(&self, _: &Request, _: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         match self.sync(fh) {
             Ok(None) => reply.ok(),
-            Ok(Some(late)) => drop(self.runtime.spawn(boxed(async move {
+            Ok(Some(late)) => drop(self.runtime.spawn(async move {
                 tokio::time::sleep(late).await;
                 reply.ok();
-            }))),
+            })),
             Err(e) => reply.error(Errno::from(e)),
         }
     }

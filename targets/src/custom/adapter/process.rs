@@ -13,7 +13,6 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
-use tribunal_results::compact::boxed;
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
@@ -95,7 +94,7 @@ impl Adapter {
         let stdout = child.stdout.take().ok_or_else(missing)?;
         let stderr = child.stderr.take().ok_or_else(missing)?;
         let said = Arc::new(Mutex::new(Vec::new()));
-        let listening = tokio::spawn(boxed(listen(stderr, Arc::clone(&said))));
+        let listening = tokio::spawn(listen(stderr, Arc::clone(&said)));
         let group = child.id().and_then(|id| i32::try_from(id).ok());
         let life = AdapterProcess {
             group: group.map(Pid::from_raw),

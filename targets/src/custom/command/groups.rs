@@ -5,7 +5,6 @@
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::{OptionError, decode};
 
 use super::options::Options;
@@ -121,10 +120,7 @@ impl NodeGroup {
         }
         let is_size = |key: &str| matches!(key, "count" | "nodes" | "needs");
         let (size, mut all) = (own.clone(), common.clone());
-        let size = size
-            .into_iter()
-            .filter(|(key, _)| is_size(key))
-            .collect_compact();
+        let size = size.into_iter().filter(|(key, _)| is_size(key)).collect();
         let size: GroupSize = decode(&Json::Object(size))
             .map_err(|error| OptionError::new(format!("{path}.{}", error.path), error.message))?;
         if size.count == 0 {

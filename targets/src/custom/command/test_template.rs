@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tribunal_results::assertion::OUTPUT_VARIABLE;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::operation::test_command::{TestCommand, TestCommandEnd, TestCommandKind};
 use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, Operation, Outcome, Reason};
@@ -136,8 +135,8 @@ fn list(directory: &Path, named: &str) -> io::Result<Vec<String>> {
             _ => {}
         }
     }
-    commands.sort_compact();
-    folders.sort_compact();
+    commands.sort();
+    folders.sort();
     let is_load = |name: &String| TestCommandKind::of(name).is_some_and(TestCommandKind::is_load);
     if commands.iter().any(is_load) {
         return Ok(commands);

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use tribunal_results::compact::CompactCollect as _;
-
 /// The values of variables.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ComposeVariables(BTreeMap<String, String>);
@@ -13,7 +11,7 @@ impl ComposeVariables {
     /// Those of the environment, and of the file `.env`, which counts less.
     pub(super) fn of_project(folder: &Path) -> Self {
         let file = std::fs::read_to_string(folder.join(".env")).unwrap_or_default();
-        let mut all: BTreeMap<String, String> = entries(&file).collect_compact();
+        let mut all: BTreeMap<String, String> = entries(&file).collect();
         let env = std::env::vars_os();
         all.extend(env.filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))

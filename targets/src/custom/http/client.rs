@@ -12,7 +12,6 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value as Json;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
-use tribunal_results::compact::boxed;
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::fill::OperationVariables;
@@ -148,10 +147,10 @@ impl HttpConnection {
         stream.set_nodelay(true)?;
         let shaken = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(io::Error::other)?;
-        let carrier = tokio::spawn(boxed(async move {
+        let carrier = tokio::spawn(async move {
             // Errors reach the caller that waits for an answer.
             let _ = connection.await;
-        }));
+        });
         Ok(Self {
             sender,
             carrier,

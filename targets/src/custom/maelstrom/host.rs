@@ -17,7 +17,6 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tribunal_results::NodeId;
-use tribunal_results::compact::boxed;
 
 use super::board::{EndpointIndex, Switchboard};
 use super::envelope::{LINE_BYTES_MAX, ProtocolError};
@@ -141,8 +140,8 @@ impl SwitchboardThreads {
         }
         let PipeEnds { to, from } = ends;
         let shared = || Arc::clone(&self.shared);
-        self.handle.spawn(boxed(write(shared(), node, life, to)));
-        self.handle.spawn(boxed(read(shared(), node, life, from)));
+        self.handle.spawn(write(shared(), node, life, to));
+        self.handle.spawn(read(shared(), node, life, from));
     }
 }
 

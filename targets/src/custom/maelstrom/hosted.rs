@@ -12,7 +12,6 @@ use tribunal_results::OperationKind::{
     self, Add, Cas, Count, Custom, Generate, Increment, Members, Read, Txn, Write,
 };
 use tribunal_results::assumptions::ProtocolErrorPolicy;
-use tribunal_results::compact::boxed;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, Reason};
 
@@ -141,7 +140,7 @@ impl Maelstrom {
             greeting.set(HandshakeState::Greeted);
             let shared = Arc::clone(&host.shared);
             host.handle
-                .spawn(boxed(client::greet(shared, at, words, greeting.clone())));
+                .spawn(client::greet(shared, at, words, greeting.clone()));
         }
         let detail = match (greeting.state(), missing) {
             (HandshakeState::Ready, _) => String::new(),

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::{OptionError, decode};
 
 use super::dialect::MaelstromWorkload;
@@ -150,7 +149,7 @@ impl BroadcastTopology {
         };
         let nodes = nodes.iter().enumerate();
         let lists = nodes.map(|(a, id)| (id.to_string(), list(a)));
-        Json::Object(lists.collect_compact::<Map<_, _>>())
+        Json::Object(lists.collect::<Map<_, _>>())
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use super::entries::CacheEntries;
@@ -203,7 +202,7 @@ impl CacheNode {
         out: &mut Outbox,
     ) {
         let stamp = self.number();
-        let mut missing: BTreeSet<NodeId> = self.ring.owners(key).into_iter().collect_compact();
+        let mut missing: BTreeSet<NodeId> = self.ring.owners(key).into_iter().collect();
         missing.remove(&self.id);
         if self.bug == Some(Bug::StaleAfterDelete) && value.is_none() {
             missing.clear();
@@ -365,7 +364,7 @@ impl HashRing {
             (0..POINTS).map(point)
         });
         Self {
-            points: points.collect_compact(),
+            points: points.collect(),
             replicas: replicas.min(nodes.len()),
             bug,
         }

@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::message::HybridTimestamp;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Answer, NodeId, Operation, OperationKind, Scalar};
@@ -152,7 +151,7 @@ impl CausalKvNode {
         Self {
             id,
             bug,
-            acked: peers.iter().map(|peer| (peer.clone(), 0)).collect_compact(),
+            acked: peers.iter().map(|peer| (peer.clone(), 0)).collect(),
             peers,
             ..Self::default()
         }

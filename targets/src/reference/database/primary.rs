@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{NodeId, ReadObservation, Scalar};
 
 use crate::node::wire::{ErrorCode, WireError};
@@ -57,7 +56,7 @@ pub(super) struct DatabasePrimary {
 impl DatabasePrimary {
     pub(super) fn new(members: impl Iterator<Item = NodeId>) -> Self {
         Self {
-            members: members.collect_compact(),
+            members: members.collect(),
             ..Self::default()
         }
     }

@@ -38,7 +38,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribunal_results::OperationKind::{Acquire, Release, Renew, Request};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, Scalar};
 
@@ -426,7 +425,7 @@ struct LockRequestQueue {
 impl LockRequestQueue {
     /// A new request of the node itself, which every peer has to reply to.
     fn ask(&mut self, number: u64, peers: &[NodeId], asking: (RequestOrigin, Nanos)) {
-        let all: BTreeSet<NodeId> = peers.iter().cloned().collect_compact();
+        let all: BTreeSet<NodeId> = peers.iter().cloned().collect();
         let own = OwnRequest {
             missing: all.clone(),
             unseen: all,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribunal_results::NodeId;
-use tribunal_results::compact::CompactCollect as _;
 
 use super::Bug;
 use super::log::{REACH, WINDOW};
@@ -122,10 +121,7 @@ impl PaxosReplica {
             ballot: candidate.ballot.clone(),
             next: first,
             flights: BTreeMap::new(),
-            heard: promises
-                .keys()
-                .map(|id| (id.clone(), now))
-                .collect_compact(),
+            heard: promises.keys().map(|id| (id.clone(), now)).collect(),
         });
         let mut highest: BTreeMap<Slot, (Ballot, CommandBatch)> = BTreeMap::new();
         let within = first..first.saturating_add(REACH);

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use super::Bug;
@@ -354,7 +353,7 @@ impl PrimaryBackupNode {
     }
 
     fn confirm_primary(&mut self) {
-        self.unconfirmed = self.others().cloned().collect_compact();
+        self.unconfirmed = self.others().cloned().collect();
         self.unconfirmed_since = self.round;
     }
 
@@ -480,7 +479,7 @@ impl PrimaryBackupReplica {
     pub(super) fn replace(&mut self, state: ReplicaSnapshot) {
         self.view = state.view;
         self.seq = state.seq;
-        self.registers = state.registers.into_iter().collect_compact();
+        self.registers = state.registers.into_iter().collect();
     }
 
     pub(super) fn state(&self) -> ReplicaSnapshot {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{NodeId, Scalar};
 
 use super::Bug;
@@ -55,7 +54,7 @@ impl RaftLeader {
             followers: peers
                 .iter()
                 .map(|id| (id.clone(), follower.clone()))
-                .collect_compact(),
+                .collect(),
             round: 0,
             begun: VecDeque::new(),
             lease: 0,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use super::command::{ReplicatedAction, ReplicatedCommand};
@@ -107,7 +106,7 @@ pub(crate) struct ReplicatedState {
 impl ReplicatedState {
     pub(crate) fn new(members: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
-            members: members.into_iter().collect_compact(),
+            members: members.into_iter().collect(),
             ..Self::default()
         }
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::compact::CompactCollect as _;
 use tribunal_results::{NodeId, ReadObservation, Scalar};
 
 use super::Bug;
@@ -247,9 +246,9 @@ impl TwoPhaseNode {
         let Some(txn) = self.coordinator.undecided.remove(&number) else {
             return;
         };
-        let mut parts: BTreeSet<NodeId> = txn.parts.keys().cloned().collect_compact();
+        let mut parts: BTreeSet<NodeId> = txn.parts.keys().cloned().collect();
         if self.bug == Some(Bug::PartialCommit) {
-            parts = parts.into_iter().take(1).collect_compact();
+            parts = parts.into_iter().take(1).collect();
         }
         if !parts.is_empty() {
             let record = TwoPhaseLogRecord::Decided {

@@ -19,7 +19,6 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tribunal_results::Reason;
-use tribunal_results::compact::boxed;
 
 use crate::systems::sql::{SqlConnection, SqlRow};
 use crate::target::{Failure, Pending, locked};
@@ -76,8 +75,8 @@ impl SqlProgram {
         let stdout = child.stdout.take().ok_or_else(missing)?;
         let (lines, asked) = mpsc::channel(WAITING_MAX);
         let waiting: Arc<WaitingSessions> = Arc::new(Mutex::new(Ok(HashMap::new())));
-        tokio::spawn(boxed(write_lines(stdin, asked)));
-        tokio::spawn(boxed(read_answers(stdout, Arc::clone(&waiting))));
+        tokio::spawn(write_lines(stdin, asked));
+        tokio::spawn(read_answers(stdout, Arc::clone(&waiting)));
         Ok(Self {
             child,
             lines,

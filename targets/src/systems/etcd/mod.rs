@@ -28,7 +28,6 @@ use serde_json::{Value as Json, json};
 use tribunal_results::OperationKind::{
     Acquire, Add, Cas, Members, Read, Release, Renew, Request, Write,
 };
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::{NodeId, Reason};
 
@@ -91,7 +90,7 @@ impl Configured for Etcd {
         let peer = |address: SocketAddr| format!("http://{}:{PEER_PORT}", address.ip());
         let others = spec.peers.iter().map(|(id, address)| (id, *address));
         let mut members: Vec<_> = others.chain([(&spec.id, clients)]).collect();
-        members.sort_compact();
+        members.sort();
         let members = members.iter().map(|(id, at)| format!("{id}={}", peer(*at)));
         let members = members.collect::<Vec<_>>().join(",");
         let said = [

@@ -8,7 +8,6 @@
 use std::sync::Mutex;
 
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{NodeId, Reason};
 
 use super::connection::NatsConnection;
@@ -56,7 +55,7 @@ impl NatsMembership {
             });
         }
         let mut members = members?;
-        members.sort_compact();
+        members.sort();
         members.dedup();
         Some(members)
     }

@@ -12,7 +12,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::{AsyncMessage, Config, Connection, NoTls, SimpleQueryMessage};
-use tribunal_results::compact::boxed;
 use tribunal_results::{NodeId, Operation, Outcome, Reason};
 
 use super::{Options, PostgresReadMode};
@@ -224,7 +223,7 @@ impl PostgresConnection {
     {
         let warning = Arc::<Mutex<_>>::default();
         let heard = Arc::clone(&warning);
-        let carrier = tokio::spawn(boxed(async move {
+        let carrier = tokio::spawn(async move {
             // Errors reach the caller that waits for an answer.
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                 if let AsyncMessage::Notice(notice) = message
@@ -233,7 +232,7 @@ impl PostgresConnection {
                     *locked(&heard) = Some(reason_of(&notice));
                 }
             }
-        }));
+        });
         Self {
             client,
             carrier,

@@ -29,7 +29,6 @@ use http_body_util::Full;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{NodeId, OperationKind, Reason};
 
@@ -283,7 +282,7 @@ fn configuration(options: &Options, spec: &NodeSpec) -> String {
     let ip = spec.listen.ip();
     let peers = spec.peers.iter().map(|(id, at)| (id, at.ip()));
     let mut all: Vec<_> = peers.chain([(&spec.id, ip)]).collect();
-    all.sort_compact();
+    all.sort();
     let nodes = all.iter().zip(1..).map(|((id, ip), number)| {
         let name = name(id.as_ref(), *ip);
         format!("cluster_formation.classic_config.nodes.{number} = {name}\n")

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashSet};
 
 use tribunal_results::Assumptions;
-use tribunal_results::compact::CompactSort as _;
 
 use super::effect::{CallEffect, CallEffects, ReplayState};
 use crate::judge::verify::VerificationError;
@@ -65,7 +64,7 @@ impl<'a> ObjectOrderSearch<'a> {
     pub(super) fn optional(&mut self, lasted: (u64, u64), effect: CallEffect<'a>) {
         let known = self.optional.entry(effect).or_default();
         known.push(lasted);
-        known.sort_compact();
+        known.sort_unstable();
     }
 
     /// How many optional effects there are.

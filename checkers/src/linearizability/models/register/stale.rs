@@ -17,7 +17,6 @@
 //! memories*, SIAM J. Comput. 26(4), 1997.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::compact::CompactSort as _;
 use tribunal_results::{Answer, Call, Operation, Outcome};
 
 use super::window;
@@ -280,7 +279,7 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
     ) -> AnomalyFinding<'a> {
         let all = self.writers.iter().chain(others).map(|e| e.call);
         let mut calls: Vec<&'a Call> = all.chain([self.last.call]).collect();
-        calls.sort_compact_by_key(|call| call.invoked.index);
+        calls.sort_by_key(|call| call.invoked.index);
         calls.dedup_by_key(|call| call.invoked.index);
         AnomalyFinding {
             name: anomaly(self.last),

@@ -6,7 +6,6 @@
 //! order explains these.
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tribunal_results::compact::CompactSort as _;
 
 use crate::linearizability::exact::register::{ABSENT, RegisterCallStep, RegisterStep, ValueId};
 
@@ -24,7 +23,7 @@ pub(super) fn contradiction<'s, 'a>(
     let certain = prefix.iter().filter(|entry| entry.op.ret.is_some());
     let mut latest: Vec<&RegisterCallStep<'a>> = certain.collect();
     // `last` returned after all others.
-    latest.sort_compact_by_key(|entry| std::cmp::Reverse(entry.op.ret));
+    latest.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.op.ret));
     debug_assert!(
         latest.first().is_none_or(|first| first.is(last)),
         "it returned last"
@@ -50,7 +49,7 @@ pub(super) fn contradiction<'s, 'a>(
             found = fewer;
         }
     }
-    found.sort_compact_by_key(|entry| entry.op.call);
+    found.sort_unstable_by_key(|entry| entry.op.call);
     Some(found)
 }
 

@@ -12,7 +12,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
-use tribunal_results::compact::boxed;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
 use super::AdapterCheckOutcome::{self, Fault, Pass, Warn};
@@ -165,12 +164,12 @@ impl FaultyServer {
         let address = listener.local_addr()?;
         let heard = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&heard);
-        let task = tokio::spawn(boxed(async move {
+        let task = tokio::spawn(async move {
             let mut open = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                open.spawn(boxed(serve(stream, manner, Arc::clone(&counted))));
+                open.spawn(serve(stream, manner, Arc::clone(&counted)));
             }
-        }));
+        });
         Ok(Self {
             address,
             heard,
