@@ -18,5 +18,5 @@ release:
           name=${file##*/}
           url=$PROJECT/packages/generic/tribunal/${CI_COMMIT_TAG#v}/$name
           api --upload-file "$file" "$url"
-          api --data "name=$name" --data "url=$url" --data "direct_asset_path=/$name" "$PROJECT/releases/$CI_COMMIT_TAG/links"
+          api --data "name=$name" --data "url=$url" --data "direct_asset_path=/$name" "$PROJECT/releases/$CI_COMMIT_TAG/assets/links"
       done

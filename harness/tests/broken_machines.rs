@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::{sleep, timeout};
 use tribunal::clock::RunClock;
-use tribunal::cluster::{AddressBlock, Cluster, ClusterSetup, can_break_disks};
+use tribunal::cluster::{AddressBlock, Cluster, ClusterSetup};
 use tribunal::run::critical_sections::CriticalSections;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::field::{ClusterRoles, FaultTasks};
@@ -317,20 +317,9 @@ fn mounts(process: &str) -> usize {
         .count()
 }
 
-/// Whether this machine has what faults of disks need; says so if not.
-pub(crate) async fn can_break() -> bool {
-    let can = can_break_disks(Path::new(TRIBUNAL)).await;
-    if let Err(why) = &can {
-        eprintln!("not tested: {why}");
-    }
-    can.is_ok()
-}
-
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn what_a_program_did_not_sync_is_gone_when_the_power_fails_and_only_then() {
-    if !can_break().await {
-        return;
-    }
     let script = "echo kept > a; mkdir d; echo moved > d/b; sync a d/b; echo lost >> a; mv d e
         echo new > c; cat a e/b c > $OUT/seen.part; mv $OUT/seen.part $OUT/seen; exec sleep 1000";
     let ground = Ground::start(script, &[FaultRequirement::Disk]).await;
@@ -363,10 +352,8 @@ async fn what_a_program_did_not_sync_is_gone_when_the_power_fails_and_only_then(
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn what_is_synced_is_the_file_whatever_it_is_called_or_all_files() {
-    if !can_break().await {
-        return;
-    }
     let script = "echo all > e; sync -f .; echo lost >> e
         echo linked > a; ln a b; sync b; rm a; echo lost >> b
         echo old > c; sync c; ln c c2; echo new > d; sync d; mv d c; echo lost >> c; echo lost >> c2
@@ -382,10 +369,8 @@ async fn what_is_synced_is_the_file_whatever_it_is_called_or_all_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn what_was_damaged_is_not_mended_by_a_loss_of_power() {
-    if !can_break().await {
-        return;
-    }
     let script = "[ -e a ] || { printf 0123456789 > a; sync a; printf more >> a; }
         > $OUT/done; exec sleep 1000";
     let ground = Ground::start(script, &[FaultRequirement::Disk]).await;
@@ -402,10 +387,8 @@ async fn what_was_damaged_is_not_mended_by_a_loss_of_power() {
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn a_disk_that_is_full_or_fails_or_is_slow_is_as_before_when_it_is_mended() {
-    if !can_break().await {
-        return;
-    }
     // What `cat` says names the error; what a shell says itself need not.
     let script = "echo x > $OUT/line; while :; do
             cat $OUT/line >> log 2>> $OUT/errors && sync log 2>> $OUT/errors && echo x >> $OUT/done
@@ -453,10 +436,8 @@ async fn a_disk_that_is_full_or_fails_or_is_slow_is_as_before_when_it_is_mended(
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn a_node_that_stops_when_its_log_cannot_be_written_was_ended_by_the_fault() {
-    if !can_break().await {
-        return;
-    }
     // It writes to its log when it starts.
     let target = tribunal_targets::find("eventual-kv").unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -480,10 +461,8 @@ async fn a_node_that_stops_when_its_log_cannot_be_written_was_ended_by_the_fault
 
 /// Some programs notice late that their disk has failed them.
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn a_node_that_ends_because_of_its_disk_after_that_is_healed_is_started_again() {
-    if !can_break().await {
-        return;
-    }
     let script = r#"test -e "$OUT/again" && { touch "$OUT/back"; exec sleep 1000; }
         touch "$OUT/up"; until ! echo x >> log; do sleep 0.01; done 2> /dev/null
         touch "$OUT/again"; until test -e "$OUT/healed"; do sleep 0.01; done; exit 1"#;

@@ -2,7 +2,6 @@
 //! fail if they are wrong.
 
 use std::path::Path;
-use std::process::Command;
 
 use tribunal_workloads::{CHOICES, Choice};
 
@@ -61,9 +60,6 @@ runs:
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn each_workload_accepts_right_systems_of_its_kind_and_no_wrong_ones() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return;
-    }
     for choice in CHOICES {
         let (code, text) = try_out(choice, "");
         assert_eq!(code, Some(0), "{}: {text}", choice.system);

@@ -40,9 +40,9 @@ const ESCAPING: &str = r#"(setsid sh -c 'echo $$ > escaped.part; mv escaped.part
 const APART: &str = r#"env -i setsid sh -c 'echo $$ > escaped.part; mv escaped.part escaped
     exec sleep 1000' & while ! test -e escaped; do sleep 0.01; done
     echo ready > "$READY"; wait"#;
-/// A node whose child really listens; see `plays_a_node_that_listens`.
+/// A node whose child really listens; see `subprocess_listening_node`.
 const LISTENING: &str =
-    r#"rm -f "$READY"; "$SELF" --exact cluster::plays_a_node_that_listens --ignored & wait"#;
+    r#"rm -f "$READY"; "$SELF" --exact cluster::subprocess_listening_node --ignored & wait"#;
 
 /// Nodes are shell scripts, given as options; one is as ready as the file `$READY` says.
 struct Scripts {
@@ -517,7 +517,7 @@ struct Controller {
 impl Controller {
     async fn start(dir: &Path) -> Self {
         let process = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "cluster::plays_a_controller", "--ignored"])
+            .args(["--exact", "cluster::subprocess_controller", "--ignored"])
             .env("CLUSTER_DIR", dir)
             .spawn()
             .unwrap();
@@ -597,11 +597,9 @@ async fn even_without_the_guard_the_kernel_kills_nodes_with_their_controller() {
 }
 
 #[test]
-#[ignore = "a role in another test"]
-fn plays_a_controller() {
-    let Some(dir) = std::env::var_os("CLUSTER_DIR") else {
-        return;
-    };
+#[ignore = "subprocess of another test"]
+fn subprocess_controller() {
+    let dir = std::env::var_os("CLUSTER_DIR").unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let ground = Ground::new(Path::new(&dir));
@@ -622,17 +620,23 @@ fn plays_a_controller() {
     });
 }
 
-#[tokio::test]
+/// Other tests in this process open files and start processes too, so a subprocess does the counting.
+#[test]
 #[ignore = "long: runs real nodes for a while"]
-async fn twenty_clusters_leak_neither_descriptors_nor_processes() {
-    // Other tests in this process open and start things too: count in a process of its own.
-    if std::env::var_os("CLUSTER_ALONE").is_none() {
-        let this = "cluster::twenty_clusters_leak_neither_descriptors_nor_processes";
-        let mut alone = Command::new(std::env::current_exe().unwrap());
-        alone.args(["--exact", this]).env("CLUSTER_ALONE", "1");
-        assert!(alone.status().unwrap().success());
-        return;
-    }
+fn twenty_clusters_leak_neither_descriptors_nor_processes() {
+    let mut alone = Command::new(std::env::current_exe().unwrap());
+    alone.args([
+        "--ignored",
+        "--exact",
+        "cluster::subprocess_twenty_clusters",
+    ]);
+    let output = String::from_utf8(alone.output().unwrap().stdout).unwrap();
+    assert!(output.contains("1 passed"), "{output}");
+}
+
+#[tokio::test]
+#[ignore = "subprocess of another test"]
+async fn subprocess_twenty_clusters() {
     let open = || std::fs::read_dir("/proc/self/fd").unwrap().count();
     let mine = || children(std::process::id());
     let mut before = 0;
@@ -702,11 +706,9 @@ async fn a_node_whose_child_listens_is_ready_in_either_layout_and_can_restart() 
 }
 
 #[test]
-#[ignore = "a role in another test"]
-fn plays_a_node_that_listens() {
-    let Some(address) = std::env::var_os("LISTEN") else {
-        return;
-    };
+#[ignore = "subprocess of another test"]
+fn subprocess_listening_node() {
+    let address = std::env::var_os("LISTEN").unwrap();
     let _listener = TcpListener::bind(address.to_str().unwrap()).unwrap();
     std::fs::write(std::env::var_os("READY").unwrap(), "ready\n").unwrap();
     loop {

@@ -1,7 +1,7 @@
 //! Systems of others, described in suites, from the command line: the tutorial, and each mistake.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use crate::common::{Run, processes_of, text_of, tribunal};
 
@@ -9,10 +9,6 @@ fn docs(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs")
         .join(file)
-}
-
-fn has(program: &str) -> bool {
-    Command::new(program).arg("--version").output().is_ok()
 }
 
 /// Runs a suite of one run whose target has those options, in YAML flow style.
@@ -29,9 +25,6 @@ fn run_with(run: &Run, options: &str, more: &str) -> Output {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn the_tutorials_bug_is_found_and_its_mended_server_passes() {
-    if !has("python3") {
-        return;
-    }
     let run = Run::new();
     let suite = docs("tutorial/suite.yaml").display().to_string();
     let output = tribunal(&["run", &suite, "--out", &run.out()]);
@@ -134,9 +127,6 @@ fn a_program_that_forks_children_and_leaves_is_told_and_leaves_nothing_behind() 
 /// say of it.
 #[test]
 fn all_that_a_suite_can_say_is_done() {
-    if !has("python3") {
-        return;
-    }
     let run = Run::new();
     let (server, client) = (docs("tutorial/server.py"), docs("adapters/client.py"));
     let (server, client) = (server.display(), client.display());
@@ -224,13 +214,11 @@ fn an_adapter_is_examined_with_clear_lines_and_an_exit_code() {
     let output = tribunal(&["adapter", "test", "no-such-adapter"]);
     assert_eq!(output.status.code(), Some(64));
     assert!(text_of(&output).contains("PATH"));
-    if has("python3") {
-        let client = docs("adapters/client.py").display().to_string();
-        let output = tribunal(&["adapter", "test", "--", "python3", &client]);
-        let text = text_of(&output);
-        assert_eq!(output.status.code(), Some(0), "{text}");
-        assert!(text.contains("9 checks: 0 failed, 0 warnings"), "{text}");
-    }
+    let client = docs("adapters/client.py").display().to_string();
+    let output = tribunal(&["adapter", "test", "--", "python3", &client]);
+    let text = text_of(&output);
+    assert_eq!(output.status.code(), Some(0), "{text}");
+    assert!(text.contains("9 checks: 0 failed, 0 warnings"), "{text}");
 }
 
 #[test]
@@ -251,9 +239,6 @@ fn an_adapter_that_never_begins_ends_the_run_with_its_last_words() {
 
 #[test]
 fn groups_of_nodes_start_in_order_and_clients_ask_only_theirs() {
-    if !has("python3") {
-        return;
-    }
     let run = Run::new();
     let suite = docs("tutorial/groups.yaml").display().to_string();
     let only = ["--only", "lost-update", "--time", "30s", "--fail-fast"];
@@ -306,9 +291,6 @@ fn a_group_that_does_not_exist_is_told_with_those_that_do() {
 
 #[test]
 fn nodes_change_their_version_and_the_history_says_which_they_have() {
-    if !has("python3") {
-        return;
-    }
     let run = Run::new();
     let suite = docs("tutorial/upgrade.yaml").display().to_string();
     let only = ["--only", "upgrade", "--time", "5s"];

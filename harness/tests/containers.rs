@@ -2,15 +2,12 @@
 //!
 //! The image is a directory that has this machine's programs mounted, so that no engine is needed. A
 //! stand-in for `docker` has the same image for Compose.
-//!
-//! Where this machine does not allow containers, the tests say so and pass.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::common::{Run, text_of};
-use crate::switch::is_allowed;
 
 /// An image without files, in which this machine's programs can be mounted.
 fn image(folder: &Path) -> PathBuf {
@@ -53,10 +50,8 @@ const CLIENT: &str = r#"{ http: { operations: {
         write: { method: PUT, path: "/{{key}}", body: "{{value}}" } } } }"#;
 
 #[test]
+#[ignore = "needs mount and network namespaces"]
 fn a_container_has_its_own_files_processes_and_name_and_all_faults_reach_it() {
-    if !is_allowed() {
-        return;
-    }
     let folder = Run::new();
     let (image, server) = (image(folder.folder()).display().to_string(), server());
     let look = "hostname; cat /var/first /proc/1/comm; ls /proc | grep -c '^[0-9]'; cat /etc/hosts";
@@ -121,10 +116,8 @@ esac
 "#;
 
 #[test]
+#[ignore = "needs mount and network namespaces"]
 fn a_compose_project_runs_as_it_is_from_init_to_its_verdict() {
-    if !is_allowed() {
-        return;
-    }
     let folder = Run::new();
     let (bin, shop) = (folder.folder().join("bin"), folder.folder().join("shop"));
     for path in [&bin, &shop] {
@@ -182,10 +175,8 @@ services:
 }
 
 #[test]
+#[ignore = "needs mount and network namespaces"]
 fn test_commands_run_in_the_container_and_their_assertions_are_collected() {
-    if !is_allowed() {
-        return;
-    }
     const ASSERTION: &str = r#"{"antithesis_assert":{"id":"a","message":"it is read","assert_type":"sometimes","must_hit":true,"hit":true,"condition":true}}"#;
     let folder = Run::new();
     let (image, server) = (image(folder.folder()).display().to_string(), server());

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use crate::common::{Run, text_of, tribunal};
-use crate::switch::is_allowed;
 
 /// Runs one node of the tutorial's correct server, started by a shell that does `first`.
 fn run_server(run: &Run, first: &str, target: &str, more: &str) -> Output {
@@ -39,15 +38,9 @@ runs:
     tribunal(&["run", &suite.display().to_string(), "--out", &run.out()])
 }
 
-fn has_python() -> bool {
-    Command::new("python3").arg("--version").output().is_ok()
-}
-
 #[test]
+#[ignore = "needs network namespaces"]
 fn an_adapter_may_talk_to_a_node_behind_a_switch() {
-    if !has_python() || !is_allowed() {
-        return;
-    }
     let run = Run::new();
     let output = run_server(&run, "true", "", "fabric: switch");
     assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
@@ -56,9 +49,6 @@ fn an_adapter_may_talk_to_a_node_behind_a_switch() {
 /// Connections that are held for longer than it is between two looks for such as bypass the fabric.
 #[test]
 fn commands_that_ask_a_node_how_it_is_do_not_bypass_the_fabric() {
-    if !has_python() {
-        return;
-    }
     let run = Run::new();
     let ask = "ready: { command: [bash, -c, \"exec 3<>/dev/tcp/{{node.host}}/{{node.port}} && sleep 0.6\"] }";
     let output = run_server(&run, "true", ask, "");
@@ -93,9 +83,6 @@ impl Drop for Hogs {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn a_node_that_others_leave_no_processor_is_not_blamed_for_being_late() {
-    if !has_python() || Command::new("taskset").arg("--version").output().is_err() {
-        return;
-    }
     let run = Run::new();
     let _hogs = Hogs::start(4);
     let first = "if test -e again; then taskset -p -c 0 $$ > taskset; python3 -c \

@@ -107,10 +107,7 @@ const OPERATIONS: &str = "read, write, cas, add, remove, members, increment, cou
 
 /// Runs workloads twice against one database, whose five nodes do nothing themselves. With `resets`, it
 /// is emptied before each run.
-fn pass_twice(workloads: &[&str], resets: bool) -> Option<Run> {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return None;
-    }
+fn pass_twice(workloads: &[&str], resets: bool) -> Run {
     let run = Run::new();
     let (_database, port) = Database::start(&run);
     let reset = match resets {
@@ -127,7 +124,7 @@ fn pass_twice(workloads: &[&str], resets: bool) -> Option<Run> {
     let runs: Vec<String> = workloads.iter().map(line).collect();
     pass(&run, &runs);
     pass(&run, &runs);
-    Some(run)
+    run
 }
 
 #[test]
@@ -137,14 +134,12 @@ fn a_second_run_does_not_see_the_data_of_the_first() {
 
 #[test]
 fn a_system_that_is_emptied_has_the_same_names_in_each_run() {
-    let Some(run) = pass_twice(&["register"], true) else {
-        return;
-    };
+    let run = pass_twice(&["register"], true);
     let history = std::fs::read_to_string(run.latest("plain").join("history.jsonl")).unwrap();
     assert!(history.contains(r#""key":"k1""#), "{history}");
 }
 
-/// `lock` needs a queue, and `cache` questions to nodes, which this database does not have.
+/// This database has no queue for `lock`, no node inspection for `cache`, and no test commands.
 #[test]
 #[ignore = "long: runs every other workload twice"]
 fn no_workload_sees_the_data_of_an_earlier_run() {
@@ -152,7 +147,7 @@ fn no_workload_sees_the_data_of_an_earlier_run() {
         .iter()
         .map(|workload| workload.name());
     let runs: Vec<&str> = all
-        .filter(|name| !["lock", "cache"].contains(name))
+        .filter(|name| !["lock", "cache", "test-template"].contains(name))
         .collect();
     pass_twice(&runs, false);
 }

@@ -28,9 +28,6 @@ fn init(project: &str, more: &[&str]) -> Output {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn what_it_writes_for_the_tutorials_server_finds_its_bug_and_passes_when_it_is_mended() {
-    if !has("python3") {
-        return;
-    }
     let run = Run::new();
     let project = project(&run);
     let text = text_of(&init(&project, &[]));
@@ -71,7 +68,7 @@ fn every_language_and_ci_yields_a_suite_that_is_valid_and_profiles_that_are() {
             let text = text_of(&output);
             assert_eq!(output.status.code(), Some(0), "{text}");
             // What is missing here is told by both.
-            let missing = ["python3", starter].iter().any(|name| !has(name));
+            let missing = !has(starter);
             assert_eq!(text.contains("not in PATH"), missing, "{text}");
             let suite = format!("{project}/tribunal/suite.yaml");
             let output = tribunal(&["run", &suite, "--dry-run"]);
@@ -134,9 +131,6 @@ fn a_directory_without_a_program_is_told_what_was_looked_for() {
 
 #[test]
 fn a_server_that_listens_elsewhere_is_told_where_it_must() {
-    if !has("python3") {
-        return;
-    }
     let run = Run::new();
     let project = project(&run);
     let elsewhere = ["--", "127.0.0.1:{{node.port}}", "{{data_dir}}"];
@@ -182,10 +176,8 @@ fn the_page_and_the_suite_say_which_workload_fits() {
 
 /// A project of ES modules, as `npm init` and most tools make it now.
 #[test]
+#[ignore = "needs Node.js"]
 fn the_adapter_for_node_runs_in_projects_of_both_kinds_of_modules() {
-    if !has("node") {
-        return;
-    }
     for kind in ["module", "commonjs"] {
         let run = Run::new();
         let project = project(&run);
@@ -224,10 +216,7 @@ fn the_programs_of_a_procfile_become_groups() {
     let text = text_of(&init(&project, &[]));
     assert!(text.contains("found  Procfile (web, worker)"), "{text}");
     let suite = format!("{project}/tribunal/suite.yaml");
-    let more: &[&str] = match has("python3") {
-        true => &["--only", "load", "--time", "1s", "--rate", "100"],
-        false => &["--dry-run"],
-    };
+    let more: &[&str] = &["--only", "load", "--time", "1s", "--rate", "100"];
     let output = tribunal(&[&["run", &suite, "--out", &run.out()], more].concat());
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");

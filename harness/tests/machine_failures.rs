@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -27,17 +27,6 @@ runs:
     nemesis: [kill, pause]
     evidence: { ok_operations: 1, cross_observations: 0, concurrency: 0, faults_of_each: 0 }
 ";
-
-/// Where this host has its emulator; says so if it has none.
-fn emulator() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join(EMULATOR));
-    let found = found.into_iter().find(|program| program.is_file());
-    if found.is_none() {
-        println!("skipped: {EMULATOR} is not installed");
-    }
-    found
-}
 
 /// A run in the machine, for so long.
 fn command(run: &Run, time: &str) -> Command {
@@ -76,13 +65,15 @@ fn what_is_missing_is_named_with_what_to_install() {
     std::fs::create_dir(&programs).unwrap();
     let claim = refusal(&run, &[("PATH", &programs)]);
     assert!(claim.contains("apt-get install qemu-system-x86"), "{claim}");
-    let Some(emulator) = emulator() else {
-        return;
-    };
-    if std::fs::read_dir("/boot").is_ok_and(|mut files| files.next().is_some()) {
-        println!("skipped: this host may have a kernel");
-        return;
-    }
+}
+
+#[test]
+#[ignore = "needs QEMU, and no kernel in /boot"]
+fn a_missing_kernel_is_named_with_what_to_install() {
+    let run = Run::new();
+    let programs = run.folder().join("programs");
+    std::fs::create_dir(&programs).unwrap();
+    let emulator = tribunal_targets::program::find(EMULATOR).unwrap();
     symlink(emulator, programs.join(EMULATOR)).unwrap();
     let cache = run.folder().join("cache");
     let claim = refusal(&run, &[("PATH", &programs), ("TRIBUNAL_CACHE", &cache)]);
@@ -90,10 +81,8 @@ fn what_is_missing_is_named_with_what_to_install() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_cache_that_cannot_be_written_to_is_named() {
-    if emulator().is_none() {
-        return;
-    }
     let run = Run::new();
     let file = run.folder().join("file");
     std::fs::write(&file, "").unwrap();
@@ -130,11 +119,8 @@ fn emulates(controller: u32) -> bool {
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn no_machine_outlives_the_controller() {
-    if emulator().is_none() {
-        return;
-    }
     let run = Run::new();
     let mut controller = begin(&run);
     assert!(emulates(controller.id()));
@@ -159,32 +145,23 @@ fn interrupted(run: &Run, mut controller: Child) -> RunVerdict {
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn a_run_that_is_stopped_is_judged_until_there() {
-    if emulator().is_none() {
-        return;
-    }
     let run = Run::new();
     let verdict = interrupted(&run, begin(&run));
     assert!(verdict.verdicts.len() > 1, "{verdict:?}");
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn a_run_that_is_stopped_before_it_began_is_interrupted_too() {
-    if emulator().is_none() {
-        return;
-    }
     let run = Run::new();
     interrupted(&run, begin_until(&run, "starting the machine"));
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn runs_that_begin_at_once_share_a_machine_that_booted_once() {
-    let Some(_) = emulator() else {
-        return;
-    };
     let run = Run::new();
     let mut command = command(&run, "1s");
     let done = command
@@ -204,11 +181,8 @@ fn runs_that_begin_at_once_share_a_machine_that_booted_once() {
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn one_seed_gives_one_history_on_a_busy_host_also_in_a_machine_made_anew() {
-    let Some(_) = emulator() else {
-        return;
-    };
     let processors = std::thread::available_parallelism().unwrap().get();
     let run = Run::new();
     let is_over = AtomicBool::new(false);
@@ -239,11 +213,8 @@ fn one_seed_gives_one_history_on_a_busy_host_also_in_a_machine_made_anew() {
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn a_fork_changes_nothing_before_it_and_everything_after_it() {
-    let Some(_) = emulator() else {
-        return;
-    };
     let run = Run::new();
     let history = |cache: &str, forks: &str| {
         let mut command = command(&run, "2s");
@@ -284,11 +255,8 @@ fn a_fork_changes_nothing_before_it_and_everything_after_it() {
 }
 
 #[test]
-#[ignore = "long: boots a machine"]
+#[ignore = "long: needs QEMU"]
 fn a_race_that_an_idle_host_does_not_show_is_found() {
-    if emulator().is_none() {
-        return;
-    }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut compiler = Command::new("rustc");
     compiler.args(["-O", "docs/deterministic/hurry.rs", "--out-dir", "target"]);

@@ -3,22 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use crate::common::{Run, processes_of, text_of, tribunal};
 use serde_json::Value as Json;
 
 fn node() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/maelstrom/node.py")
-}
-
-/// Whether the nodes can be started here.
-fn can_run() -> bool {
-    let can = Command::new("python3").arg("--version").output().is_ok();
-    if !can {
-        eprintln!("skipped: python3 is not in PATH");
-    }
-    can
 }
 
 /// What came of a run: its exit code, all that it printed, and the anomalies found.
@@ -79,9 +69,6 @@ fn test(workload: &str, mistake: &str, more: &[&str]) -> Outcome {
 
 /// The correct node passes, and each mistake is caught by one of its anomalies.
 fn judge(workload: &str, more: &[&str], mistakes: &[(&str, &[&str])]) {
-    if !can_run() {
-        return;
-    }
     let right = test(workload, "", more);
     assert_eq!(right.code, Some(0), "{}", right.text);
     for (mistake, anomalies) in mistakes {
@@ -191,9 +178,6 @@ fn one_node_alone_passes_or_is_found_wrong() {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn what_is_eventual_may_go_back_until_all_is_settled() {
-    if !can_run() {
-        return;
-    }
     for workload in ["broadcast", "g-counter"] {
         let lags = test(workload, "lags", &[]);
         assert_eq!(lags.code, Some(0), "{}", lags.text);
@@ -203,9 +187,6 @@ fn what_is_eventual_may_go_back_until_all_is_settled() {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn answers_that_are_refused_are_told_with_one_of_them() {
-    if !can_run() {
-        return;
-    }
     let wrong = test("txn-list-append", "misnames", &[]);
     assert_eq!(wrong.code, Some(3), "{}", wrong.text);
     let told = "× bad-answer: [\"append\",";
@@ -280,9 +261,6 @@ fn logs_lose_nothing_and_keep_their_order() {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn a_bad_line_is_told_with_its_number_and_what_helps_and_the_node_is_heard_on() {
-    if !can_run() {
-        return;
-    }
     let told = test("echo", "bad-lines", &[]);
     assert_eq!(told.code, Some(0), "{}", told.text);
     let log = told.file("nodes/n0/stdout");
@@ -313,9 +291,6 @@ fn a_bad_line_is_told_with_its_number_and_what_helps_and_the_node_is_heard_on() 
 
 #[test]
 fn an_answer_that_comes_too_late_is_nobodys() {
-    if !can_run() {
-        return;
-    }
     let late = test("echo", "late", &[]);
     assert_eq!(late.code, Some(0), "{}", late.text);
     let log = late.file("nodes/n0/stdout");
@@ -324,9 +299,6 @@ fn an_answer_that_comes_too_late_is_nobodys() {
 
 #[test]
 fn a_node_may_speak_in_the_name_of_a_client() {
-    if !can_run() {
-        return;
-    }
     let relayed = test("echo", "relays", &["--strict-protocol"]);
     assert_eq!(relayed.code, Some(0), "{}", relayed.text);
     let messages = relayed.file("messages.jsonl");
@@ -338,9 +310,6 @@ fn a_node_may_speak_in_the_name_of_a_client() {
 
 #[test]
 fn a_node_that_dies_is_told_with_its_status_and_last_words_and_the_run_goes_on() {
-    if !can_run() {
-        return;
-    }
     let died = test("echo", "dies", &[]);
     assert_eq!(died.code, Some(1), "{}", died.text);
     assert!(
@@ -358,18 +327,12 @@ fn a_node_that_dies_is_told_with_its_status_and_last_words_and_the_run_goes_on()
 
 #[test]
 fn nothing_that_a_node_forks_is_left_behind() {
-    if !can_run() {
-        return;
-    }
     let forked = test("echo", "forks", &[]);
     assert!(forked.text.contains("left process"), "{}", forked.text);
 }
 
 #[test]
 fn a_node_that_never_answers_init_and_a_file_that_is_no_program_are_told() {
-    if !can_run() {
-        return;
-    }
     let run = Run::new();
     let suite = run.folder().join("mine.yaml");
     let text = format!(
@@ -403,9 +366,6 @@ fn a_node_that_never_answers_init_and_a_file_that_is_no_program_are_told() {
 
 #[test]
 fn every_lost_message_is_in_the_journal_with_its_reason() {
-    if !can_run() {
-        return;
-    }
     let parted = test("broadcast", "", &["--nemesis", "partition"]);
     assert_eq!(parted.code, Some(0), "{}", parted.text);
     let messages = parted.file("messages.jsonl");

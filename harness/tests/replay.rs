@@ -119,7 +119,6 @@ runs:
 ";
 
 #[test]
-#[ignore = "long: one and a half minutes"]
 fn a_failing_run_is_replayed_and_shrunk_to_a_suite_that_still_fails() {
     let run = Run::new();
     let suite = suite(&run, FAILING);
@@ -294,9 +293,8 @@ fn names(suite: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Takes about ten minutes: `cargo test -p tribunal --test replay -- --ignored`.
 #[test]
-#[ignore = "takes about ten minutes"]
+#[ignore = "long: replays every planted bug five times"]
 fn a_failing_run_of_each_planted_bug_fails_again_in_four_of_five_replays() {
     let mut failed = Vec::new();
     for name in names("planted") {
@@ -332,7 +330,7 @@ runs:
 ";
 
 #[test]
-#[ignore = "takes up to fifteen minutes"]
+#[ignore = "long: up to fifteen minutes"]
 fn a_minute_of_twenty_faults_shrinks_to_three_that_show_it_in_four_of_five_trials() {
     let run = Run::new();
     let suite = suite(&run, MINUTE);

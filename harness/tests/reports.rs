@@ -167,7 +167,7 @@ fn a_dead_node_exits_1_and_an_interrupted_run_130_with_their_reports() {
 
 /// On a small disk of its own, which this takes a mount namespace for.
 #[test]
-#[ignore = "long: runs real nodes for a while"]
+#[ignore = "needs mount namespaces"]
 fn a_full_disk_exits_70_and_the_reports_say_so() {
     let run = Run::new();
     let path = suite(&run, &format!("{REGISTER}    time: 60s\n"));
@@ -181,13 +181,7 @@ fn a_full_disk_exits_70_and_the_reports_say_so() {
         program = env!("CARGO_BIN_EXE_tribunal"),
     );
     let namespace = ["--user", "--map-root-user", "--mount", "sh", "-c", &script];
-    let output = match Command::new("unshare").args(namespace).output() {
-        Ok(output) if !matches!(output.status.code(), Some(99 | 1)) || kept.exists() => output,
-        other => {
-            println!("skipped: no small disk can be mounted here: {other:?}");
-            return;
-        }
-    };
+    let output = Command::new("unshare").args(namespace).output().unwrap();
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");
     assert!(

@@ -131,8 +131,7 @@ struct Machine {
 }
 
 impl Machine {
-    /// `None` where there can be none.
-    fn start(folder: &Path) -> Option<Self> {
+    fn start(folder: &Path) -> Self {
         let id = std::process::id() % 60_000;
         let (name, net) = (
             format!("tribunal-{id}"),
@@ -156,10 +155,10 @@ impl Machine {
              && ip -n {name} link set lo up && ssh-keygen -q -t ed25519 -N '' -f {key} \
              && cp {key}.pub {key}.allowed && mkdir -p /run/sshd"
         ));
-        if !made {
-            println!("skipped: no sshd, or no right to make network namespaces");
-            return None;
-        }
+        assert!(
+            made,
+            "no sshd, or no permission to create network namespaces"
+        );
         let options = ["-D", "-e", "-p", "22", "-f", "/dev/null", "-h", &key];
         let allowed = format!("AuthorizedKeysFile={key}.allowed");
         let server = Command::new("ip")
@@ -168,8 +167,8 @@ impl Machine {
             .args(["-o", &allowed, "-o", "StrictModes=no", "-o", "PidFile=none"])
             .stderr(Stdio::null())
             .spawn();
-        machine.server = server.ok();
-        Some(machine)
+        machine.server = Some(server.unwrap());
+        machine
     }
 
     /// The words before a command that runs there.
@@ -194,11 +193,10 @@ impl Drop for Machine {
 }
 
 #[test]
+#[ignore = "needs root and an SSH server"]
 fn a_node_behind_ssh_is_broken_and_healed() {
     let folder = Run::new();
-    let Some(machine) = Machine::start(folder.folder()) else {
-        return;
-    };
+    let machine = Machine::start(folder.folder());
     for (option, expected) in [("--fixed", 0), ("--lazy", 1)] {
         let remote = machine.remote(folder.folder());
         let service = Service::written(Run::new(), &machine.address, &remote, [option, "ctl.sh"]);

@@ -38,8 +38,11 @@ fn each_schema_is_printed_as_it_is_published() {
     ] {
         assert!(listed.contains(&format!("{name} ")), "{listed}");
         let stored = root().join(format!("results/schema/{file}.json"));
+        if std::env::var_os("UPDATE_SCHEMAS").is_some() && name == "verdict" {
+            std::fs::write(&stored, printed(name)).unwrap();
+        }
         let stored = std::fs::read_to_string(stored).unwrap_or_default();
-        let hint = "write it anew: cargo test -p tribunal write_the_schema -- --ignored";
+        let hint = "update it: UPDATE_SCHEMAS=1 cargo test --workspace --no-fail-fast schema::";
         // The order of keys depends on how the JSON library was built.
         let parsed = |text: &str| serde_json::from_str::<Json>(text).ok();
         assert!(
@@ -50,13 +53,6 @@ fn each_schema_is_printed_as_it_is_published() {
     let output = tribunal(&["schema", "verdit"]);
     assert_eq!(output.status.code(), Some(64));
     assert!(text_of(&output).contains("did you mean `verdict`?"));
-}
-
-#[test]
-#[ignore = "writes the schema file anew"]
-fn write_the_schema_of_verdicts() {
-    let file = root().join("results/schema/verdict.json");
-    std::fs::write(file, printed("verdict")).unwrap();
 }
 
 #[test]

@@ -45,7 +45,6 @@ fn a_search_says_what_it_covered_and_leaves_nothing() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_search_ends_with_a_run_that_can_be_done_again() {
     let run = Run::new();
     let (code, text) = search(&run, &["--only", "wrong", "--for", "2m", "--no-shrink"]);

@@ -1,7 +1,5 @@
 //! Systems of others, etcd and Redis, through the real binary: that short runs of them pass where they
 //! are installed, and what is said where they are not.
-//!
-//! Where a system, or the packet switch, is missing the tests say so and pass.
 
 use std::process::{Command, Output, Stdio};
 
@@ -42,19 +40,6 @@ runs:
     nemesis: { schedule: [{ at: 1s, hold: 500ms, type: pause, nodes: [n2] }] }
 ";
 
-/// Whether those runs can be made here; says what is missing if not.
-fn is_possible(system: &str) -> bool {
-    let said = text_of(&tribunal(&["doctor"]));
-    let line = said.lines().find(|line| line.contains("network switch"));
-    let target = tribunal_targets::find(system).unwrap();
-    let missing = match line {
-        Some(line) if line.contains('✓') => target.installed(&Json::Null).err(),
-        line => Some(line.unwrap_or(&said).to_owned()),
-    };
-    missing.iter().for_each(|why| println!("skipped: {why}"));
-    missing.is_none()
-}
-
 fn run_of(run: &Run, name: &str) -> Output {
     let path = run.folder().join("stores.yaml");
     std::fs::write(&path, SUITE).unwrap();
@@ -63,9 +48,6 @@ fn run_of(run: &Run, name: &str) -> Output {
 }
 
 fn assert_passes(system: &str, name: &str) {
-    if !is_possible(system) {
-        return;
-    }
     let run = Run::new();
     let output = run_of(&run, name);
     assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
@@ -77,44 +59,40 @@ fn assert_passes(system: &str, name: &str) {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
+#[ignore = "needs etcd"]
 fn a_healthy_etcd_is_linearizable() {
     assert_passes("etcd", "etcd-registers");
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
+#[ignore = "needs etcd"]
 fn a_set_guarded_by_locks_of_a_healthy_etcd_loses_nothing() {
     assert_passes("etcd", "etcd-sets");
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
+#[ignore = "needs Redis"]
 fn a_healthy_redis_with_sentinel_loses_nothing() {
     assert_passes("redis", "redis-sets");
 }
 
 #[cfg(feature = "mariadb")]
 #[test]
-#[ignore = "long: runs real nodes for a while"]
+#[ignore = "long: needs MariaDB with Galera"]
 fn a_node_of_a_galera_cluster_that_is_killed_joins_it_again() {
-    let target = tribunal_targets::find("mariadb").unwrap();
-    match target.installed(&serde_json::json!({ "galera": {} })) {
-        Ok(_) => assert_passes("mariadb", "mariadb-galera"),
-        Err(why) => println!("skipped: {why}"),
-    }
+    assert_passes("mariadb", "mariadb-galera");
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-#[ignore = "long: runs real nodes for a while"]
+#[ignore = "needs PostgreSQL"]
 fn a_postgres_whose_standby_pauses_loses_nothing() {
     assert_passes("postgres", "postgres-sets");
 }
 
 #[cfg(feature = "rabbitmq")]
 #[test]
-#[ignore = "long: its nodes take a minute to start"]
+#[ignore = "long: needs RabbitMQ"]
 fn a_rabbitmq_node_that_is_killed_joins_its_cluster_again() {
     assert_passes("rabbitmq", "rabbitmq-sets");
 }
@@ -151,6 +129,32 @@ fn a_system_that_is_missing_is_told_with_how_to_install_it() {
         assert!(said.contains("skipped") && said.contains(package), "{said}");
         assert!(said.contains("nothing is left to run"), "{said}");
     }
+}
+
+/// The command of `version` succeeds, but the program of one group is missing.
+#[test]
+fn a_missing_program_of_a_suite_with_install_is_not_an_error_in_the_suite() {
+    let run = Run::new();
+    let path = run.folder().join("missing.yaml");
+    let suite = "
+runs:
+  - workload: register
+    target:
+      type: command
+      options:
+        version: [/bin/sh, -c, echo 1.0]
+        install: get-the-store
+        groups:
+          store: { command: [no-such-store], client: { adapter: [/bin/sh] } }
+";
+    std::fs::write(&path, suite).unwrap();
+    let output = tribunal(&["run", path.to_str().unwrap(), "--out", &run.out()]);
+    let text = text_of(&output);
+    assert_eq!(output.status.code(), Some(70), "{text}");
+    assert!(
+        text.contains("no-such-store") && text.contains("`get-the-store`"),
+        "{text}"
+    );
 }
 
 #[cfg(feature = "nats")]

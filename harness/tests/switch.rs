@@ -1,7 +1,5 @@
 //! Runs across the packet switch: that they pass, as root and as an ordinary user; that nothing is
 //! left of them after a SIGKILL; and what is said where the machine does not allow them.
-//!
-//! Where this machine does not allow them, the tests say so and pass.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -24,17 +22,6 @@ runs:
 ";
 const NOBODY: u32 = 65_534;
 
-/// Whether the machine allows it; says so if not.
-pub(crate) fn is_allowed() -> bool {
-    let said = text_of(&tribunal(&["doctor"]));
-    let line = said.lines().find(|line| line.contains("network switch"));
-    let allowed = line.is_some_and(|line| line.contains('✓'));
-    if !allowed {
-        println!("skipped: {}", line.unwrap_or(&said));
-    }
-    allowed
-}
-
 fn suite_in(folder: &Path) -> String {
     let path = folder.join("switched.yaml");
     std::fs::write(&path, SUITE).unwrap();
@@ -56,10 +43,8 @@ fn assert_passed(output: &Output, directory: &Path) {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_run_across_a_switch_passes_and_its_faults_bite() {
-    if !is_allowed() {
-        return;
-    }
     let run = Run::new();
     let suite = suite_in(run.folder());
     let output = tribunal(&["run", &suite, "--out", &run.out()]);
@@ -67,12 +52,8 @@ fn a_run_across_a_switch_passes_and_its_faults_bite() {
 }
 
 #[test]
-#[ignore = "long: `.ci/run` does the same"]
+#[ignore = "needs root, and network namespaces for ordinary users"]
 fn it_passes_as_an_ordinary_user_too() {
-    if !nix::unistd::geteuid().is_root() || !is_allowed() {
-        println!("skipped: only root can become an ordinary user");
-        return;
-    }
     let run = Run::new();
     let open = |path: &Path| {
         std::fs::set_permissions(path, PermissionsExt::from_mode(0o777)).unwrap();
@@ -87,11 +68,6 @@ fn it_passes_as_an_ordinary_user_too() {
         command.args(arguments).current_dir(run.folder());
         command.uid(NOBODY).gid(NOBODY).output().unwrap()
     };
-    let doctor = text_of(&as_nobody(&["doctor", "--out", &run.out()]));
-    if !doctor.contains("✓ network switch") {
-        println!("skipped for user {NOBODY}: {doctor}");
-        return;
-    }
     let output = as_nobody(&["run", &suite, "--out", &run.out()]);
     assert_passed(&output, &run.latest("switched"));
 }
@@ -117,10 +93,8 @@ fn is_network(link: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn after_a_sigkill_no_process_and_no_network_is_left() {
-    if !is_allowed() {
-        return;
-    }
     let run = Run::new();
     let suite = suite_in(run.folder());
     let before = networks();
@@ -142,6 +116,7 @@ fn after_a_sigkill_no_process_and_no_network_is_left() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn where_it_is_forbidden_doctor_says_so_and_a_run_is_a_harness_error() {
     let run = Run::new();
     let suite = suite_in(run.folder());
@@ -152,22 +127,16 @@ fn where_it_is_forbidden_doctor_says_so_and_a_run_is_a_harness_error() {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "sh", "-c", forbid, "sh"]);
         command.arg(env!("CARGO_BIN_EXE_tribunal")).args(arguments);
-        command.output()
+        command.output().unwrap()
     };
-    let Ok(doctor) = forbidden(&["doctor", "--out", &run.out()]) else {
-        println!("skipped: there is no unshare");
-        return;
-    };
-    let said = text_of(&doctor);
-    let Some(line) = said.lines().find(|line| line.contains("network switch")) else {
-        println!("skipped: it cannot be forbidden here: {said}");
-        return;
-    };
+    let text = text_of(&forbidden(&["doctor", "--out", &run.out()]));
+    let line = text.lines().find(|line| line.contains("network switch"));
+    let line = line.expect(&text);
     assert!(
         line.starts_with('–') && line.contains("max_user_namespaces"),
         "{line}"
     );
-    let output = forbidden(&["run", &suite, "--out", &run.out()]).unwrap();
+    let output = forbidden(&["run", &suite, "--out", &run.out()]);
     let said = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{said}");
     assert!(

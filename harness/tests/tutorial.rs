@@ -49,26 +49,30 @@ fn first_words(line: &str) -> Vec<&str> {
         .collect()
 }
 
+/// Leaves out the sections on harder faults and on locks, which take most of the time.
+#[test]
+fn the_first_and_last_steps_of_the_tutorial_do_what_they_say() {
+    follow("tutorial/README.md", 8, &["harder", "locks.yaml"]);
+}
+
 #[test]
 #[ignore = "long: one and a half minutes"]
 fn every_command_of_the_tutorial_does_what_it_says() {
-    follow("tutorial/README.md", 10);
+    follow("tutorial/README.md", 10, &[]);
 }
 
 #[test]
 #[ignore = "long: half a minute"]
 fn every_command_of_the_page_on_locks_does_what_it_says() {
-    follow("locks.md", 3);
+    follow("locks.md", 3, &[]);
 }
 
-/// Does all that a page says, which has so many commands or more.
-fn follow(page: &str, least: usize) {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return;
-    }
+/// Runs the commands of a page, except those that contain an `omitted` text. At least `least` remain.
+fn follow(page: &str, least: usize, omitted: &[&str]) {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let page = std::fs::read_to_string(docs.join(page)).unwrap();
-    let steps = steps(&page);
+    let mut steps = steps(&page);
+    steps.retain(|step| !omitted.iter().any(|text| step.command.contains(text)));
     assert!(steps.len() >= least, "{steps:?}");
     let run = Run::new();
     std::os::unix::fs::symlink(docs.canonicalize().unwrap(), run.folder().join("docs")).unwrap();

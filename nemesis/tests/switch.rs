@@ -1,20 +1,16 @@
 //! The switch between real network namespaces, seen from outside: what sockets send and get.
 //!
 //! A program of its own, not libtest's: without privileges a process can only take itself to other
-//! namespaces while it has one thread. Run as root, it runs once more as an ordinary user. Where
-//! the machine does not allow it, it says so and passes.
+//! namespaces while it has one thread. Run as root, it runs once more as an ordinary user.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    clippy::print_stdout,
     reason = "everything here is a test"
 )]
 
 #[cfg(not(target_os = "linux"))]
-fn main() {
-    println!("skipped: only Linux has network namespaces");
-}
+fn main() {}
 
 #[cfg(target_os = "linux")]
 fn main() -> std::process::ExitCode {
@@ -27,12 +23,12 @@ mod linux {
     use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
     use std::os::unix::fs::PermissionsExt;
     use std::os::unix::process::CommandExt;
-    use std::panic::{AssertUnwindSafe, catch_unwind};
-    use std::process::{Child, Command, ExitCode, ExitStatus};
+    use std::process::{Command, ExitCode};
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
     use std::time::Duration;
 
+    use libtest_mimic::{Arguments, Failed, Trial};
     use tempfile::TempDir;
     use tokio::time::Instant;
     use tribunal_nemesis::fabric::switch::{NodeNetwork, PrivateNetwork, enter};
@@ -41,7 +37,6 @@ mod linux {
     use tribunal_targets::Router;
 
     const NOBODY: u32 = 65_534;
-    const AT_ONCE: usize = 5;
     const PATIENCE: Duration = Duration::from_secs(20);
     /// After this long nothing more is expected to come.
     const SILENCE: Duration = Duration::from_millis(300);
@@ -69,75 +64,34 @@ mod linux {
     ];
 
     pub(super) fn main() -> ExitCode {
-        let other = nix::unistd::geteuid().is_root().then(as_nobody).flatten();
-        let own = as_this_user();
-        match other.map(Unprivileged::passed) {
-            None | Some(true) => own,
-            Some(false) => ExitCode::FAILURE,
+        let is_root = nix::unistd::geteuid().is_root();
+        let arguments = Arguments::from_args();
+        let runs_ignored = (arguments.ignored || arguments.include_ignored) && !arguments.list;
+        if is_root && runs_ignored && !passes_as_nobody() {
+            return ExitCode::FAILURE;
         }
-    }
-
-    fn as_this_user() -> ExitCode {
-        let private = match enter() {
-            Ok(private) => private,
-            Err(refusal) => {
-                println!("skipped: {refusal}");
-                return ExitCode::SUCCESS;
-            }
-        };
-        let filter = std::env::args().skip(1).find(|word| !word.starts_with('-'));
-        let chosen = |name: &str| filter.as_ref().is_none_or(|part| name.contains(part));
-        let tests: Vec<&Test> = TESTS.iter().filter(|(name, _)| chosen(name)).collect();
-        let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        // They wait for most of their time: each has a switch of its own.
-        std::thread::scope(|scope| {
-            for _ in 0..AT_ONCE {
-                scope.spawn(|| {
-                    while let Some((name, test)) = tests.get(next.fetch_add(1, Relaxed)) {
-                        let run = AssertUnwindSafe(|| test(&Net::new(private, 1)));
-                        let passed = catch_unwind(run).is_ok();
-                        failed.fetch_add(usize::from(!passed), Relaxed);
-                        println!("test {name} ... {}", if passed { "ok" } else { "FAILED" });
-                    }
-                });
-            }
+        let private = enter().map_err(|refusal| refusal.to_string());
+        let trials = TESTS.iter().map(|&(name, test)| {
+            let private = private.clone();
+            let run = move || {
+                test(&Net::new(private.map_err(Failed::from)?, 1));
+                Ok(())
+            };
+            let trial = Trial::test(name, run).with_kind("needs network namespaces");
+            trial.with_ignored_flag(true)
         });
-        let failed = failed.into_inner();
-        println!("as user {}: {failed} failed", nix::unistd::geteuid());
-        ExitCode::from(u8::from(failed > 0))
+        libtest_mimic::run(&arguments, trials.collect()).exit_code()
     }
 
-    /// The same tests without privileges, from a copy that anybody may read.
-    struct Unprivileged {
-        child: Child,
-        _copy: TempDir,
-    }
-
-    fn as_nobody() -> Option<Unprivileged> {
-        let dir = TempDir::with_prefix("tribunal-switch-").ok()?;
-        std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o755)).ok()?;
+    /// Runs the same tests without privileges, from a copy that anybody may read.
+    fn passes_as_nobody() -> bool {
+        let dir = TempDir::with_prefix("tribunal-switch-").unwrap();
+        std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o755)).unwrap();
         let copy = dir.path().join("switch");
-        std::fs::copy(std::env::current_exe().ok()?, &copy).ok()?;
-        let child = Command::new(&copy)
-            .args(std::env::args().skip(1))
-            .uid(NOBODY)
-            .gid(NOBODY)
-            .spawn();
-        Some(Unprivileged {
-            child: child.ok()?,
-            _copy: dir,
-        })
-    }
-
-    impl Unprivileged {
-        fn passed(mut self) -> bool {
-            let status = self.child.wait();
-            let passed = status.as_ref().is_ok_and(ExitStatus::success);
-            if !passed {
-                println!("as user {NOBODY}: {status:?}");
-            }
-            passed
-        }
+        std::fs::copy(std::env::current_exe().unwrap(), &copy).unwrap();
+        let mut command = Command::new(&copy);
+        command.args(std::env::args().skip(1));
+        command.uid(NOBODY).gid(NOBODY).status().unwrap().success()
     }
 
     /// Two nodes behind a switch.

@@ -84,10 +84,9 @@ const COLLISIONS: &str = "(() => {
 const SHOWN: &str = "document.getElementById('where').hash.slice(3).split('..').map(parseFloat)";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn every_section_is_drawn_and_hostile_text_does_nothing() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&hostile_page(), "");
     let sections = browser.run(
@@ -129,10 +128,9 @@ fn every_section_is_drawn_and_hostile_text_does_nothing() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_messages_of_any_time_can_be_seen_and_their_kinds_hidden() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let (info, verdict) = (
         info(ResultClass::Pass, "b"),
@@ -170,10 +168,9 @@ fn the_messages_of_any_time_can_be_seen_and_their_kinds_hidden() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_cycle_is_drawn_with_its_transactions_and_named_edges() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let lengths = [2, 3, 4, 5, 8, 11];
     for text in ["x", HOSTILE] {
@@ -224,10 +221,9 @@ fn moving(reads: u64, tick: u64) -> History {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn no_label_covers_another_however_many_calls_there_are() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let info = info(ResultClass::Violation, "");
     for (reads, tick) in [(3, 1), (20, 1), (7, 4)] {
@@ -248,10 +244,9 @@ fn no_label_covers_another_however_many_calls_there_are() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_lane_has_every_name_that_its_client_had() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let mut info = info(ResultClass::Violation, "");
     info.clients = 1;
@@ -282,10 +277,9 @@ fn a_lane_has_every_name_that_its_client_had() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_last_answers_of_nodes_stand_below_the_object() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let info = info(ResultClass::Violation, "");
     let verdict = verdict(
@@ -306,10 +300,9 @@ fn the_last_answers_of_nodes_stand_below_the_object() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_contradiction_is_in_view_on_load() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(3_000), "");
     let top = browser.run("document.querySelector('#contradiction-1').getBoundingClientRect().top");
@@ -331,10 +324,9 @@ fn the_contradiction_is_in_view_on_load() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_timeline_fills_the_window_and_keeps_its_axis_and_legend_in_sight() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let verdict = verdict(ResultClass::Violation, "", vec![anomaly("", vec![3, 7])]);
     let mut info = info(ResultClass::Violation, "");
@@ -359,10 +351,9 @@ fn the_timeline_fills_the_window_and_keeps_its_axis_and_legend_in_sight() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn flags_of_close_contradictions_are_one_over_their_bars() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(30), "");
     let placed = browser.run(
@@ -378,10 +369,9 @@ fn flags_of_close_contradictions_are_one_over_their_bars() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_click_on_a_flag_shows_its_contradiction() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let found = [2, 20].map(|ms| Anomaly {
         span: (ms * 1_000_000, (ms + 1) * 1_000_000),
@@ -412,10 +402,9 @@ fn a_click_on_a_flag_shows_its_contradiction() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn logs_open_at_the_first_contradiction() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let mut info = info(ResultClass::Violation, "");
     info.started = "2026-03-01T09:30:00Z".into();
@@ -457,10 +446,9 @@ fn logs_open_at_the_first_contradiction() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_phone_shows_each_contradiction_whole() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(30), "");
     let size = json!({"width": 390, "height": 800, "deviceScaleFactor": 2, "mobile": true});
@@ -471,10 +459,9 @@ fn a_phone_shows_each_contradiction_whole() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn keys_and_addresses_lead_everywhere() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     let page = plain_page(3_000);
     browser.open(&page, "#t=1ms..2ms");
@@ -524,11 +511,9 @@ fn keys_and_addresses_lead_everywhere() {
 }
 
 #[test]
-#[ignore = "long: makes and draws a large report"]
+#[ignore = "long: needs Chromium"]
 fn a_hundred_thousand_operations_pan_smoothly() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(100_000), "#timeline");
     browser.press("0");
@@ -562,10 +547,9 @@ fn a_hundred_thousand_operations_pan_smoothly() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn what_is_printed_has_the_timeline_and_the_charts() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(200), "");
     browser.call("Emulation.setEmulatedMedia", json!({"media": "print"}));

@@ -23,22 +23,17 @@ fn schemas() -> impl Iterator<Item = (String, String)> {
 #[test]
 fn the_schema_files_are_current() {
     for (name, schema) in schemas() {
+        if std::env::var_os("UPDATE_SCHEMAS").is_some() {
+            std::fs::write(path(&name), &schema).unwrap();
+        }
         let stored = std::fs::read_to_string(path(&name)).unwrap_or_default();
-        let hint = "write it anew: cargo test -p tribunal-results --test schema -- --ignored";
+        let hint = "update it: UPDATE_SCHEMAS=1 cargo test --workspace --no-fail-fast schema::";
         // The order of keys depends on how the JSON library was built.
         let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
         assert!(
             parsed(&stored) == parsed(&schema),
             "{name} is out of date; {hint}"
         );
-    }
-}
-
-#[test]
-#[ignore = "writes the schema files anew"]
-fn write_the_schema_files() {
-    for (name, schema) in schemas() {
-        std::fs::write(path(&name), schema).unwrap();
     }
 }
 

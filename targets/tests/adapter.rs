@@ -219,34 +219,31 @@ fn faults(checks: &[AdapterCheck]) -> Vec<&str> {
     checks.iter().filter_map(fault).collect()
 }
 
-fn has(program: &str) -> bool {
-    tribunal_targets::program::find(program).is_ok()
+async fn assert_sample_conforms(interpreter: &str, file: &str) {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/adapters");
+    let checks = examine(&[interpreter, &samples.join(file).display().to_string()]).await;
+    assert_eq!(faults(&checks), [""; 0], "{checks:#?}");
+    let passed = checks
+        .iter()
+        .filter(|c| matches!(c.mark, AdapterCheckOutcome::Pass(_)));
+    assert!(passed.count() >= 6, "{checks:#?}");
 }
 
 #[tokio::test]
-async fn the_samples_whose_interpreters_are_here_pass_every_check() {
-    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/adapters");
-    let mut examined = JoinSet::new();
-    for (needs, file) in [
-        (&["python3"][..], "client.py"),
-        (&["node"], "client.js"),
-        (&["bash", "curl"], "client.sh"),
-    ] {
-        if !needs.iter().all(|program| has(program)) {
-            continue;
-        }
-        let path = samples.join(file).display().to_string();
-        examined.spawn(async move {
-            let checks = examine(&[needs[0], &path]).await;
-            assert_eq!(faults(&checks), [""; 0], "{file}: {checks:#?}");
-            let passed = checks
-                .iter()
-                .filter(|c| matches!(c.mark, AdapterCheckOutcome::Pass(_)));
-            assert!(passed.count() >= 6, "{checks:#?}");
-        });
-    }
-    let tried = examined.join_all().await.len();
-    assert!(tried > 0 || !has("bash"), "no sample was tried");
+async fn the_python_sample_passes_every_check() {
+    assert_sample_conforms("python3", "client.py").await;
+}
+
+#[tokio::test]
+#[ignore = "needs Node.js"]
+async fn the_javascript_sample_passes_every_check() {
+    assert_sample_conforms("node", "client.js").await;
+}
+
+#[tokio::test]
+#[ignore = "needs curl"]
+async fn the_shell_sample_passes_every_check() {
+    assert_sample_conforms("bash", "client.sh").await;
 }
 
 #[tokio::test]
@@ -300,9 +297,6 @@ async fn each_mistake_of_an_adapter_is_found() {
 
 #[tokio::test]
 async fn one_that_makes_a_value_of_nonsense_is_found() {
-    if !has("python3") {
-        return;
-    }
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/adapters/client.py");
     let sample = std::fs::read_to_string(sample).unwrap();
     let value = "int(text) if answer.status == 200 else None";

@@ -324,10 +324,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs dpkg"]
     fn kernels_are_found_where_distributions_put_them() {
-        if output(Command::new("dpkg-deb").arg("--version")).is_err() {
-            return println!("skipped: dpkg-deb is not installed");
-        }
         let found = |image: &str, modules: &[&str]| {
             let modules = modules.iter().map(|&name| name.to_owned()).collect();
             Some((image.to_owned(), modules))

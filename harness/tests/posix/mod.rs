@@ -9,7 +9,7 @@ use std::process::Command;
 
 use tribunal_nemesis::FaultRequirement;
 
-use crate::broken_machines::{Ground, can_break};
+use crate::broken_machines::Ground;
 
 const CASES: &str = include_str!("cases.txt");
 
@@ -35,23 +35,19 @@ fn tried() -> String {
 
 /// It changes its user and its directory, so it has a process of its own.
 #[test]
-#[ignore = "it is the program that the test below runs"]
-fn the_program() {
-    let Some(out) = std::env::var_os("POSIX_OUT") else {
-        return;
-    };
+#[ignore = "subprocess of another test"]
+fn subprocess_makes_file_calls() {
+    let out = std::env::var_os("POSIX_OUT").unwrap();
     let (said, part) = (tried(), Path::new(&out).with_extension("part"));
     std::fs::write(&part, said).unwrap();
     std::fs::rename(part, out).unwrap();
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn every_call_comes_to_the_same_with_the_layer_and_without_it() {
-    if !can_break().await {
-        return;
-    }
     let program = std::env::current_exe().unwrap();
-    let words = ["--ignored", "--exact", "posix::the_program"];
+    let words = ["--ignored", "--exact", "posix::subprocess_makes_file_calls"];
     let plain = tempfile::tempdir().unwrap();
     let folder = plain.path().join("files");
     std::fs::create_dir(&folder).unwrap();

@@ -22,10 +22,9 @@ fn site(operations: u64) -> Site {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_list_filters_and_asks_nobody_else() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let site = site(100);
     let mut browser = Browser::start(&program);
     let rows = "document.querySelectorAll('.runs tbody tr').length";
@@ -93,9 +92,7 @@ fn pan(browser: &mut Browser, site: &Site) -> (f64, f64, u64) {
 }
 
 fn usable(operations: u64) -> (f64, f64, u64) {
-    let Some(program) = devtools::program() else {
-        return (0.0, 0.0, u64::MAX);
-    };
+    let program = devtools::program();
     let site = site(operations);
     let mut browser = Browser::start(&program);
     let measured = pan(&mut browser, &site);
@@ -138,10 +135,9 @@ fn all_operations_are_drawn_filtered_and_opened() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_legend_of_all_operations_says_what_is_broken_and_who_leads() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let later = [
         r#"{"index":202,"time":2000000,"process":"nemesis","node":"n1","type":"info","f":"leader","value":{"leads":true}}"#,
         r#"{"index":203,"time":2000001,"process":"nemesis","type":"invoke","f":"kill","value":{"id":0,"phase":"inject","nodes":["n1"],"what":"kill n1"}}"#,
@@ -187,10 +183,9 @@ fn a_million_operations_are_usable() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_run_that_goes_on_shows_its_nodes_leader_and_faults() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let site = Site::of(|out| {
         let dir = put(out, "a", "01-x", "interrupted", "");
         record(&dir, 10);
@@ -231,10 +226,9 @@ fn a_run_that_goes_on_shows_its_nodes_leader_and_faults() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_violation_is_told_before_the_run_ends() {
-    let Some(program) = devtools::program() else {
-        return;
-    };
+    let program = devtools::program();
     let site = Site::of(|out| {
         let suite = out.join("a.yaml");
         let text = "suite: a\nruns:\n- { target: { type: lock-manager, bug: double-grant }, \

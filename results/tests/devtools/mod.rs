@@ -54,21 +54,13 @@ pub(crate) struct Browser {
     dir: tempfile::TempDir,
 }
 
-/// The browser's program; `None`, said aloud, where there is none and it is not required.
-pub(crate) fn program() -> Option<PathBuf> {
+/// The installed browser.
+pub(crate) fn program() -> PathBuf {
     let paths = std::env::var_os("PATH").unwrap_or_default();
     let names = ["chromium", "chromium-browser", "google-chrome"];
     let mut found = std::env::split_paths(&paths).flat_map(|dir| names.map(|name| dir.join(name)));
     let program = found.find(|path| path.is_file());
-    if program.is_none() {
-        let required = std::env::var_os("TRIBUNAL_CHROMIUM").is_some_and(|v| v == "required");
-        assert!(
-            !required,
-            "no Chromium is installed, and TRIBUNAL_CHROMIUM requires one"
-        );
-        eprintln!("SKIPPED: no Chromium is installed, so no report was opened");
-    }
-    program
+    program.expect("Chromium is not installed")
 }
 
 impl Program {

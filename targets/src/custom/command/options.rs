@@ -254,6 +254,18 @@ impl Options {
         words.any(|word| with_version(word, "").is_some())
     }
 
+    /// Looks in `PATH` for the programs that `install` provides: those of the node and the adapter.
+    pub(super) fn find_installed_programs(&self) -> Result<(), String> {
+        if self.install.is_none() || self.image.is_some() {
+            return Ok(());
+        }
+        let adapter = self.client.adapter.as_ref().and_then(|words| words.first());
+        let programs = self.command.first().into_iter().chain(adapter);
+        programs
+            .filter(|name| !name.contains('/') && !name.contains("{{"))
+            .try_for_each(|name| program::find(name).map(drop))
+    }
+
     /// Checks that the options make sense for a node, and that every program can be started.
     pub(super) fn check_for(&self, spec: &NodeSpec) -> Result<(), OptionError> {
         let plain = TemplateVariables {
@@ -270,7 +282,9 @@ impl Options {
         none_with_variables("version", &version.collect::<Vec<_>>())?;
         without_variables("install", self.install.as_deref().unwrap_or_default())?;
         let version = self.version.iter().flatten().next();
-        if version.is_some_and(|name| program::find(name).is_err()) {
+        if version.is_some_and(|name| program::find(name).is_err())
+            || self.find_installed_programs().is_err()
+        {
             // If the system is not installed, the suite is not wrong.
             return Ok(());
         }

@@ -391,6 +391,15 @@ impl Configured for CommandSystem {
         if !told.is_empty() {
             return Ok(Some(told.join(", ")));
         }
+        let missing = |why: &str| {
+            let install = self.common.install.as_deref();
+            let install = install.map(|how| format!("; install it: `{how}`"));
+            format!("it is not installed: {why}{}", install.unwrap_or_default())
+        };
+        for group in &self.groups {
+            let found = group.options.find_installed_programs();
+            found.map_err(|reason| missing(&reason))?;
+        }
         let version = self.common.version.as_deref();
         let version = version.filter(|_| !self.common.tells_version_of_program());
         let Some([name, arguments @ ..]) = version else {
@@ -401,11 +410,6 @@ impl Configured for CommandSystem {
             command.args(arguments);
             program::output_of(command)
         });
-        let missing = |why: &str| {
-            let install = self.common.install.as_deref();
-            let install = install.map(|how| format!("; install it: `{how}`"));
-            format!("it is not installed: {why}{}", install.unwrap_or_default())
-        };
         let said = said.map_err(|why| missing(&why))?;
         let mut lines = said.text.lines().filter(|line| !line.trim().is_empty());
         match said.succeeded {

@@ -1,0 +1,20 @@
+# Runs .ci/run for each pull request, and for each change of main.
+name: ci
+on:
+  pull_request:
+  push:
+    branches: [main]
+permissions:
+  contents: read
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - name: Allow namespaces for ordinary users
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      # The tests use Debian's packages, and need namespaces, FUSE and TUN devices.
+      - run: >-
+          docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal rust:1-bookworm
+          sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/run'

@@ -1,0 +1,25 @@
+# Runs .ci/nightly every night, and keeps the track record that it writes.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  nightly:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+      - name: Allow namespaces for ordinary users
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      # The tests use Debian's packages, and need namespaces, FUSE and TUN devices.
+      - run: >-
+          docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal rust:1-bookworm
+          sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/nightly'
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: track-record
+          path: docs/track-record.md
