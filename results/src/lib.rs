@@ -13,6 +13,7 @@
 //! | [`run`] | `run.json`, and the paths of all files of a run |
 //! | [`import`], [`export`] | histories in the formats of other tools |
 //! | [`options`] | parsing of the options of workloads, targets and faults |
+//! | [`template`] | text with `{{name}}` variables |
 //! | [`schema`] | the JSON schemas of the files of a run |
 //! | `report` | HTML, JUnit and Markdown reports (feature `report`) |
 
@@ -28,6 +29,7 @@ pub mod report;
 pub mod run;
 pub mod schema;
 pub mod statistics;
+pub mod template;
 pub mod verdict;
 
 mod text;

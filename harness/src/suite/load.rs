@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::forms::{As, FileNameFormat};
 use tribunal_results::options::{self, HumanDuration};
+use tribunal_results::template;
 
 use super::catalogue::Catalogue;
 use super::document::{Document, mapping};
@@ -417,23 +418,14 @@ const VARIABLE: &str = "suite.dir";
 /// Replaces the variable in all texts of a document.
 fn fill_in(value: &mut Json, dir: &Path) {
     match value {
-        Json::String(text) => *text = filled(text, &dir.display().to_string()),
+        Json::String(text) => {
+            let lookup = |name: &str| (name == VARIABLE).then(|| dir.display().to_string());
+            *text = template::substitute(text, lookup);
+        }
         Json::Array(items) => items.iter_mut().for_each(|item| fill_in(item, dir)),
         Json::Object(map) => map.values_mut().for_each(|value| fill_in(value, dir)),
         _ => {}
     }
-}
-
-fn filled(text: &str, dir: &str) -> String {
-    let mut parts = text.split("{{");
-    let mut filled = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.split_once("}}") {
-            Some((name, rest)) if name.trim() == VARIABLE => filled.extend([dir, rest]),
-            _ => filled.extend(["{{", part]),
-        }
-    }
-    filled
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use tribunal_results::NodeId;
+use tribunal_results::template::{self, TemplateError};
 
 use super::groups::group_of;
-use crate::custom::http::fill::filled;
 use crate::node::NodeSpec;
 
 /// The variables, as errors list them.
@@ -27,7 +27,7 @@ const PARTS: [&str; 5] = ["id", "index", "addr", "host", "port"];
 /// The first variable in a text in which no variable has a value. Other texts in double braces are
 /// ignored, since many programs have templates of their own.
 pub fn stray_variable(text: &str) -> Option<&str> {
-    names(text).map(str::trim).find(|name| {
+    template::variables(text).find(|name| {
         let first = name.split(['.', ':', '[']).next();
         first.is_some_and(|first| FIRST_WORDS.contains(&first))
     })
@@ -35,18 +35,9 @@ pub fn stray_variable(text: &str) -> Option<&str> {
 
 /// Puts a version in place of its variable; `None` if the text does not have it.
 pub fn with_version(text: &str, version: &str) -> Option<String> {
-    let mut written = names(text)
-        .filter(|name| name.trim() == "version")
-        .peekable();
-    written.peek()?;
-    let fill = |text: String, name| text.replace(&format!("{{{{{name}}}}}"), version);
-    Some(written.fold(text.to_owned(), fill))
-}
-
-/// What stands in double braces, as it is written.
-fn names(text: &str) -> impl Iterator<Item = &str> {
-    let names = text.split("{{").skip(1);
-    names.filter_map(|rest| Some(rest.split_once("}}")?.0))
+    let lookup = |name: &str| (name == "version").then(|| version.to_owned());
+    let has_version = template::variables(text).any(|name| name == "version");
+    has_version.then(|| template::substitute(text, lookup))
 }
 
 /// The values of the variables for a node.
@@ -78,7 +69,13 @@ impl<'a> TemplateVariables<'a> {
     /// # Errors
     /// The first variable that is unknown or not closed, with a list of those that exist.
     pub fn fill(&self, text: &str) -> Result<String, String> {
-        filled(text, |name| self.value(name), |name| unknown(name, self))
+        template::render(text, |name| self.value(name)).map_err(|error| match error {
+            TemplateError::UnknownVariable(_) => {
+                let nodes = self.spec.nodes.join(", ");
+                format!("{error}; there are: {KNOWN}; the nodes are {nodes}")
+            }
+            TemplateError::Unclosed(_) => error.to_string(),
+        })
     }
 
     /// The variables for questions to a node that was started with a version, and is reached at an
@@ -226,11 +223,6 @@ fn is_form(form: &str) -> bool {
         let is_word = word.starts_with(|c: char| c.is_ascii_lowercase());
         !is_word || PARTS.iter().any(|part| word.starts_with(part))
     })
-}
-
-fn unknown(name: &str, variables: &TemplateVariables<'_>) -> String {
-    let nodes = variables.spec.nodes.join(", ");
-    format!("unknown variable `{{{{{name}}}}}`; there are: {KNOWN}; the nodes are {nodes}")
 }
 
 /// A node of this cluster with meaningless addresses, to check whether texts can be filled in.

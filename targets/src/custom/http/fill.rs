@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use serde_json::Value as Json;
 use tribunal_results::Operation;
+use tribunal_results::template::{self, TemplateError};
 
 /// The variables, as errors list them.
 const KNOWN: &str = "key, value, from and to (of a cas), value.FIELD (of a value with fields), \
@@ -24,7 +25,7 @@ impl OperationVariables<'_> {
     /// # Errors
     /// A variable that the operation does not have.
     pub fn body(&self, text: &str) -> Result<String, String> {
-        filled(text, |name| self.value(name), unknown)
+        render(text, |name| self.value(name))
     }
 
     /// Fills in the variables of a path. Values are escaped, so that they cannot change its parts.
@@ -33,7 +34,7 @@ impl OperationVariables<'_> {
     /// A variable that the operation does not have.
     pub fn path(&self, text: &str) -> Result<String, String> {
         let value = |name: &str| self.value(name).map(|value| escaped(&value));
-        filled(text, value, unknown)
+        render(text, value)
     }
 
     fn value(&self, name: &str) -> Option<String> {
@@ -70,33 +71,16 @@ pub fn check(text: &str) -> Result<(), String> {
         let is_known = ["key", "value", "from", "to", "process"].contains(&name);
         (is_known || name.starts_with("value.")).then(String::new)
     };
-    filled(text, known, unknown).map(drop)
+    render(text, known).map(drop)
 }
 
-fn unknown(name: &str) -> String {
-    format!("there is no `{{{{{name}}}}}` here; there are: {KNOWN}")
-}
-
-/// Fills in the variables `{{name}}` of a text. The error is that of `unknown` for the first one
-/// without a value, or that a variable is not closed.
-pub(crate) fn filled(
-    text: &str,
-    value: impl Fn(&str) -> Option<String>,
-    unknown: impl Fn(&str) -> String,
-) -> Result<String, String> {
-    let mut filled = String::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once("{{") {
-        filled.push_str(before);
-        let closed = after.split_once("}}");
-        let (name, after) =
-            closed.ok_or_else(|| format!("`{{{{` is not closed by `}}}}` in {text:?}"))?;
-        let name = name.trim();
-        filled.push_str(&value(name).ok_or_else(|| unknown(name))?);
-        rest = after;
-    }
-    filled.push_str(rest);
-    Ok(filled)
+fn render(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+    template::render(text, lookup).map_err(|error| match error {
+        TemplateError::UnknownVariable(name) => {
+            format!("there is no `{{{{{name}}}}}` here; there are: {KNOWN}")
+        }
+        TemplateError::Unclosed(_) => error.to_string(),
+    })
 }
 
 /// Percent-encoding of all but unreserved characters (RFC 3986, 2.3).
