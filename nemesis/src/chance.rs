@@ -1,5 +1,6 @@
 //! Named streams of random numbers: drawing from one does not shift another.
 
+use const_fnv1a_hash::fnv1a_hash_64;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 
@@ -10,14 +11,8 @@ pub fn stream(seed: u64, path: &[&str]) -> Pcg64Mcg {
         .iter()
         // 0xff never occurs in UTF-8: ["ab", "c"] and ["a", "bc"] differ.
         .flat_map(|name| name.bytes().chain(std::iter::once(0xff)));
-    let hash = seed
-        .to_le_bytes()
-        .into_iter()
-        .chain(names)
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        });
-    Pcg64Mcg::seed_from_u64(hash)
+    let bytes: Vec<u8> = seed.to_le_bytes().into_iter().chain(names).collect();
+    Pcg64Mcg::seed_from_u64(fnv1a_hash_64(&bytes, None))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use tribunal_results::ResultClass;
+use walkdir::WalkDir;
 
 use crate::campaign::recorded::RecordedRun;
 use crate::record;
@@ -154,21 +155,16 @@ impl ArtifactFile {
 
 /// The files of a directory, up to `depth`, in order. Links and special files are skipped.
 fn files(folder: &Path, depth: usize) -> anyhow::Result<Vec<ArtifactFile>> {
-    let advice = || format!("cannot read {}", folder.display());
-    let (mut found, mut inner) = (Vec::new(), Vec::new());
-    for entry in std::fs::read_dir(folder).with_context(advice)? {
-        let entry = entry.with_context(advice)?;
-        let (kind, path) = (entry.file_type().with_context(advice)?, entry.path());
-        if kind.is_file() {
-            found.push(ArtifactFile::of(path)?);
-        } else if kind.is_dir() && depth > 0 {
-            inner.push(path);
+    let walk = WalkDir::new(folder)
+        .min_depth(1)
+        .max_depth(depth.saturating_add(1))
+        .sort_by_key(|entry| (entry.file_type().is_dir(), entry.file_name().to_owned()));
+    let mut found = Vec::new();
+    for entry in walk {
+        let entry = entry.with_context(|| format!("cannot read {}", folder.display()))?;
+        if entry.file_type().is_file() {
+            found.push(ArtifactFile::of(entry.into_path())?);
         }
-    }
-    found.sort_by(|a, b| a.path.cmp(&b.path));
-    inner.sort();
-    for folder in inner {
-        found.extend(files(&folder, depth - 1)?);
     }
     Ok(found)
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
+use walkdir::WalkDir;
 
 use crate::campaign::shard::ShardManifest;
 use crate::judge::show;
@@ -44,44 +45,48 @@ pub fn find(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
         let folder = folder
             .canonicalize()
             .with_context(|| format!("cannot read {}", folder.display()))?;
-        search_folder(&folder, DEPTH_MAX, &mut seen, &mut found)?;
+        search_folder(&folder, &mut seen, &mut found)?;
     }
     Ok(found)
 }
 
 fn search_folder(
     folder: &Path,
-    depth: usize,
     seen: &mut BTreeSet<PathBuf>,
     found: &mut RecordedRuns,
 ) -> anyhow::Result<()> {
-    if !seen.insert(folder.to_owned()) {
-        return Ok(());
-    }
-    let dir = RunDir::at(folder);
-    if dir.info().is_file() {
-        let info = show::read_json(&dir.info())?;
-        let verdict = match dir.verdict().is_file() {
-            true => Some(show::read_json(&dir.verdict())?),
-            false => None,
-        };
-        found.runs.push(RecordedRun { dir, info, verdict });
-        return Ok(());
-    }
-    let mut inner = Vec::new();
-    let advice = || format!("cannot read {}", folder.display());
-    for entry in std::fs::read_dir(folder).with_context(advice)? {
-        let entry = entry.with_context(advice)?;
-        let kind = entry.file_type().with_context(advice)?;
+    ensure!(
+        folder.is_dir(),
+        "cannot read {}: not a directory",
+        folder.display()
+    );
+    // The manifests in the deepest directories are one level further down.
+    let mut walk = WalkDir::new(folder)
+        .max_depth(DEPTH_MAX + 1)
+        .sort_by_key(|entry| (entry.file_type().is_dir(), entry.file_name().to_owned()))
+        .into_iter();
+    while let Some(entry) = walk.next() {
+        let entry = entry.with_context(|| format!("cannot read {}", folder.display()))?;
         let path = entry.path();
-        if kind.is_dir() && depth > 0 {
-            inner.push(path);
-        } else if kind.is_file() && ShardManifest::is_file(&path) {
-            found.parts.push(show::read_json(&path)?);
+        if entry.file_type().is_file() && ShardManifest::is_file(path) {
+            found.parts.push(show::read_json(path)?);
+        }
+        if !entry.file_type().is_dir() || entry.depth() > DEPTH_MAX {
+            continue;
+        }
+        let dir = RunDir::at(path);
+        if !seen.insert(path.to_owned()) {
+            walk.skip_current_dir();
+        } else if dir.info().is_file() {
+            let info = show::read_json(&dir.info())?;
+            let verdict = if dir.verdict().is_file() {
+                Some(show::read_json(&dir.verdict())?)
+            } else {
+                None
+            };
+            found.runs.push(RecordedRun { dir, info, verdict });
+            walk.skip_current_dir();
         }
     }
-    inner.sort();
-    inner
-        .iter()
-        .try_for_each(|path| search_folder(path, depth - 1, seen, found))
+    Ok(())
 }

@@ -209,7 +209,7 @@ pub(super) fn maelstrom(args: &MaelstromArgs) -> CliResult {
     let name = format!(
         "maelstrom-{}-{:08x}.yaml",
         test.workload.name(),
-        plan::fingerprint(&text)
+        const_fnv1a_hash::fnv1a_hash_str_32(&text)
     );
     let path = test.out.out.join(name);
     output::save(&path, &text).map_err(CliError::usage)?;

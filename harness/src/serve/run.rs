@@ -1,6 +1,5 @@
 //! Shows a run: its result and its files.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,6 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use tower_http::services::ServeFile;
 use tribunal_results::report::text::count;
 use tribunal_results::run::RunDir;
+use walkdir::WalkDir;
 
 use super::shelf::{RunId, RunOverview, encoded, is_plain};
 use super::{Refusal, SharedServerState, html, reading, trends};
@@ -73,8 +73,7 @@ pub(super) async fn page(
 }
 
 fn run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
-    let mut found = Vec::new();
-    gather(dir.path(), Path::new(""), 0, &mut found);
+    let mut found = list_files(dir.path());
     let cut = found.len() > FILES_MAX;
     found.truncate(FILES_MAX);
     let total = run.verdict.evidence.total;
@@ -92,24 +91,21 @@ fn run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
     }
 }
 
-/// Lists the files below a directory by name, without links.
-fn gather(root: &Path, below: &Path, depth: usize, found: &mut Vec<(PathBuf, u64)>) {
-    let Ok(entries) = fs::read_dir(root.join(below)) else {
-        return;
-    };
-    let mut entries: Vec<_> = entries.flatten().take(10 * FILES_MAX).collect();
-    let is_dir = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
-    entries.sort_by_key(|entry| (is_dir(entry), entry.file_name()));
-    for entry in entries {
-        let path = below.join(entry.file_name());
-        if found.len() > FILES_MAX {
-            return;
-        } else if is_dir(&entry) && depth < DEPTH_MAX {
-            gather(root, &path, depth + 1, found);
-        } else if entry.file_type().is_ok_and(|kind| kind.is_file()) {
-            found.push((path, entry.metadata().map_or(0, |file| file.len())));
-        }
-    }
+/// Lists the files below a directory with their sizes, by name and without links. One more than
+/// [`FILES_MAX`] shows that the list is incomplete.
+fn list_files(root: &Path) -> Vec<(PathBuf, u64)> {
+    WalkDir::new(root)
+        .max_depth(DEPTH_MAX + 1)
+        .sort_by_key(|entry| (entry.file_type().is_dir(), entry.file_name().to_owned()))
+        .into_iter()
+        .flatten()
+        .filter(|entry| entry.file_type().is_file())
+        .filter_map(|entry| {
+            let path = entry.path().strip_prefix(root).ok()?.to_owned();
+            Some((path, entry.metadata().map_or(0, |file| file.len())))
+        })
+        .take(FILES_MAX + 1)
+        .collect()
 }
 
 fn file_row(path: &Path, bytes: u64) -> RunFile {

@@ -2,9 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use const_fnv1a_hash::fnv1a_hash_str_64;
+use wildmatch::WildMatch;
+
 use super::expand::PlanDraft;
 use super::plan::Plan;
-use super::seed::fnv1a;
 
 /// The length of a generated name, in characters: there is room for a number behind it.
 const MADE_UP_MAX: usize = 90;
@@ -95,7 +97,7 @@ fn label(plan: &Plan, field: &str) -> String {
 
 /// The default seed of a run, by the names of suite and run: 32 bits, since people type it.
 pub(super) fn seed(suite: &str, name: &str) -> u64 {
-    let hash = fnv1a(suite.bytes().chain([b'/']).chain(name.bytes()));
+    let hash = fnv1a_hash_str_64(&format!("{suite}/{name}"));
     (hash >> 32) ^ (hash & 0xffff_ffff)
 }
 
@@ -135,31 +137,7 @@ fn selects(pattern: &str, name: &str) -> bool {
     if !pattern.contains(['*', '?']) {
         return name.contains(pattern);
     }
-    let pattern: Vec<char> = pattern.chars().collect();
-    let name: Vec<char> = name.chars().collect();
-    let (mut p, mut n) = (0, 0);
-    // Where to continue if the last `*` has to match one more character.
-    let mut retry = None;
-    while n < name.len() {
-        match pattern.get(p) {
-            Some('*') => {
-                p += 1;
-                retry = Some((p, n));
-            }
-            Some(c) if *c == '?' || name.get(n) == Some(c) => {
-                p += 1;
-                n += 1;
-            }
-            _ => match &mut retry {
-                None => return false,
-                Some((after, longer)) => {
-                    *longer += 1;
-                    (p, n) = (*after, *longer);
-                }
-            },
-        }
-    }
-    pattern.iter().skip(p).all(|c| *c == '*')
+    WildMatch::new(pattern).matches(name)
 }
 
 #[cfg(test)]
@@ -179,6 +157,8 @@ mod tests {
         assert!(selects("*a*b*", "xxaxxbaxb"));
         assert!(!selects("lock*", "the-lock"));
         assert!(!selects("lock?", "lock"));
+        assert!(selects("*[a]{b}", "x[a]{b}"));
+        assert!(!selects("*[a]", "xa"));
     }
 
     #[test]
@@ -207,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_seed_depends_on_suite_and_name_and_stays_the_same() {
-        assert_eq!(seed("demo", "a"), seed("demo", "a"));
+        assert_eq!(seed("demo", "a"), 1_243_395_816);
         assert_ne!(seed("demo", "a"), seed("demo", "b"));
         assert_ne!(seed("demo", "a"), seed("lock", "a"));
     }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use cpio::newc::{Builder, Reader, trailer};
+use walkdir::WalkDir;
 
 /// The bits of a mode for the type of a file, and their values.
 const TYPE: u32 = 0o170_000;
@@ -98,19 +99,14 @@ pub(crate) fn pack(
     is_left_out: impl Fn(&Path) -> bool,
 ) -> io::Result<()> {
     let mut archive = CpioWriter::new(to);
-    let mut waiting = vec![PathBuf::new()];
-    while let Some(folder) = waiting.pop() {
-        let entries = fs::read_dir(directory.join(&folder))?;
-        let names = entries.map(|entry| Ok(folder.join(entry?.file_name())));
-        let mut names: Vec<PathBuf> = names.collect::<io::Result<_>>()?;
-        names.sort();
-        for name in names.into_iter().filter(|name| !is_left_out(name)) {
-            let path = directory.join(&name);
-            archive.add(&name.to_string_lossy(), &path)?;
-            if path.is_dir() && !path.is_symlink() {
-                waiting.push(name);
-            }
-        }
+    let relative = |path: &Path| path.strip_prefix(directory).unwrap_or(path).to_owned();
+    let walk = WalkDir::new(directory)
+        .min_depth(1)
+        .sort_by_file_name()
+        .into_iter();
+    for entry in walk.filter_entry(|entry| !is_left_out(&relative(entry.path()))) {
+        let entry = entry?;
+        archive.add(&relative(entry.path()).to_string_lossy(), entry.path())?;
     }
     archive.finish().map(drop)
 }

@@ -11,6 +11,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
+use walkdir::WalkDir;
 
 use super::archive::CpioWriter;
 use super::kernel::Kernel;
@@ -105,13 +106,8 @@ impl ImageFiles {
         if !path.is_dir() {
             return Ok(());
         }
-        let entries = fs::read_dir(path).with_context(|| unreadable(path))?;
-        for entry in entries {
-            let entry = entry?;
-            match entry.file_type()?.is_symlink() {
-                true => self.add(&entry.path())?,
-                false => self.add_all(&entry.path())?,
-            }
+        for entry in WalkDir::new(path).min_depth(1) {
+            self.add(entry.with_context(|| unreadable(path))?.path())?;
         }
         Ok(())
     }

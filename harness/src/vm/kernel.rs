@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
+use walkdir::WalkDir;
 
 use crate::program::cache::{self, CacheAddition};
 
@@ -134,7 +135,12 @@ impl Installed {
         fs::create_dir(&modules)?;
         let (mut all, folder) = (Vec::new(), self.modules.join("kernel"));
         if folder.exists() {
-            files(&folder, &mut all)?;
+            for entry in WalkDir::new(&folder) {
+                let entry = entry?;
+                if !entry.file_type().is_dir() {
+                    all.push(entry.into_path());
+                }
+            }
         }
         let mut loaded = Vec::new();
         for name in MODULES {
@@ -258,17 +264,6 @@ fn unpacked(path: &Path) -> anyhow::Result<Vec<u8>> {
         }
         _ => Ok(fs::read(path)?),
     }
-}
-
-fn files(folder: &Path, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => files(&entry.path(), found)?,
-            false => found.push(entry.path()),
-        }
-    }
-    Ok(())
 }
 
 fn output(command: &mut Command) -> anyhow::Result<Vec<u8>> {

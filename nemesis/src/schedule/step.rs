@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tribunal_results::OperationKind;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
+use wildmatch::WildMatchPattern;
 
 use super::NemesisPlan;
 use super::plan::FaultPlan;
@@ -230,14 +231,8 @@ impl StepTrigger {
 
 /// Whether the parts of the pattern between its `*` occur in the text, in order.
 fn matches(pattern: &str, text: &str) -> bool {
-    let mut rest = text;
-    pattern.split('*').all(|part| match rest.find(part) {
-        Some(at) => {
-            rest = rest.get(at + part.len()..).unwrap_or_default();
-            true
-        }
-        None => false,
-    })
+    // `?` is an ordinary character here, so a noncharacter takes its place as a wildcard.
+    WildMatchPattern::<'*', { char::MAX }>::new(&format!("*{pattern}*")).matches(text)
 }
 
 /// The triggers of a plan's steps, to which those report who see events.
@@ -338,6 +333,14 @@ mod tests {
     use super::*;
     use crate::schedule::check_step;
     use serde_json::json;
+
+    #[test]
+    fn a_trigger_pattern_is_unanchored_and_has_only_the_star_as_wildcard() {
+        assert!(matches("became*term [2]", "n1 became leader in term [2]."));
+        assert!(!matches("term*became", "n1 became leader in term 2"));
+        assert!(matches("ready?", "is it ready? yes"));
+        assert!(!matches("ready?", "ready!"));
+    }
     use tokio::time::{Duration, timeout};
 
     #[test]

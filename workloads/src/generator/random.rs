@@ -1,5 +1,6 @@
 //! Random streams that an offer can read without changing them, and operations drawn from them.
 
+use const_fnv1a_hash::fnv1a_hash_str_64;
 use rand_pcg::Pcg64Mcg;
 use tribunal_results::Operation;
 
@@ -19,10 +20,7 @@ impl Seed {
     /// The seed of the part of that name (FNV-1a over the name, then mixed with this seed).
     #[must_use]
     pub fn named(self, name: &str) -> Self {
-        let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        self.numbered(hash)
+        self.numbered(fnv1a_hash_str_64(name))
     }
 
     /// The seed of the part of that number.

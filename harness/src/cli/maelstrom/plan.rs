@@ -25,12 +25,6 @@ pub(super) fn suite(test: &MaelstromTestArgs) -> Result<String, String> {
     Ok(format!("# Written by `tribunal maelstrom test`.\n{yaml}"))
 }
 
-/// Distinguishes suites: FNV-1a (G. Fowler, L. C. Noll, K.-P. Vo).
-pub(super) fn fingerprint(text: &str) -> u32 {
-    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    text.bytes().fold(0x811c_9dc5, mix)
-}
-
 fn run(test: &MaelstromTestArgs) -> Result<Json, String> {
     positive("--time-limit", test.time_limit)?;
     if test.rate == 0.0 {

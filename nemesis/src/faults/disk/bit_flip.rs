@@ -10,6 +10,8 @@ use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
+use walkdir::WalkDir;
+use wildmatch::WildMatch;
 
 use crate::chance::stream;
 use crate::fault::Injection;
@@ -108,22 +110,20 @@ const FILES_MAX: usize = 10_000;
 /// # Errors
 /// The directory can't be read.
 pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
-    let (mut found, mut open) = (Vec::new(), vec![root.to_owned()]);
-    while let Some(directory) = open.pop() {
-        for entry in std::fs::read_dir(directory)? {
-            let entry = entry?;
-            let (path, metadata) = (entry.path(), entry.metadata()?);
-            if metadata.is_dir() {
-                open.push(path);
-            } else if metadata.is_file() && metadata.len() > 0 && found.len() < FILES_MAX {
-                let name = path.strip_prefix(root).unwrap_or(&path).to_string_lossy();
-                if patterns
-                    .iter()
-                    .any(|it| matches(it.as_bytes(), name.as_bytes()))
-                {
-                    found.push(path);
-                }
-            }
+    let mut found = Vec::new();
+    for entry in WalkDir::new(root).min_depth(1) {
+        let entry = entry?;
+        let name = entry.path().strip_prefix(root).unwrap_or(entry.path());
+        let is_match =
+            |pattern: &String| matches(pattern.as_bytes(), name.as_os_str().as_encoded_bytes());
+        if entry.file_type().is_file()
+            && patterns.iter().any(is_match)
+            && entry.metadata()?.len() > 0
+        {
+            found.push(entry.into_path());
+        }
+        if found.len() == FILES_MAX {
+            break;
         }
     }
     found.sort();
@@ -132,18 +132,7 @@ pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
 
 /// Whether a name matches a pattern, in which `*` stands for any characters and `?` for one.
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    match (pattern.split_first(), name.split_first()) {
-        (None, None) => true,
-        (Some((b'*', rest)), _) => {
-            matches(rest, name)
-                || name
-                    .split_first()
-                    .is_some_and(|(_, tail)| matches(pattern, tail))
-        }
-        (Some((b'?', rest)), Some((_, tail))) => matches(rest, tail),
-        (Some((wanted, rest)), Some((found, tail))) => wanted == found && matches(rest, tail),
-        _ => false,
-    }
+    WildMatch::new(&String::from_utf8_lossy(pattern)).matches(&String::from_utf8_lossy(name))
 }
 
 /// Flips one bit of a non-empty file, at `share` (0 to 1) of its length. Returns the proof: the
@@ -199,6 +188,8 @@ mod tests {
             ("member/*/0?.wal", "member/x/01.wal", true),
             ("*.wal", "a.wal.old", false),
             ("", "a", false),
+            ("[a]*", "[a].log", true),
+            ("[a]*", "a.log", false),
         ] {
             assert_eq!(
                 matches(pattern.as_bytes(), name.as_bytes()),

@@ -10,6 +10,7 @@ use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
+use walkdir::WalkDir;
 
 use crate::chance::stream;
 use crate::faults::process::AffectedNode;
@@ -203,24 +204,19 @@ struct RegularFile {
 /// The regular files in a directory and below.
 fn regular(dir: &Path) -> Result<Vec<RegularFile>, String> {
     let mut files = Vec::new();
-    let mut left = vec![dir.to_owned()];
-    while let Some(dir) = left.pop() {
-        for entry in entries(&dir)? {
-            // This does not follow links.
-            let Ok(metadata) = entry.metadata() else {
-                continue;
-            };
-            if metadata.is_dir() {
-                left.push(entry.path());
-            } else if metadata.is_file() {
-                files.push(RegularFile {
-                    path: entry.path(),
-                    bytes: metadata.len(),
-                    written: metadata.modified().ok(),
-                });
-            }
+    for entry in WalkDir::new(dir).min_depth(1) {
+        let entry = entry.map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
+        // This does not follow links.
+        if let Ok(metadata) = entry.metadata()
+            && metadata.is_file()
+        {
+            files.push(RegularFile {
+                path: entry.into_path(),
+                bytes: metadata.len(),
+                written: metadata.modified().ok(),
+            });
         }
-        if files.len() + left.len() > FILES_MAX {
+        if files.len() > FILES_MAX {
             return Err(format!("it has more than {FILES_MAX} files"));
         }
     }

@@ -10,6 +10,7 @@ pub(crate) mod state;
 
 use std::any::Any;
 
+use const_fnv1a_hash::fnv1a_hash_64;
 use serde::de::DeserializeOwned;
 use tribunal_results::NodeId;
 use tribunal_results::options::OptionError;
@@ -66,10 +67,7 @@ pub(crate) fn receive<N, M: DeserializeOwned + Any + Clone>(
 /// A pseudo-random number below `bound`, which depends only on the node and the counter (FNV-1a of
 /// Fowler, Noll and Vo, mixed as in SplitMix64).
 pub(crate) fn pseudo_random(node: &NodeId, counter: u64, bound: u64) -> u64 {
-    let bytes = node.bytes().chain(counter.to_le_bytes());
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let hash = fnv1a_hash_64(&[node.as_bytes(), &counter.to_le_bytes()].concat(), None);
     SplitMix64::mix(hash) % bound.max(1)
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use const_fnv1a_hash::fnv1a_hash_str_64;
 use serde::{Deserialize, Serialize};
 use tribunal_results::{NodeId, ReadObservation, Scalar};
 
@@ -81,12 +82,7 @@ impl TwoPhaseNode {
 
     /// The participant of a key, by the FNV-1a hash of its text.
     pub(super) fn owner(&self, key: &Scalar) -> Option<&NodeId> {
-        let hash = key
-            .to_string()
-            .bytes()
-            .fold(0xcbf2_9ce4_8422_2325, |h: u64, byte| {
-                (h ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-            });
+        let hash = fnv1a_hash_str_64(&key.to_string());
         let nodes = self.nodes.len().max(1) as u64;
         self.nodes.get(usize::try_from((hash >> 32) % nodes).ok()?)
     }
