@@ -156,7 +156,10 @@ impl ValueFormat for DurationFormat {
     }
 
     fn schema() -> Schema {
-        let pattern = r"^\s*[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?\s*(us|ms|s|m|h)$";
+        let number = r"([0-9]+(\.[0-9]*)?|\.[0-9]+)";
+        let unit = "(h|hrs?|hours?|m|mins?|minutes?|[muµn]?(s|secs?)|(milli|micro|nano)?seconds?|(milli|micro|nano)s?)";
+        let clock = r"[0-9]+:[0-9]+:[0-9]+(\.[0-9]+)?\s*";
+        let pattern = format!(r"^\s*\+?(({number}\s*{unit}\s*)+|{clock})$");
         json_schema!({ "anyOf": [{ "type": "string", "pattern": pattern }, { "const": 0 }] })
     }
 }

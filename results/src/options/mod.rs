@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use jiff::fmt::friendly::SpanParser;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
@@ -49,7 +50,7 @@ pub fn decode<T: DeserializeOwned>(options: &Json) -> Result<T, OptionError> {
     })
 }
 
-/// A duration, written with its unit: `250ms`, `1.5s`, `2m`.
+/// A duration, written with its unit: `250ms`, `1.5s`, `2min`, `1m30s`, `1h 5m`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HumanDuration(pub Duration);
 
@@ -59,29 +60,32 @@ impl HumanDuration {
         Self(Duration::from_millis(ms))
     }
 
-    /// Parses a number with a unit (`us`, `ms`, `s`, `m`, `h`).
+    /// Parses a duration in jiff's [friendly format](jiff::fmt::friendly), with units up to hours.
     ///
     /// # Errors
     /// Names the valid forms.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a length of time; write it as 250ms, 1.5s or 2m");
-        let text_trimmed = text.trim();
-        let split = text_trimmed
-            .find(|c: char| c.is_ascii_alphabetic())
-            .ok_or_else(wrong)?;
-        let (number, unit) = text_trimmed.split_at(split);
-        let number: f64 = number.trim().parse().map_err(|_| wrong())?;
-        let seconds = match unit {
-            "us" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return Err(wrong()),
-        };
-        Duration::try_from_secs_f64(number * seconds)
-            .map(Self)
-            .map_err(|_| wrong())
+        parse_duration(text.trim()).map(Self).ok_or_else(|| {
+            format!("{text:?} is not a length of time; write it as 250ms, 1.5s, 2m or 1m30s")
+        })
+    }
+}
+
+fn parse_duration(text: &str) -> Option<Duration> {
+    // jiff takes a comma for a decimal point, and would read `1,000ms` as one millisecond.
+    if text.contains(',') {
+        return None;
+    }
+    let parse = |text: &str| SpanParser::new().parse_unsigned_duration(text).ok();
+    let number = text.trim_end_matches(char::is_alphabetic);
+    // Before a single unit, any decimal number is valid. jiff rejects some: `.5s`, `5.s`, and more
+    // than nine decimal places, which scripts produce. Exponents are not valid.
+    match number.trim_end().parse::<f64>() {
+        Ok(factor) if !number.contains(char::is_alphabetic) => {
+            let unit = parse(&format!("1{}", text.strip_prefix(number)?))?;
+            Duration::try_from_secs_f64(factor * unit.as_secs_f64()).ok()
+        }
+        _ => parse(text),
     }
 }
 
@@ -231,6 +235,44 @@ impl<'de> Deserialize<'de> for DurationRange {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_have_one_or_several_units() {
+        for (text, micros) in [
+            ("7us", 7),
+            ("7µs", 7),
+            ("250ms", 250_000),
+            (" 1.5 s ", 1_500_000),
+            (".5s", 500_000),
+            ("+5.s", 5_000_000),
+            ("0.30000000000000004s", 300_000),
+            ("2m", 120_000_000),
+            ("2min", 120_000_000),
+            ("1m30s", 90_000_000),
+            ("2m 1.5s", 121_500_000),
+            ("1h 5m", 3_900_000_000),
+            ("1 hour 5 minutes", 3_900_000_000),
+            ("00:01:30", 90_000_000),
+        ] {
+            let expected = HumanDuration(Duration::from_micros(micros));
+            assert_eq!(HumanDuration::parse(text), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn ambiguous_and_negative_durations_are_rejected() {
+        let texts = "|5|s|-1s|-1m30s|1s ago|1,000ms|1e3ms|inf s|1d|1mo|1M|1m30|30s1m|1:30";
+        for text in texts.split('|') {
+            assert!(HumanDuration::parse(text).is_err(), "{text}");
+        }
+        assert!(HumanDuration::parse(&format!("{}h", u64::MAX)).is_err());
+    }
+
+    #[test]
+    fn both_ends_of_a_range_may_have_several_units() {
+        let range = DurationRange::deserialize(Json::from("1m 30s .. 2min"));
+        assert_eq!(range.unwrap(), DurationRange::millis(90_000, 120_000));
+    }
 
     #[test]
     fn a_rate_is_read_with_its_unit_and_written_back() {
