@@ -4,9 +4,10 @@
 //! | folder | what it holds | may use |
 //! |---|---|---|
 //! | [`node`] | what a node is told and says; the runtime of reference nodes | – |
+//! | [`yaml`] | the YAML parser for Compose files and suites | – |
 //! | [`target`] | the interface of every target, and of its clients | `node` |
 //! | [`reference`](mod@reference) | small systems of ours, with planted bugs | `node`, `target` |
-//! | [`custom`] | your own programs, described in a suite | `node`, `target` |
+//! | [`custom`] | your own programs, described in a suite | `node`, `target`, `yaml` |
 //! | [`systems`] | real systems, such as etcd and PostgreSQL | `node`, `target`, `custom` |
 //!
 //! A new target is a file or folder in one of the last three, with its `mod` and its row in that
@@ -18,6 +19,7 @@ pub mod node;
 pub mod reference;
 pub mod systems;
 pub mod target;
+pub mod yaml;
 
 pub use node::{
     Container, ContainerMount, Launch, MemberChange, NodeSpec, PlantedBug, Router, Status,

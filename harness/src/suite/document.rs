@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::{Map, Value as Json};
 use serde_yaml::Value as Yaml;
 use tribunal_results::options::forms::describe;
+use tribunal_targets::yaml::{self, YamlError};
 
 use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::locate::{EntryPart, SpanIndex, ValuePath, byte_offsets};
@@ -20,8 +21,13 @@ impl Document {
     /// Fails if the text is not valid YAML, or uses what suites do not support: tags, keys other
     /// than text, several documents, infinite numbers.
     pub(super) fn parse(file: &str, text: &str) -> Result<Self, SuiteError> {
-        let mut yaml: Yaml =
-            serde_yaml::from_str(text).map_err(|error| syntax(file, text, &error))?;
+        let mut yaml = yaml::parse(text).map_err(|error| match &error {
+            YamlError::TooDeep { index, .. } => {
+                let place = byte_offsets(text).get(*index).copied();
+                SuiteError::syntax(file, text, place, error.to_string())
+            }
+            YamlError::Syntax(error) => syntax(file, text, error),
+        })?;
         let mut problems = SuiteProblems::default();
         if let Err(error) = yaml.apply_merge() {
             let path = SpanIndex::of(text)

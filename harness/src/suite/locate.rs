@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use saphyr_parser::{Event, Parser, Span};
-
-/// Deeper values are not indexed: the YAML reader rejects them.
-const DEPTH_MAX: usize = 128;
+use tribunal_targets::yaml::MAX_DEPTH;
 
 /// The name of a complex key (a list or a mapping) in paths.
 const COMPLEX_KEY: &str = "?";
@@ -209,7 +207,7 @@ impl SpanIndexBuilder<'_> {
             }
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
         }
-        self.frames.len() <= DEPTH_MAX
+        self.frames.len() <= MAX_DEPTH
     }
 
     fn open(&mut self, range: Range<usize>, kind: FrameKind) {

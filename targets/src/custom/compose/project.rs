@@ -52,8 +52,7 @@ pub fn as_options(options: &Json) -> Result<Json, OptionError> {
     } = decode(options)?;
     let refused = |why: String| OptionError::new("file", format!("{}: {why}", file.display()));
     let text = std::fs::read_to_string(&file).map_err(|e| refused(e.to_string()))?;
-    let mut document: serde_yaml::Value =
-        serde_yaml::from_str(&text).map_err(|e| refused(e.to_string()))?;
+    let mut document = crate::yaml::parse(&text).map_err(|e| refused(e.to_string()))?;
     document.apply_merge().map_err(|e| refused(e.to_string()))?;
     let document = serde_json::to_value(document).map_err(|e| refused(e.to_string()))?;
     let folder = file

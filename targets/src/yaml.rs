@@ -1,0 +1,122 @@
+//! Parses YAML. Suites, configuration files and Compose files all go through [`parse`].
+
+use saphyr_parser::{Event, Marker, Parser};
+
+/// The deepest nesting of lists and mappings that `serde_yaml` accepts.
+pub const MAX_DEPTH: usize = 128;
+
+/// The limit of open brackets in text that is not valid YAML 1.2. It is far above [`MAX_DEPTH`]
+/// because brackets in strings and comments count too.
+const MAX_OPEN_BRACKETS: usize = 1024;
+
+/// The reason why [`parse`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum YamlError {
+    /// Lists and mappings are nested deeper than [`MAX_DEPTH`].
+    #[error("lists and mappings are nested more than {MAX_DEPTH} levels deep at line {line}")]
+    TooDeep {
+        /// The line, starting at 1.
+        line: usize,
+        /// The offset in the text, in characters.
+        index: usize,
+    },
+    /// The text is not a single valid YAML document.
+    #[error(transparent)]
+    Syntax(#[from] serde_yaml::Error),
+}
+
+/// Parses one YAML document.
+///
+/// # Errors
+/// If the text is invalid or nested too deeply.
+pub fn parse(text: &str) -> Result<serde_yaml::Value, YamlError> {
+    // `serde_yaml` applies its own limit only after it has scanned the whole document, which takes
+    // time quadratic in the depth.
+    if let Some(position) = find_excess_depth(text) {
+        let (line, index) = (position.line(), position.index());
+        return Err(YamlError::TooDeep { line, index });
+    }
+    Ok(serde_yaml::from_str(text)?)
+}
+
+fn find_excess_depth(text: &str) -> Option<Marker> {
+    let mut depth = 0_usize;
+    for event in Parser::new_from_str(text) {
+        match event {
+            Ok((Event::SequenceStart(..) | Event::MappingStart(..), span)) => {
+                depth += 1;
+                if depth > MAX_DEPTH {
+                    return Some(span.start);
+                }
+            }
+            Ok((Event::SequenceEnd | Event::MappingEnd, _)) => depth = depth.saturating_sub(1),
+            Ok(_) => {}
+            // The scanner reads ahead, and may reach its limit of 255 before it emits an event.
+            Err(error) if error.info() == "recursion limit exceeded" => {
+                return Some(*error.marker());
+            }
+            // `serde_yaml` accepts some text that this parser rejects, and would read on.
+            Err(_) => return find_excess_brackets(text),
+        }
+    }
+    None
+}
+
+fn find_excess_brackets(text: &str) -> Option<Marker> {
+    let (mut line, mut open) = (1, 0_usize);
+    for (index, character) in text.chars().enumerate() {
+        match character {
+            '\n' => line += 1,
+            '[' | '{' => open += 1,
+            ']' | '}' => open = open.saturating_sub(1),
+            _ => {}
+        }
+        if open > MAX_OPEN_BRACKETS {
+            return Some(Marker::new(index, line, 0));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deep_nesting_is_rejected_with_its_line() {
+        for level in ["[", "{a: ", "[{a: ", "- ", "? ", r#"["]", "#] {
+            let text = format!("# comment\nkey:\n  {}", level.repeat(30_000));
+            let error = parse(&text).unwrap_err();
+            let is_too_deep = matches!(error, YamlError::TooDeep { line: 3, .. });
+            assert!(is_too_deep, "{level}: {error}");
+        }
+        let indented: String = (0..200).map(|n| " ".repeat(n) + "a:\n").collect();
+        let error = parse(&indented).unwrap_err();
+        assert!(matches!(error, YamlError::TooDeep { line: 129, .. }));
+    }
+
+    #[test]
+    fn deep_nesting_is_rejected_after_text_that_only_serde_yaml_accepts() {
+        let lenient = "a: 'x\ny'\n";
+        assert!(Parser::new_from_str(lenient).any(|event| event.is_err()));
+        assert!(parse(lenient).is_ok());
+        let error = parse(&format!("{lenient}b: {}", "[".repeat(30_000))).unwrap_err();
+        assert!(matches!(error, YamlError::TooDeep { line: 3, .. }));
+    }
+
+    #[test]
+    fn the_limit_is_that_of_serde_yaml() {
+        let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+        assert!(parse(&nested(MAX_DEPTH)).is_ok());
+        let too_deep = nested(MAX_DEPTH + 1);
+        assert!(matches!(parse(&too_deep), Err(YamlError::TooDeep { .. })));
+        assert!(serde_yaml::from_str::<serde_yaml::Value>(&too_deep).is_err());
+    }
+
+    #[test]
+    fn brackets_in_strings_and_comments_are_not_nesting() {
+        let brackets = "[".repeat(2_000);
+        let text = format!("# {brackets}\na: '{brackets}'\nb: |\n  {brackets}\n");
+        assert!(parse(&text).is_ok());
+    }
+}
