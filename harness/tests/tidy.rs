@@ -1,7 +1,14 @@
 //! Rules about the source that no compiler checks: layering, registration, module docs, sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use syn::spanned::Spanned;
+use syn::visit::{self, Visit};
+use syn::{Attribute, Block, ImplItem, Item, Signature};
+use walkdir::WalkDir;
 
 /// What each crate may use of its siblings.
 const LAYERS: [(&str, &[&str]); 6] = [
@@ -59,34 +66,155 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-fn rust_files(folder: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    let Ok(entries) = std::fs::read_dir(folder) else {
-        return files;
-    };
-    for entry in entries {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files.extend(rust_files(&path));
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            files.push(path);
-        }
-    }
-    files.sort();
-    files
-}
-
-/// Every source file of every crate, with its text and the part of it that is not tests.
-fn sources() -> Vec<(PathBuf, String)> {
-    let crates = LAYERS.iter().map(|(name, _)| root().join(name).join("src"));
-    let files = crates.flat_map(|folder| rust_files(&folder));
-    files
-        .map(|file| (file.clone(), std::fs::read_to_string(&file).unwrap()))
+fn files_with_extension(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let walk = WalkDir::new(folder).sort_by_file_name().into_iter();
+    // Trying the examples in `docs` leaves run directories behind.
+    walk.filter_entry(|entry| entry.file_name() != "runs")
+        .map(|entry| entry.unwrap().into_path())
+        .filter(|path| path.extension().is_some_and(|found| found == extension))
         .collect()
 }
 
-fn production(text: &str) -> &str {
-    text.find("#[cfg(test)]").map_or(text, |at| &text[..at])
+/// A parsed Rust file.
+struct Source {
+    file: PathBuf,
+    text: String,
+    /// The text without the items that only tests compile.
+    production: String,
+    /// The name and number of lines of each function in `production`.
+    functions: Vec<(String, usize)>,
+}
+
+impl Source {
+    fn parse(file: PathBuf, text: String) -> Self {
+        let syntax = syn::parse_file(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+        let mut outline = Outline::default();
+        outline.visit_file(&syntax);
+        let is_test = |line| outline.test_lines.iter().any(|lines| lines.contains(&line));
+        let lines = (1..).zip(text.split_inclusive('\n'));
+        let production = lines
+            .filter(|(number, _)| !is_test(*number))
+            .map(|(_, line)| line)
+            .collect();
+        Self {
+            file,
+            text,
+            production,
+            functions: outline.functions,
+        }
+    }
+}
+
+/// Collects the test items and the other functions of a file.
+#[derive(Default)]
+struct Outline {
+    test_lines: Vec<RangeInclusive<usize>>,
+    functions: Vec<(String, usize)>,
+}
+
+impl Outline {
+    fn add_test_item(&mut self, item: &impl Spanned) {
+        let span = item.span();
+        self.test_lines.push(span.start().line..=span.end().line);
+    }
+
+    fn add_function(&mut self, signature: &Signature, body: &Block) {
+        let first = signature.fn_token.span.start().line;
+        let last = body.brace_token.span.close().end().line;
+        self.functions
+            .push((signature.ident.to_string(), last - first + 1));
+    }
+}
+
+impl Visit<'_> for Outline {
+    fn visit_item(&mut self, item: &Item) {
+        let attributes: &[Attribute] = match item {
+            Item::Const(item) => &item.attrs,
+            Item::Enum(item) => &item.attrs,
+            Item::Fn(item) => &item.attrs,
+            Item::Impl(item) => &item.attrs,
+            Item::Macro(item) => &item.attrs,
+            Item::Mod(item) => &item.attrs,
+            Item::Static(item) => &item.attrs,
+            Item::Struct(item) => &item.attrs,
+            Item::Trait(item) => &item.attrs,
+            Item::Type(item) => &item.attrs,
+            Item::Use(item) => &item.attrs,
+            _ => &[],
+        };
+        if attributes.iter().any(is_test_only) {
+            return self.add_test_item(item);
+        }
+        if let Item::Fn(function) = item {
+            self.add_function(&function.sig, &function.block);
+        }
+        visit::visit_item(self, item);
+    }
+
+    fn visit_impl_item(&mut self, item: &ImplItem) {
+        if let ImplItem::Fn(function) = item {
+            if function.attrs.iter().any(is_test_only) {
+                return self.add_test_item(item);
+            }
+            self.add_function(&function.sig, &function.block);
+        }
+        visit::visit_impl_item(self, item);
+    }
+
+    fn visit_trait_item_fn(&mut self, function: &syn::TraitItemFn) {
+        if let Some(body) = &function.default {
+            self.add_function(&function.sig, body);
+        }
+        visit::visit_trait_item_fn(self, function);
+    }
+}
+
+/// Whether the attribute is `#[cfg(test)]` or `#[cfg(all(test, …))]`.
+fn is_test_only(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("cfg")
+        && attribute.meta.require_list().is_ok_and(|list| {
+            let condition = list.tokens.to_string().replace(' ', "");
+            condition == "test" || condition.starts_with("all(test,")
+        })
+}
+
+/// Every source file of every crate.
+static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| {
+    let folders = LAYERS.iter().map(|(name, _)| root().join(name).join("src"));
+    let files = folders.flat_map(|folder| files_with_extension(&folder, "rs"));
+    files
+        .map(|file| Source::parse(file.clone(), std::fs::read_to_string(&file).unwrap()))
+        .collect()
+});
+
+fn sources_in(folder: &Path) -> impl Iterator<Item = &'static Source> {
+    SOURCES
+        .iter()
+        .filter(move |source| source.file.starts_with(folder))
+}
+
+#[test]
+fn only_test_items_are_exempt() {
+    let lines = [
+        "#[cfg(test)]",
+        "mod early;",
+        "pub(crate) fn a() {",
+        "}",
+        "impl T {",
+        "    #[cfg(all(test, unix))]",
+        "    fn helper() {}",
+        "    pub(super) async fn b() {}",
+        "}",
+        "#[cfg(not(test))]",
+        "fn c() {}",
+    ];
+    let source = Source::parse(PathBuf::new(), lines.join("\n"));
+    let expected = [("a".into(), 2), ("b".into(), 1), ("c".into(), 1)];
+    assert_eq!(source.functions, expected);
+    assert_eq!(
+        source.production,
+        [&lines[2..5], &lines[7..]].concat().join("\n")
+    );
 }
 
 #[test]
@@ -121,11 +249,14 @@ fn the_record_and_the_checkers_touch_nothing_outside() {
         "std::thread::Builder::new().spawn_scoped(",
         "std::thread::available_parallelism(",
     ];
-    for (file, text) in sources() {
+    for Source {
+        file, production, ..
+    } in SOURCES.iter()
+    {
         let shown = file.display().to_string();
         if shown.contains("/results/src") || shown.contains("/checkers/src") {
             for word in banned {
-                let used = production(&text).lines().any(|line| {
+                let used = production.lines().any(|line| {
                     !line.trim_start().starts_with("//")
                         && line.contains(&format!("{word}::"))
                         && !scoped.iter().any(|allowed| line.contains(allowed))
@@ -163,14 +294,16 @@ fn folders_of_a_crate_import_each_other_in_one_direction() {
 /// What each file or folder directly in `src` imports of the others there, and one file that does.
 fn imports(src: &Path) -> BTreeMap<String, BTreeMap<String, PathBuf>> {
     let mut imports: BTreeMap<String, BTreeMap<String, PathBuf>> = BTreeMap::new();
-    for file in rust_files(src) {
+    for Source {
+        file, production, ..
+    } in sources_in(src)
+    {
         let inner = file.strip_prefix(src).unwrap().with_extension("");
         let from = inner.iter().next().unwrap().to_str().unwrap();
         if from == "lib" || from == "main" {
             continue;
         }
-        let text = std::fs::read_to_string(&file).unwrap();
-        let code = production(&text).lines();
+        let code = production.lines();
         let code: Vec<&str> = code
             .filter(|line| !line.trim_start().starts_with("//"))
             .collect();
@@ -252,12 +385,15 @@ fn everything_is_printed_by_its_owner() {
         "io::stdout()",
         "io::stderr()",
     ];
-    for (file, text) in sources() {
+    for Source {
+        file, production, ..
+    } in SOURCES.iter()
+    {
         let is_test = file.to_string_lossy().ends_with("tests.rs");
         if is_test || owners.iter().any(|owner| file.ends_with(owner)) {
             continue;
         }
-        for line in production(&text).lines() {
+        for line in production.lines() {
             let comment = line.trim_start().starts_with("//");
             let way = ways.iter().find(|way| !comment && line.contains(**way));
             assert_eq!(way, None, "{}: {line}", file.display());
@@ -267,7 +403,7 @@ fn everything_is_printed_by_its_owner() {
 
 #[test]
 fn every_file_says_what_it_is() {
-    for (file, text) in sources() {
+    for Source { file, text, .. } in SOURCES.iter() {
         assert!(
             text.starts_with("//!"),
             "{} has no //! at its head",
@@ -279,57 +415,24 @@ fn every_file_says_what_it_is() {
 #[test]
 fn files_and_functions_stay_small() {
     let mut long = Vec::new();
-    for (file, text) in sources() {
-        let production = production(&text);
+    for Source {
+        file,
+        production,
+        functions,
+        ..
+    } in SOURCES.iter()
+    {
         let lines = production.lines().count();
         if lines > FILE_LINES_MAX {
             long.push(format!("{} has {lines} lines", file.display()));
         }
-        for (name, lines) in functions(production) {
-            if lines > FUNCTION_LINES_MAX {
+        for (name, lines) in functions {
+            if *lines > FUNCTION_LINES_MAX {
                 long.push(format!("{}: fn {name} has {lines} lines", file.display()));
             }
         }
     }
     assert!(long.is_empty(), "too long:\n{}", long.join("\n"));
-}
-
-/// Each function with its length: from its `fn` line to the brace that closes it, which rustfmt
-/// puts at the same indentation.
-fn functions(text: &str) -> Vec<(String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let trimmed = line.trim_start();
-        let is_fn = [
-            "fn ",
-            "pub fn ",
-            "async fn ",
-            "pub async fn ",
-            "pub const fn ",
-            "const fn ",
-        ]
-        .iter()
-        .any(|start| trimmed.starts_with(start));
-        if !is_fn || trimmed.ends_with(';') {
-            continue;
-        }
-        let indent = &line[..line.len() - trimmed.len()];
-        let close = format!("{indent}}}");
-        let end = lines[at..]
-            .iter()
-            .position(|line| **line == close)
-            .unwrap_or(0);
-        let name = trimmed
-            .split("fn ")
-            .nth(1)
-            .unwrap_or("")
-            .split('(')
-            .next()
-            .unwrap_or("");
-        found.push((name.to_owned(), end + 1));
-    }
-    found
 }
 
 #[test]
@@ -346,13 +449,7 @@ fn the_top_level_is_fixed() {
 fn check_registry(folder: &str, page: &str, names: Vec<&str>) {
     let mut seen = BTreeMap::new();
     let described = std::fs::read_to_string(root().join(page)).unwrap();
-    let files: Vec<(String, String)> = rust_files(&root().join(folder).join("src"))
-        .iter()
-        .map(|file| {
-            let text = std::fs::read_to_string(file).unwrap();
-            (file.display().to_string(), text)
-        })
-        .collect();
+    let src = root().join(folder).join("src");
     for name in &names {
         let kebab = name
             .chars()
@@ -370,7 +467,8 @@ fn check_registry(folder: &str, page: &str, names: Vec<&str>) {
             format!(" name: \"{name}\","),
             format!(" NAME: &'static str = \"{name}\";"),
         ];
-        let exists = files.iter().any(|(file, text)| {
+        let exists = sources_in(&src).any(|Source { file, text, .. }| {
+            let file = file.to_string_lossy();
             file.ends_with(&format!("{stem}.rs"))
                 || file.ends_with(&format!("{stem}/mod.rs"))
                 || rows.iter().any(|row| text.contains(row))
@@ -461,7 +559,7 @@ fn every_part_refers_to_parts_that_exist() {
 
 #[test]
 fn nothing_names_the_machine_it_was_written_on() {
-    for (file, text) in sources() {
+    for Source { file, text, .. } in SOURCES.iter() {
         for path in ["root", "home"].map(|folder| format!("/{folder}/")) {
             assert!(!text.contains(&path), "{} contains {path}", file.display());
         }
@@ -489,22 +587,12 @@ fn the_readmes_name_the_same_commands_and_each_other() {
 
 /// Every Markdown page that people read.
 fn pages() -> Vec<PathBuf> {
-    let mut folders = vec![root().join("docs"), root().join("results")];
     let mut pages = Vec::new();
     for name in ["README.md", "README.zh-CN.md", "ARCHITECTURE.md"] {
         pages.push(root().join(name));
     }
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            match path.extension() {
-                Some(end) if end == "md" => pages.push(path),
-                None if path.is_dir() && path.file_name() != Some("runs".as_ref()) => {
-                    folders.push(path);
-                }
-                _ => {}
-            }
-        }
+    for folder in ["docs", "results"] {
+        pages.extend(files_with_extension(&root().join(folder), "md"));
     }
     pages
 }

@@ -27,15 +27,6 @@ pub(super) const ANOMALIES: [&str; 14] = [
 
 /// Derives that a named transaction read what the anomaly's name says; `None` if it did not.
 pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
-    let named = |of: &Scalar, value: &Scalar| {
-        let writes = |call: &&&Call| accesses(call).contains(&Access::Wrote(of, value));
-        claim
-            .calls
-            .iter()
-            .filter(writes)
-            .find(|call| call.is_fail())
-            .copied()
-    };
     let mut candidates: Vec<(&Scalar, Proof)> = Vec::new();
     for call in claim.calls.iter().copied().filter(|call| call.is_ok()) {
         for access in accesses(call) {
@@ -54,23 +45,9 @@ pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
                     candidates.extend(proofs.map(|proof| (key, proof)));
                 }
                 "G1a" | "aborted-read" | "dirty-update" => {
-                    candidates.extend(values().filter_map(|value| {
-                        let failed = named(key, value)?;
-                        // A later element shows that the version was built upon.
-                        let mut later = seen.iter().skip_while(|other| *other != value);
-                        let is_alive = later.any(|later| {
-                            let writes =
-                                |call: &Call| accesses(call).contains(&Access::Wrote(key, later));
-                            claim
-                                .calls
-                                .iter()
-                                .any(|call| !call.is_fail() && writes(call))
-                        });
-                        if claim.name() == "dirty-update" && !is_alive {
-                            return None;
-                        }
-                        Some((key, Proof::unwritten(call, value, Some(failed))))
-                    }))
+                    let proofs =
+                        values().filter_map(|value| aborted_read(claim, call, key, seen, value));
+                    candidates.extend(proofs.map(|proof| (key, proof)));
                 }
                 "duplicate-elements" => {
                     let proofs = values().map(|value| Proof::repeated([call], value));
@@ -101,4 +78,24 @@ pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
             .is_ok()
     };
     candidates.into_iter().map(about).find(holds)
+}
+
+/// A candidate proof that `value`, which `reader` saw among `seen`, is from a failed transaction.
+fn aborted_read(
+    claim: &AnomalyClaim<'_>,
+    reader: &Call,
+    key: &Scalar,
+    seen: &[Scalar],
+    value: &Scalar,
+) -> Option<Proof> {
+    let wrote = |call: &Call, value: &Scalar| accesses(call).contains(&Access::Wrote(key, value));
+    let calls = || claim.calls.iter().copied();
+    let failed = calls().find(|call| call.is_fail() && wrote(call, value))?;
+    // A later element shows that the version was built upon.
+    let mut later = seen.iter().skip_while(|other| *other != value);
+    let is_alive = later.any(|later| calls().any(|call| !call.is_fail() && wrote(call, later)));
+    if claim.name() == "dirty-update" && !is_alive {
+        return None;
+    }
+    Some(Proof::unwritten(reader, value, Some(failed)))
 }

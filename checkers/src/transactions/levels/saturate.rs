@@ -193,6 +193,16 @@ struct SessionWriters {
     to: u32,
 }
 
+impl SessionWriters {
+    /// The last writer whose position in the session is above `low` and at most `high`.
+    fn last_between(&self, writers: &[(u32, u32)], low: u32, high: u32) -> Option<u32> {
+        let own = writers.get(self.from as usize..self.to as usize)?;
+        let end = own.partition_point(|(position, _)| *position <= high);
+        let &(position, writer) = own.get(end.checked_sub(1)?)?;
+        (position > low).then_some(writer)
+    }
+}
+
 /// *Transactional causal consistency*: who comes after `T2` in any way sees what it wrote or
 /// something later. `order` is a topological one of sessions and reads. Time O(n k) for k sessions.
 pub(crate) fn causal(
@@ -236,11 +246,7 @@ pub(crate) fn causal(
                 if high <= low {
                     continue;
                 }
-                let all = writers.get(group.from as usize..group.to as usize);
-                let all: &[(u32, u32)] = all.unwrap_or(&[]);
-                let past = all.partition_point(|(place, _)| *place <= high);
-                let last = past.checked_sub(1).and_then(|at| all.get(at));
-                if let Some(&(_, writer)) = last.filter(|(place, _)| *place > low) {
+                if let Some(writer) = group.last_between(&writers, low, high) {
                     found.add(writer, read.from, by);
                 }
             }

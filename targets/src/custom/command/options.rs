@@ -281,22 +281,7 @@ impl Options {
             false => words,
         };
         words("command", &self.command, &plain)?;
-        for (name, value) in &self.env {
-            without_variables("env", name)?;
-            filled(&format!("env.{name}"), value, &plain)?;
-        }
-        for (path, content) in &self.files {
-            // The name of a file may contain dots, which separate the parts of an option's path.
-            filled("files", path, &plain)?;
-            check_path(path)?;
-            filled("files", content, &plain)?;
-        }
-        for (path, lines) in [
-            ("crash.patterns", &self.crash.patterns),
-            ("crash.harmless", &self.crash.harmless),
-        ] {
-            none_with_variables(path, lines)?;
-        }
+        self.check_texts(&plain)?;
         (self.reset.iter()).try_for_each(|command| words("reset", command, &plain))?;
         match &self.ready {
             ReadinessProbe::Tcp(address) => filled("ready.tcp", address, &plain)?,
@@ -326,6 +311,27 @@ impl Options {
             words("members.remove", &members.remove, &with_member)?;
         }
         self.client.check(&plain)
+    }
+
+    /// Checks the variables in `env`, `files` and `crash`.
+    fn check_texts(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
+        for (name, value) in &self.env {
+            without_variables("env", name)?;
+            filled(&format!("env.{name}"), value, variables)?;
+        }
+        for (path, content) in &self.files {
+            // The name of a file may contain dots, which separate the parts of an option's path.
+            filled("files", path, variables)?;
+            check_path(path)?;
+            filled("files", content, variables)?;
+        }
+        for (path, lines) in [
+            ("crash.patterns", &self.crash.patterns),
+            ("crash.harmless", &self.crash.harmless),
+        ] {
+            none_with_variables(path, lines)?;
+        }
+        Ok(())
     }
 }
 

@@ -99,19 +99,7 @@ pub(super) fn group_of_service(
     service: &Json,
 ) -> Result<Json, OptionError> {
     let refuse = |field: &str, why: &str| project.error(name, field, why);
-    let fields = service.as_object();
-    let fields = fields.ok_or_else(|| refuse("image", "a service is a mapping"))?;
-    for (field, value) in fields {
-        let reason = REFUSED.iter().find(|(refused, _)| refused == field);
-        let is_off = value.is_null() || *value == json!(false);
-        match reason {
-            Some(_) if is_off => {}
-            Some((_, why)) => return Err(refuse(field, &format!("it cannot be carried; {why}"))),
-            None if field.starts_with("x-") => {}
-            None if IGNORED.contains(&field.as_str()) || CARRIED.contains(&field.as_str()) => {}
-            None => return Err(refuse(field, "there is no such field")),
-        }
-    }
+    check_fields(project, name, service)?;
     let mut group = Map::new();
     let mut set = |option: &str, value: Json| drop(group.insert(option.to_owned(), value));
     set(
@@ -167,6 +155,25 @@ pub(super) fn group_of_service(
         set("ready", ready);
     }
     Ok(Json::Object(group))
+}
+
+/// Rejects the fields of a service that are unknown or not supported.
+fn check_fields(project: &ComposeProject, name: &str, service: &Json) -> Result<(), OptionError> {
+    let refuse = |field: &str, reason: &str| project.error(name, field, reason);
+    let fields = service.as_object();
+    let fields = fields.ok_or_else(|| refuse("image", "a service is a mapping"))?;
+    for (field, value) in fields {
+        let reason = REFUSED.iter().find(|(refused, _)| refused == field);
+        let is_off = value.is_null() || *value == json!(false);
+        match reason {
+            Some(_) if is_off => {}
+            Some((_, why)) => return Err(refuse(field, &format!("it cannot be carried; {why}"))),
+            None if field.starts_with("x-") => {}
+            None if IGNORED.contains(&field.as_str()) || CARRIED.contains(&field.as_str()) => {}
+            None => return Err(refuse(field, "there is no such field")),
+        }
+    }
+    Ok(())
 }
 
 /// The name of the image, as Compose calls it if it has built it.
