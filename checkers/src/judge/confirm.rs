@@ -12,7 +12,7 @@ use crate::judge::verify::{self, VerificationError};
 /// Figures that name what was found.
 const NAMES: [&str; 2] = ["names", "anomaly-types"];
 
-/// The verdict without the anomalies that [`verify`] refutes. If none is left, the verdict is
+/// The verdict without the anomalies that `verify` refutes. If none is left, the verdict is
 /// unknown and states both opinions, since one of them is wrong.
 ///
 /// The figure `unconfirmed` lists the refuted anomalies with the reasons; `not-verified` counts

@@ -1,12 +1,12 @@
 //! `linearizable`: each object behaves as if its operations happened one at a time (Herlihy & Wing
 //! 1990).
 //!
-//! The operations on an object determine its data type ([`groups`]). [`exact`] algorithms decide
+//! The operations on an object determine its data type (`groups`). [`exact`] algorithms decide
 //! most objects without search, in about linear time. For the rest, a search looks for a
-//! linearization by the sequential model of the type ([`models`]). Which of both decides depends on
+//! linearization by the sequential model of the type (`models`). Which of both decides depends on
 //! the history alone, and never changes the verdict.
 //!
-//! Every linearization found is replayed by independent code ([`verify`]) before the object counts
+//! Every linearization found is replayed by independent code (`verify`) before the object counts
 //! as verified. If there is none, the anomaly names the few calls that contradict each other.
 
 mod growing;

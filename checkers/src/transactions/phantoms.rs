@@ -3,7 +3,7 @@
 //! Every row that was inserted into a class is a register of its own, and a `select` reads all of them:
 //! the rows that it returned and those that it missed are both edges of the graph (the *predicate
 //! dependencies* of Adya, *Weak Consistency*, 1999). So the exact checkers of registers judge them
-//! ([`super::polygraph`]), at the level that the record assumes.
+//! (`super::polygraph`), at the level that the record assumes.
 
 use tribunal_results::{History, OperationKind, RunRecord, Validity, Verdict};
 

@@ -6,7 +6,7 @@
 //! *wfr-keys*, *initial*, *sequential-keys* and *linearizable-keys* of Kingsbury & Alvaro, *Elle*,
 //! 2020). If every transaction reads what it writes, all of the order is known, and a valid verdict
 //! is a proof (Huang et al., *MTC*, 2025). Otherwise exact checkers decide where nothing was found
-//! ([`strictly`]).
+//! (`strictly`).
 
 mod order;
 mod strictly;

@@ -3,7 +3,7 @@
 //! While a run is active, its directory has a file `leftovers`. The first line names the
 //! controller. Each further line describes a thing that neither the kernel nor the guard removes if
 //! the controller is killed: a mount, a file in a system directory, a process of another user. It
-//! is written before the thing is set up ([`note`]). The file is removed at the end of the run,
+//! is written before the thing is set up (`note`). The file is removed at the end of the run,
 //! when everything was undone.
 //!
 //! So if the file exists and the controller is gone, the run was killed: [`find`] reads the file,

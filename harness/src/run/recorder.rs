@@ -2,7 +2,7 @@
 //!
 //! [`Recorder::record`] gives an event its index and time under one lock, so that the order of
 //! indexes is the order of times. A writer thread writes the buffered events every
-//! [`FLUSH_INTERVAL`]; a second thread fsyncs, so that a slow disk never delays the write. SIGKILL
+//! `FLUSH_INTERVAL`; a second thread fsyncs, so that a slow disk never delays the write. SIGKILL
 //! of the controller loses at most the events since the last flush.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,7 +11,7 @@ use tribunal_results::{NodeId, NodeState};
 
 use crate::field::FaultContext;
 
-/// Which nodes to break. In suites: one of the names in [`NAMED`], a group such as `store`, one of
+/// Which nodes to break. In suites: one of the names in `NAMED`, a group such as `store`, one of
 /// the names in a group such as `one of store`, or a list of nodes and groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NodeSelector {

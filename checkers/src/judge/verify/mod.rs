@@ -2,7 +2,7 @@
 //!
 //! Most checkers hand on the facts of a contradiction. Each fact is checked against the record, and
 //! then whether they contradict each other (`facts.rs`). An anomaly without facts is derived from the
-//! few calls that it names ([`witness`]). What other calls may have done to the same objects is looked
+//! few calls that it names (`witness`). What other calls may have done to the same objects is looked
 //! up in an index, which one pass over the history builds for all anomalies of a verdict. An order
 //! that is said to explain all answers is replayed by one of the functions `*_order`. All of this is
 //! short and plain on purpose.
@@ -115,13 +115,13 @@ pub(crate) fn witness(record: &RunRecord, anomaly: &Anomaly) -> Result<(), Verif
     one.pop().unwrap_or(Ok(()))
 }
 
-/// Derives several anomalies: see [`witness`]. The history is read once for all of them.
+/// Derives several anomalies: see `witness`. The history is read once for all of them.
 pub fn witnesses(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<(), VerificationError>> {
     let proofs = proofs(record, anomalies).into_iter();
     proofs.map(|proof| proof.map(|_| ())).collect()
 }
 
-/// Why the calls of each anomaly contradict each other: see [`witness`].
+/// Why the calls of each anomaly contradict each other: see `witness`.
 pub fn proofs(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<Proof, VerificationError>> {
     confirm(record, anomalies, std::iter::repeat(None))
 }

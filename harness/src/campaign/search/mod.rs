@@ -1,7 +1,7 @@
 //! Searches for a failing run: each run learns from the earlier ones.
 //!
-//! A run is known by its [behaviours](behaviour): which node was hit during which other faults, who
-//! led afterwards, what nodes printed, and what [assertions](asserted) in them say. Its [faults] are
+//! A run is known by its behaviours: which node was hit during which other faults, who
+//! led afterwards, what nodes printed, and what assertions in them say. Its faults are
 //! chosen as the suite says, or varied. Runs that showed new behaviours are varied further, and the
 //! strategy that finds more of them is used more often.
 

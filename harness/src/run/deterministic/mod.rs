@@ -1,4 +1,4 @@
-//! The host's side of runs in the [deterministic machine](crate::vm).
+//! The host's side of runs in the deterministic machine.
 //!
 //! The machine starts the nodes and records the whole run (see `guest` in `harness/src/run`).
 //! Outside, the record is judged as any other.

@@ -1,6 +1,6 @@
 //! `compose`: a Compose project as it is, with a group of nodes for each service.
 //!
-//! The project becomes options of the target [`command`]: its services are groups whose nodes run in
+//! The project becomes options of the target `command`: its services are groups whose nodes run in
 //! containers.
 //!
 //! | module | what it does |
