@@ -34,8 +34,7 @@ runs:
 fn run(folder: &Run, suite: &str, options: &[&str]) -> (Option<i32>, String) {
     let file = folder.folder().join("suite.yaml");
     std::fs::write(&file, suite).unwrap();
-    let (file, out) = (file.display().to_string(), folder.out());
-    let output = tribunal(&[&["run", &file, "--out", &out], options].concat());
+    let output = folder.until_evidence(&file.display().to_string(), options);
     (output.status.code(), text_of(&output))
 }
 

@@ -115,7 +115,7 @@ fn a_name_that_selects_nothing_exits_3() {
 fn an_unknown_key_is_shown_with_its_line() {
     let run = Run::new();
     let path = suite(&run, &SHORT.replace("clients:", "cleints:"));
-    let output = tribunal(&["run", &path, "--out", &run.out()]);
+    let output = run.until_evidence(&path, &[]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(64), "{text}");
     assert!(text.contains("suite.yaml:8"), "{text}");
@@ -126,7 +126,7 @@ fn an_unknown_key_is_shown_with_its_line() {
 fn a_wrong_type_is_shown_with_its_line() {
     let run = Run::new();
     let path = suite(&run, &SHORT.replace("nodes: 3", "nodes: three"));
-    let output = tribunal(&["run", &path, "--out", &run.out()]);
+    let output = run.until_evidence(&path, &[]);
     assert_eq!(output.status.code(), Some(64));
     assert!(
         text_of(&output).contains("suite.yaml:7"),
@@ -139,7 +139,7 @@ fn a_wrong_type_is_shown_with_its_line() {
 fn a_target_that_cannot_do_what_the_workload_needs_is_refused() {
     let run = Run::new();
     let path = suite(&run, &SHORT.replace("workload: register", "workload: lock"));
-    let output = tribunal(&["run", &path, "--out", &run.out()]);
+    let output = run.until_evidence(&path, &[]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(64), "{text}");
     assert!(
@@ -168,7 +168,7 @@ fn an_output_directory_that_cannot_be_written_is_refused_before_anything_starts(
 fn nodes_that_are_never_ready_are_a_harness_error_with_a_report() {
     let run = Run::new();
     let path = suite(&run, &format!("{SHORT}    ready: 1ms\n"));
-    let output = tribunal(&["run", &path, "--out", &run.out()]);
+    let output = run.until_evidence(&path, &[]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");
     assert!(text.contains("ready"), "{text}");
@@ -232,7 +232,7 @@ fn a_whole_name_selects_one_run_though_another_contains_it() {
 fn a_run_leaves_every_file_and_can_be_judged_again() {
     let run = Run::new();
     let path = suite(&run, SHORT);
-    let output = tribunal(&["run", &path, "--out", &run.out(), "--format", "json"]);
+    let output = run.until_evidence(&path, &["--format", "json"]);
     assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
     let latest = run.latest("short");
     for file in [

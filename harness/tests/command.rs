@@ -19,7 +19,7 @@ fn run_with(run: &Run, options: &str, more: &str) -> Output {
          time: 1s\n    ready: 2s\n{more}    target:\n      type: command\n      options:\n{options}"
     );
     std::fs::write(&suite, text).unwrap();
-    tribunal(&["run", &suite.display().to_string(), "--out", &run.out()])
+    run.until_evidence(&suite.display().to_string(), &[])
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::common::{Run, text_of, tribunal};
+use crate::common::{Run, text_of};
 
 /// Runs one node of the tutorial's correct server, started by a shell that does `first`.
 fn run_server(run: &Run, first: &str, target: &str, more: &str) -> Output {
@@ -35,7 +35,7 @@ runs:
     );
     let suite = run.folder().join("correct.yaml");
     std::fs::write(&suite, text).unwrap();
-    tribunal(&["run", &suite.display().to_string(), "--out", &run.out()])
+    run.until_evidence(&suite.display().to_string(), &[])
 }
 
 #[test]

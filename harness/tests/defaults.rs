@@ -4,13 +4,13 @@ use std::process::{Child, Command, Stdio};
 
 use tribunal::suite::Catalogue;
 
-use crate::common::{Run, text_of, tribunal, wait_until};
+use crate::common::{Run, text_of, wait_until};
 
 /// Runs a suite of such runs, each in flow style, and expects all to pass.
 fn pass(run: &Run, runs: &[String]) {
     let suite = run.folder().join("plain.yaml");
     std::fs::write(&suite, format!("runs:\n{}", runs.join(""))).unwrap();
-    let output = tribunal(&["run", &suite.display().to_string(), "--out", &run.out()]);
+    let output = run.until_evidence(&suite.display().to_string(), &[]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
 }

@@ -41,7 +41,7 @@ fn there(run: &Run, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
 fn a_missed_gate_exits_4_and_is_shown_everywhere() {
     let run = Run::new();
     let suite = write(&run, "gated.yaml", &SUITE.replace("LEAST", "1000000"));
-    let output = tribunal(&["run", &suite, "--out", &run.out()]);
+    let output = run.until_evidence(&suite, &[]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(4), "{text}");
     assert!(text.contains("REGRESSION gated"), "{text}");
@@ -61,7 +61,7 @@ fn a_missed_gate_exits_4_and_is_shown_everywhere() {
     assert_eq!(again.status.code(), Some(4), "{}", text_of(&again));
 
     let suite = write(&run, "gated.yaml", &SUITE.replace("LEAST", "1"));
-    let output = tribunal(&["run", &suite, "--out", &run.out()]);
+    let output = run.until_evidence(&suite, &[]);
     assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
 }
 
@@ -71,7 +71,7 @@ fn a_gate_that_cannot_be_judged_is_never_green() {
     // Nothing is broken, so nothing recovers.
     let text = SUITE.replace("ok_operations: { min: LEAST }", "recovery_p99: { max: 1h }");
     let suite = write(&run, "gated.yaml", &text);
-    let output = tribunal(&["run", &suite, "--out", &run.out()]);
+    let output = run.until_evidence(&suite, &[]);
     assert_eq!(output.status.code(), Some(3), "{}", text_of(&output));
     assert!(
         text_of(&output).contains("? recovery_p99 not measured"),
@@ -283,6 +283,7 @@ fn recipes_are_yaml_and_name_only_options_that_exist() {
 }
 
 #[test]
+#[ignore = "needs git"]
 fn the_cache_of_the_github_recipe_has_a_key_for_each_commit_of_the_main_branch() {
     let text = std::fs::read_to_string(root().join("docs/ci/install.yml")).unwrap();
     let yaml: serde_yaml::Value = serde_yaml::from_str(&text).unwrap();
@@ -345,6 +346,7 @@ const REPOSITORY_WITH_RELEASE: &str = r#"
 "#;
 
 #[test]
+#[ignore = "needs git and curl"]
 fn recipes_install_a_release_only_if_it_is_of_the_commit_and_has_the_right_checksum() {
     let recipe = |name: &str| {
         let text = std::fs::read_to_string(root().join("docs/ci").join(name)).unwrap();

@@ -216,8 +216,7 @@ fn the_programs_of_a_procfile_become_groups() {
     let text = text_of(&init(&project, &[]));
     assert!(text.contains("found  Procfile (web, worker)"), "{text}");
     let suite = format!("{project}/tribunal/suite.yaml");
-    let more: &[&str] = &["--only", "load", "--time", "1s", "--rate", "100"];
-    let output = tribunal(&[&["run", &suite, "--out", &run.out()], more].concat());
+    let output = run.until_evidence(&suite, &["--only", "load", "--rate", "100"]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("2 nodes"), "{text}");

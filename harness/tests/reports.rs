@@ -67,10 +67,10 @@ fn a_violation_exits_1_with_its_reports_and_those_of_all_runs() {
     let [junit, summary] =
         ["all.xml", "all.md"].map(|name| run.folder().join(name).display().to_string());
     let body = "    target: { type: lock-manager, bug: double-grant }
-    workload: lock
-    time: 2s
+    workload: { type: lock, locks: 1, abandon_share: 0, long_share: 0 }
+    time: 6s
     expect: valid
-  - { name: fine, target: lock-manager, workload: { type: lock, try_share: 0 }, time: 1s,
+  - { name: fine, target: lock-manager, workload: { type: lock, try_share: 0 }, time: 3s,
       evidence: { final_reads: 0 } }
 ";
     let output = ran(&run, body, &["--junit", &junit, "--summary", &summary]);

@@ -83,7 +83,7 @@ impl Service {
             .join("suite.yaml")
             .display()
             .to_string();
-        let output = tribunal(&["run", &suite, "--out", &self.folder.out()]);
+        let output = self.folder.until_evidence(&suite, &[]);
         (output.status.code(), text_of(&output))
     }
 }

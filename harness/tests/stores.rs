@@ -144,8 +144,9 @@ runs:
       options:
         version: [/bin/sh, -c, echo 1.0]
         install: get-the-store
+        client: { adapter: [/bin/sh] }
         groups:
-          store: { command: [no-such-store], client: { adapter: [/bin/sh] } }
+          store: { command: [no-such-store] }
 ";
     std::fs::write(&path, suite).unwrap();
     let output = tribunal(&["run", path.to_str().unwrap(), "--out", &run.out()]);

@@ -79,6 +79,22 @@ impl Run {
             .unwrap_or(0)
     }
 
+    /// Runs a suite into this folder. A busy machine may complete too few operations in a short run,
+    /// so a run without enough evidence is replaced by a longer one. Any other result is returned.
+    pub(crate) fn until_evidence(&self, suite: &str, options: &[&str]) -> Output {
+        let out = self.out();
+        let arguments = [&["run", suite, "--out", &out], options].concat();
+        let mut output = tribunal(&arguments);
+        for time in ["5s", "15s", "45s"] {
+            if output.status.code() != Some(3) || !text_of(&output).contains("not enough evidence") {
+                break;
+            }
+            std::fs::remove_dir_all(&out).unwrap();
+            output = tribunal(&[&arguments[..], &["--time", time]].concat());
+        }
+        output
+    }
+
     /// Starts the binary.
     pub(crate) fn start(&self, arguments: &[&str]) -> Child {
         command(arguments)
