@@ -13,6 +13,7 @@
 mod assertions;
 mod broken_machines;
 mod campaign;
+mod certificates;
 mod check;
 mod choice;
 mod cli;
@@ -41,6 +42,8 @@ mod flp;
 mod follow;
 mod gates;
 #[cfg(target_os = "linux")]
+#[cfg(feature = "http")]
+--
 mod init;
 mod isolation;
 mod kill;

@@ -5,11 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use jiff::Timestamp;
-use rand::{RngExt as _, SeedableRng as _};
-use rand_pcg::Pcg64Mcg;
 use tribunal_results::ResultClass;
 use tribunal_results::options::HumanDuration;
-use tribunal_targets::systems::database::{SqlDatabase, SqlLevel};
+use tribunal_targets::systems::database::{OwnedTables, SqlDatabase, SqlLevel, unique_table_name};
 
 use super::{CliError, CliResult, check, exit, output, stop};
 use crate::isolation::{
@@ -30,6 +28,8 @@ Examples:
 
 Each anomaly has a case of two or three sessions, as in Hermitage.
 The report shows what every session asked and got.
+TLS: add ?sslmode=verify-full&sslrootcert=CA.pem (PostgreSQL)
+or ?ssl-mode=VERIFY_IDENTITY&ssl-ca=CA.pem (MySQL). PG*, ~/.pgpass and MYSQL_PWD apply.
 The database gets tables of its own, which are dropped at the end.
 
 Exit codes: 0 done, and the expected level holds · 1 it does not · 2 not all could be tried
@@ -73,16 +73,14 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
     let database = SqlDatabase::at(&args.database).map_err(|why| usage!("{why}"))?;
     let levels = levels(&database, &args.level)?;
     let expected = args.expect.as_deref().map(expected_level).transpose()?;
-    let now = Timestamp::now();
-    // Two of the same moment have different names, too.
-    let mut draws =
-        Pcg64Mcg::seed_from_u64(now.as_nanosecond() as u64 ^ u64::from(std::process::id()));
-    let table = format!("tribunal_{:08x}", draws.random::<u32>());
-    let started = now.strftime("%Y%m%dT%H%M%SZ");
+    let table = unique_table_name();
+    let started = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
     let directory = args
         .out
         .join(format!("{started}-{}", &table["tribunal_".len()..]));
-    let is_new_file = database.file().is_some_and(|file| !file.exists());
+    let is_new_file = database
+        .file()
+        .is_some_and(|file| file.symlink_metadata().is_err());
     let question = IsolationQuestion {
         name: args.name.clone(),
         levels,
@@ -99,18 +97,12 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
             out: directory.join("runs"),
         }),
         table,
+        created: OwnedTables::default(),
+        is_new_file,
         database,
     };
     let mut result = IsolationResult::default();
     let was_stopped = ask(&question, &mut result, args.json)?;
-    if let Some(file) = question.database.file().filter(|_| is_new_file) {
-        for ending in ["", "-journal", "-wal", "-shm"] {
-            let mut path = file.as_os_str().to_owned();
-            path.push(ending);
-            // Most of them are not there.
-            let _absent = std::fs::remove_file(path);
-        }
-    }
     if result.levels.is_empty() {
         let why = result.stopped.unwrap_or_default();
         return Err(usage!("{}: {why}", shown(&args.database)));
@@ -217,14 +209,21 @@ fn named(level: &str) -> String {
     level.trim().to_lowercase().replace([' ', '_'], "-")
 }
 
-/// The address without its password.
+/// The address without its password and its parameters, any of which may be a secret.
 fn shown(address: &str) -> String {
-    let secret = address.split_once("://").and_then(|(scheme, rest)| {
-        let (user, host) = rest.rsplit_once('@')?;
-        let (user, _) = user.split_once(':')?;
-        Some(format!("{scheme}://{user}:…@{host}"))
-    });
-    secret.unwrap_or_else(|| address.to_owned())
+    let Some((scheme, rest)) = address.split_once("://") else {
+        let command = address.split_once('=');
+        return command.map_or_else(|| address.to_owned(), |(start, _)| format!("{start}=…"));
+    };
+    let (credentials, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let place = place.split_once('?').map_or(place, |(place, _)| place);
+    match credentials.split_once(':') {
+        // The `@` may be part of a parameter.
+        _ if credentials.contains('?') => format!("{scheme}://…"),
+        Some((user, _)) => format!("{scheme}://{user}:…@{place}"),
+        None if credentials.is_empty() => format!("{scheme}://{place}"),
+        None => format!("{scheme}://{credentials}@{place}"),
+    }
 }
 
 fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, CliError> {
@@ -274,8 +273,9 @@ fn ask(
                 _ = stop.wait_for(|stop| *stop) => Some("interrupted".to_owned()),
             }
         };
+        let remaining = question.clean_up().await;
         if let Some(mut why) = why {
-            if !question.clean_up().await && !result.levels.is_empty() {
+            if remaining.contains(&question.table) {
                 why += &format!("; a table `{}` may remain", question.table);
             }
             result.stopped = Some(why);

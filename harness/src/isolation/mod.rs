@@ -21,15 +21,15 @@ use serde::Serialize;
 use tokio::time::timeout;
 use tribunal_checkers::{LevelStance, stance, tabled};
 use tribunal_results::Reason;
-use tribunal_targets::systems::database::{SqlDatabase, SqlLevel};
+use tribunal_targets::systems::database::{OwnedTables, RunningDatabase, SqlDatabase, SqlLevel};
 
 use cases::{ANOMALIES, CASES, Case, CaseKind};
 pub(crate) use load::Load;
 pub(crate) use page::write as write_page;
 use script::{Stage, Trace};
 
-/// The longest that is waited for a table to be dropped.
-const CLEAN_UP_WITHIN: Duration = Duration::from_secs(3);
+/// The limit for finding out whether a SQLite file is empty.
+const INSPECT_WITHIN: Duration = Duration::from_secs(3);
 
 /// After so many cases in which a session got no answer, the rest is not tried. Each takes seconds.
 const SILENT_MAX: usize = 3;
@@ -108,6 +108,10 @@ pub(crate) struct IsolationQuestion {
     pub(crate) load: Option<Load>,
     /// The name of the table, which must not exist.
     pub(crate) table: String,
+    /// The tables that `clean_up` may drop.
+    pub(crate) created: OwnedTables,
+    /// Whether the database is a SQLite file that did not exist at the start.
+    pub(crate) is_new_file: bool,
 }
 
 impl IsolationQuestion {
@@ -136,8 +140,10 @@ impl IsolationQuestion {
             .or(version.as_deref().map(table::short_version));
         result.database = version.unwrap_or_else(|| "the database".to_owned());
         result.table.clone_from(&self.table);
-        let create = "create table {t} (id integer not null primary key, v integer)";
-        stage.run(create).await?;
+        let columns = "id integer not null primary key, v integer";
+        self.created
+            .create(&self.database, &self.table, columns)
+            .await?;
         let is_last = self.load.is_none();
         let played = self.play(&mut stage, result, |result, at| {
             if is_last {
@@ -146,7 +152,16 @@ impl IsolationQuestion {
         });
         played.await?;
         stage.run("drop table {t}").await?;
+        self.created.release();
         drop(stage);
+        // An interrupted load cannot drop its own tables.
+        for name in self
+            .load
+            .iter()
+            .flat_map(|load| RunningDatabase::table_names(&load.tables))
+        {
+            self.created.reserve(&self.database, &name).await?;
+        }
         // Only one program may have the files of some databases.
         self.database.close().await;
         let Some(load) = &self.load else {
@@ -160,27 +175,29 @@ impl IsolationQuestion {
             }
             show(result, at);
         }
+        self.created.release();
         Ok(())
     }
 
-    /// Drops the tables after an interruption or an error. Returns whether the database could be asked.
-    pub(crate) async fn clean_up(&self) -> bool {
-        let is_there = timeout(CLEAN_UP_WITHIN, self.database.open()).await;
-        if !matches!(is_there, Ok(Ok(_))) {
-            return false;
-        }
-        let mut tables = vec![self.table.clone()];
-        if self.load.is_some() {
-            let names = ["registers", "lists", "elements"];
-            tables.extend(names.map(|name| format!("{}_{name}", self.table)));
-        }
-        for table in tables {
-            let drop = format!("drop table {table}");
-            // Most likely it was dropped before.
-            let _absent = timeout(CLEAN_UP_WITHIN, self.database.run(&drop)).await;
-        }
+    /// Drops the tables that an interruption or an error left, and removes a SQLite file that this
+    /// run created. Returns the tables that may remain.
+    pub(crate) async fn clean_up(&self) -> Vec<String> {
+        let remaining = self.created.drop_all(&self.database).await;
+        let file = self
+            .database
+            .file()
+            .filter(|it| self.is_new_file && it.exists());
+        // Another run or program may have begun to use the file.
+        let is_unused = file.is_some() && {
+            let objects = self.database.run("select name from sqlite_master");
+            matches!(timeout(INSPECT_WITHIN, objects).await, Ok(Ok(rows)) if rows.is_empty())
+        };
         self.database.close().await;
-        true
+        if let Some(file) = file.filter(|_| is_unused) {
+            // An empty file that remains does no harm.
+            let _ = std::fs::remove_file(file);
+        }
+        remaining
     }
 
     async fn play(

@@ -8,6 +8,7 @@
 //! | [`assertion_files`] | where assertions inside nodes and clients write |
 //! | [`network`] | the fate of single messages, for targets whose messages the controller carries |
 //! | [`program`] | finds installed programs and their versions |
+//! | `tls` | TLS settings of clients |
 
 pub mod assertion_files;
 mod client;
@@ -15,6 +16,8 @@ mod configured;
 mod interface;
 pub mod network;
 pub mod program;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

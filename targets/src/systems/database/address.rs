@@ -1,11 +1,12 @@
 //! Where a SQL database is: an address, a file, or a program.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tribunal_results::Reason;
 
 use super::program::SqlProgram;
+use super::server::SqlServer;
 use crate::systems::sql::{SqlConnection, SqlDialect, SqlUpsert};
 use crate::target::{Failure, Pending, locked};
 
@@ -31,12 +32,23 @@ enum SqlProtocol {
 }
 
 /// A SQL database that runs already, or that a program opens.
-#[derive(Debug)]
 pub struct SqlDatabase {
     protocol: SqlProtocol,
     /// A URL, or the words of a program.
     words: Vec<String>,
     program: Mutex<Option<Arc<SqlProgram>>>,
+    /// Resolved for the first session: a stored plan must load without its certificates.
+    server: OnceLock<Result<SqlServer, Reason>>,
+}
+
+impl std::fmt::Debug for SqlDatabase {
+    /// Omits the address, which may contain a password.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("SqlDatabase");
+        fields
+            .field("protocol", &self.protocol)
+            .finish_non_exhaustive()
+    }
 }
 
 impl SqlDatabase {
@@ -68,6 +80,7 @@ impl SqlDatabase {
             protocol,
             words,
             program: Mutex::default(),
+            server: OnceLock::new(),
         })
     }
 
@@ -134,8 +147,8 @@ impl SqlDatabase {
     async fn connect(&self) -> Result<Box<dyn SqlConnection>, Reason> {
         let url = self.words.first().map(String::as_str).unwrap_or_default();
         match self.protocol {
-            SqlProtocol::Postgres => open_postgres(url).await,
-            SqlProtocol::MySql => open_mysql(url).await,
+            SqlProtocol::Postgres => self.open_server(|| SqlServer::postgres(url)).await,
+            SqlProtocol::MySql => self.open_server(|| SqlServer::mysql(url)).await,
             SqlProtocol::Sqlite | SqlProtocol::Program => {
                 let failed = |e: std::io::Error| Reason::new("no-connection", e.to_string());
                 let mut program = locked(&self.program);
@@ -147,6 +160,14 @@ impl SqlDatabase {
                 Ok(Box::new(session))
             }
         }
+    }
+
+    async fn open_server(
+        &self,
+        resolve: impl FnOnce() -> Result<SqlServer, Reason>,
+    ) -> Result<Box<dyn SqlConnection>, Reason> {
+        let server = self.server.get_or_init(resolve);
+        server.as_ref().map_err(Reason::clone)?.connect().await
     }
 
     /// Ends its program, if it has one, so that others can open the files of the database. It starts
@@ -189,54 +210,13 @@ fn sqlite_file(address: &str) -> Option<&str> {
 /// The words of a program.
 fn program(address: &str) -> Result<Vec<String>, String> {
     let words = shlex::split(address).filter(|words| !words.is_empty());
-    words.ok_or_else(|| format!("{address:?} is neither an address nor a command"))
-}
-
-#[cfg(feature = "postgres")]
-async fn open_postgres(url: &str) -> Result<Box<dyn SqlConnection>, Reason> {
-    use crate::systems::postgres::PostgresConnection;
-    let wrong = |e: tokio_postgres::Error| Reason::new("wrong-address", e.to_string());
-    let mut config: tokio_postgres::Config = url.parse().map_err(wrong)?;
-    // As psql does.
-    if config.get_user().is_none() {
-        let user = ["PGUSER", "USER"]
-            .iter()
-            .find_map(|name| std::env::var(name).ok());
-        config.user(user.as_deref().unwrap_or("postgres"));
+    // The address is not quoted, since it may contain a password.
+    let words = words.ok_or("the database is neither an address nor a command")?;
+    let is_setting = |word: &String| word.contains('=') && !word.contains('/');
+    if words.first().is_some_and(is_setting) {
+        return Err(
+            "`name=value` is not supported as an address; write a URL such as postgres://…".into(),
+        );
     }
-    if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
-        config.password(password);
-    }
-    config.connect_timeout(super::CONNECT_WITHIN);
-    Ok(Box::new(PostgresConnection::to(&config).await?))
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn open_postgres(_: &str) -> Result<Box<dyn SqlConnection>, Reason> {
-    Err(Reason::new(
-        "not-supported",
-        "Tribunal was built without the feature `postgres`",
-    ))
-}
-
-#[cfg(feature = "mariadb")]
-async fn open_mysql(url: &str) -> Result<Box<dyn SqlConnection>, Reason> {
-    use crate::systems::mariadb::{MariaDbConnection, MySqlError, MySqlLogin};
-    let login = MySqlLogin::parse(url).map_err(|why| Reason::new("wrong-address", why))?;
-    let connecting = MariaDbConnection::to(&login);
-    let connected = tokio::time::timeout(super::CONNECT_WITHIN, connecting).await;
-    let late = |_| Reason::new("no-connection", "the server does not answer");
-    let refused = |e| match e {
-        MySqlError::Server { message, .. } => Reason::new("no-connection", message),
-        other => Reason::new("no-connection", other.to_string()),
-    };
-    Ok(Box::new(connected.map_err(late)?.map_err(refused)?))
-}
-
-#[cfg(not(feature = "mariadb"))]
-async fn open_mysql(_: &str) -> Result<Box<dyn SqlConnection>, Reason> {
-    Err(Reason::new(
-        "not-supported",
-        "Tribunal was built without the feature `mariadb`",
-    ))
+    Ok(words)
 }

@@ -5,15 +5,18 @@
 //! | module | what it does |
 //! |---|---|
 //! | `address` | finds out what is at an address, and opens sessions |
+//! | `server` | sessions with PostgreSQL and MySQL servers |
+//! | `tables` | creates tables, and drops only those |
 //! | `program` | sessions by a program of the user's own |
 //! | `sqlite.py` | such a program for SQLite |
 
 mod address;
 mod program;
+mod server;
+mod tables;
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -22,6 +25,7 @@ use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{Assumptions, NodeId, Operation, Outcome, Reason};
 
 pub use address::{SqlDatabase, SqlLevel};
+pub use tables::{OwnedTables, unique_table_name};
 
 use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::sql::{self, SqlDialect};
@@ -30,8 +34,6 @@ use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
 /// The target.
 pub static TARGET: Typed<RunningDatabase> = Typed::unconfigured();
-
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -43,13 +45,13 @@ struct Options {
     /// The statements that begin a transaction, instead of the usual ones for the level.
     #[serde(default)]
     begin: Vec<String>,
-    /// What the names of its tables begin with.
+    /// What the names of its tables begin with. The default differs in each run.
     #[serde(default = "prefix")]
     tables: String,
 }
 
 fn prefix() -> String {
-    "tribunal_".to_owned()
+    unique_table_name() + "_"
 }
 
 /// The target `sql` with its options.
@@ -58,6 +60,14 @@ pub struct RunningDatabase {
     database: SqlDatabase,
     level: SqlLevel,
     tables: String,
+    created: OwnedTables,
+}
+
+impl RunningDatabase {
+    /// The tables that a run creates if its option `tables` is this prefix.
+    pub fn table_names(prefix: &str) -> Vec<String> {
+        TABLES.map(|(name, _)| format!("{prefix}{name}")).into()
+    }
 }
 
 /// The tables, each with its columns.
@@ -119,6 +129,7 @@ impl Configured for RunningDatabase {
             database,
             level,
             tables,
+            created: OwnedTables::default(),
         })
     }
 
@@ -143,21 +154,18 @@ impl Configured for RunningDatabase {
     /// Creates the tables. One that exists already is an error: it belongs to somebody.
     async fn reset(&self, _: &NodeSpec) -> io::Result<()> {
         for (name, columns) in TABLES {
-            let create = format!("create table {}{name} ({columns})", self.tables);
-            let created = self.database.run(&create).await;
-            created.map_err(|why| io::Error::other(format!("{create}: {}", why.text)))?;
+            let name = format!("{}{name}", self.tables);
+            let created = self.created.create(&self.database, &name, columns).await;
+            created.map_err(|reason| {
+                io::Error::other(format!("cannot create the table {name}: {}", reason.text))
+            })?;
         }
         Ok(())
     }
 
     async fn close(&self) {
-        for (name, _) in TABLES {
-            // If the server is gone, nobody can drop them now.
-            let _gone = self
-                .database
-                .run(&format!("drop table {}{name}", self.tables))
-                .await;
-        }
+        // If the server is gone, nobody can drop them now.
+        self.created.drop_all(&self.database).await;
     }
 
     /// A process that only stands for the server.

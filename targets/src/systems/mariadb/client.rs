@@ -3,17 +3,17 @@
 use std::io;
 use std::net::SocketAddr;
 
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, DriverError, Error, IoError, OptsBuilder, Value};
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::galera;
-use super::login::MySqlLogin;
-use super::packets::{MySqlError, PacketStream};
 use crate::node::Status;
 use crate::systems::sql::{self, SqlConnection, SqlDialect, SqlRow};
 use crate::target::{Client, ClientSpec, Failure, Pending};
 
 pub(crate) struct MariaDbConnection {
-    stream: PacketStream,
+    connection: Conn,
     /// Whether commits are replicated by Galera.
     in_cluster: bool,
     spoiled: bool,
@@ -21,46 +21,53 @@ pub(crate) struct MariaDbConnection {
     is_lost: bool,
 }
 
+/// The options of every connection.
+pub(super) fn base_options(host: &str, port: u16) -> OptsBuilder {
+    OptsBuilder::default()
+        .ip_or_hostname(host)
+        .tcp_port(port)
+        // Otherwise the driver would reconnect by the server's Unix socket, and bypass all faults.
+        .prefer_socket(false)
+        // Otherwise it would query these two values, which not every compatible server has.
+        .max_allowed_packet(Some(1 << 30))
+        .wait_timeout(Some(28_800))
+}
+
+/// The message of an error, without the driver's prefixes.
+pub(super) fn describe_error(error: &Error) -> String {
+    match error {
+        Error::Server(answer) => answer.message.clone(),
+        Error::Io(IoError::Io(cause)) => cause.to_string(),
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+            "the server does not support TLS".into()
+        }
+        Error::Driver(DriverError::CleartextPluginDisabled) => {
+            "the server wants the password as plain text; allow that with \
+             `?enable_cleartext_plugin=true`"
+                .into()
+        }
+        other => other.to_string(),
+    }
+}
+
 impl MariaDbConnection {
     /// Connects to a node, and runs a first statement.
-    async fn open(address: SocketAddr, preamble: &str) -> Result<Self, MySqlError> {
-        let login = MySqlLogin {
-            host: address.ip().to_string(),
-            port: address.port(),
-            user: "tribunal".into(),
-            database: "tribunal".into(),
-            ..MySqlLogin::default()
-        };
-        let mut connection = Self::to(&login).await?;
-        connection.query(preamble).await?;
-        Ok(connection)
+    async fn open(address: SocketAddr, preamble: String) -> Result<Self, Error> {
+        let options = base_options(&address.ip().to_string(), address.port())
+            .user(Some("tribunal"))
+            .db_name(Some("tribunal"))
+            .init(vec![preamble]);
+        Self::to(options).await
     }
 
-    pub(crate) async fn to(login: &MySqlLogin) -> Result<Self, MySqlError> {
+    pub(super) async fn to(options: OptsBuilder) -> Result<Self, Error> {
+        let connection = Conn::new(options).await?;
         Ok(Self {
-            stream: login.connect().await?,
+            connection,
             in_cluster: false,
             spoiled: false,
             is_lost: false,
         })
-    }
-
-    async fn query(&mut self, statement: &str) -> Result<Vec<SqlRow>, MySqlError> {
-        // This must also hold if the future is dropped.
-        if std::mem::replace(&mut self.is_lost, true) {
-            return Err(io::Error::other("an earlier answer is missing").into());
-        }
-        let rows = self.stream.query(statement).await;
-        self.is_lost = matches!(rows, Err(MySqlError::Io(_)));
-        rows
-    }
-}
-
-impl Drop for MariaDbConnection {
-    fn drop(&mut self) {
-        if !self.is_lost {
-            self.stream.quit();
-        }
     }
 }
 
@@ -74,22 +81,46 @@ const fn is_undone(code: u16, in_cluster: bool) -> bool {
     !in_cluster && matches!(code, 1213 | 1020)
 }
 
-fn refused(error: MySqlError, in_cluster: bool) -> Failure {
-    let MySqlError::Server { code, message } = error else {
-        return Failure::lost(error);
+fn refused(error: &Error, in_cluster: bool) -> Failure {
+    let answer = match error {
+        Error::Server(answer) => answer,
+        // The others repeat the words of their cause.
+        Error::Io(IoError::Io(cause)) => return Failure::lost(cause),
+        other => return Failure::lost(other),
     };
-    let reason = Reason::new(code.to_string(), message);
-    match is_undone(code, in_cluster) {
+    let reason = Reason::new(answer.code.to_string(), &answer.message);
+    match is_undone(answer.code, in_cluster) {
         true => Failure::Refused(reason),
         false => Failure::Unknown(reason),
+    }
+}
+
+fn texts(row: &mysql_async::Row) -> SqlRow {
+    let cell = |at| row.as_ref(at).cloned().and_then(text);
+    (0..row.len()).map(cell).collect()
+}
+
+fn text(value: Value) -> Option<String> {
+    match value {
+        Value::NULL => None,
+        Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        Value::Int(number) => Some(number.to_string()),
+        Value::UInt(number) => Some(number.to_string()),
+        other => Some(other.as_sql(true)),
     }
 }
 
 impl SqlConnection for MariaDbConnection {
     fn run<'a>(&'a mut self, statement: &'a str) -> Pending<'a, Result<Vec<SqlRow>, Failure>> {
         Box::pin(async move {
-            let rows = self.query(statement).await;
-            rows.map_err(|error| refused(error, self.in_cluster))
+            // The flag stays set if this future is dropped.
+            if std::mem::replace(&mut self.is_lost, true) {
+                return Err(Failure::lost("an earlier answer is missing"));
+            }
+            let rows: Result<Vec<mysql_async::Row>, Error> = self.connection.query(statement).await;
+            self.is_lost = !matches!(rows, Ok(_) | Err(Error::Server(_)));
+            let rows = rows.map_err(|error| refused(&error, self.in_cluster))?;
+            Ok(rows.iter().map(texts).collect())
         })
     }
 
@@ -113,14 +144,17 @@ pub(super) async fn open(
     preamble: String,
     in_cluster: bool,
 ) -> Result<Box<dyn Client>, Reason> {
-    let mut link = MariaDbConnection::open(spec.address, &preamble)
+    let mut link = MariaDbConnection::open(spec.address, preamble)
         .await
         .map_err(|e| {
             let code = match &e {
-                MySqlError::Io(e) if e.kind() == io::ErrorKind::ConnectionRefused => "refused",
+                Error::Io(IoError::Io(e)) if e.kind() == io::ErrorKind::ConnectionRefused => {
+                    "refused"
+                }
                 _ => "no-connection",
             };
-            Reason::new(code, format!("{} at {}: {e}", spec.node, spec.address))
+            let cause = describe_error(&e);
+            Reason::new(code, format!("{} at {}: {cause}", spec.node, spec.address))
         })?;
     link.in_cluster = in_cluster;
     Ok(Box::new(MariaDbClient { link, dialect }))
@@ -138,18 +172,25 @@ impl Client for MariaDbClient {
 
 /// The status of a server, which is ready when it answers queries on its tables.
 pub(super) async fn status(address: SocketAddr) -> io::Result<Status> {
-    let opened = MariaDbConnection::open(address, "select count(*) from registers").await;
-    opened.map_err(io::Error::other)?;
+    let ask = "select count(*) from registers".to_owned();
+    let link = MariaDbConnection::open(address, ask)
+        .await
+        .map_err(io::Error::other)?;
+    let ended = link.connection.disconnect().await;
+    ended.map_err(io::Error::other)?;
     Ok(Status::new(true, "server", ""))
 }
 
 /// The status of a server in a cluster: ready as a member with all data.
 pub(super) async fn status_in_cluster(address: SocketAddr) -> io::Result<Status> {
     // If the server is told to wait for the others before reads, it would also wait here.
-    let opened = MariaDbConnection::open(address, "set session wsrep_sync_wait = 0").await;
-    let mut connection = opened.map_err(io::Error::other)?;
-    let rows = connection.query(galera::ASK).await;
-    let rows = rows.map_err(io::Error::other)?;
+    let first = "set session wsrep_sync_wait = 0".to_owned();
+    let link = MariaDbConnection::open(address, first).await;
+    let mut connection = link.map_err(io::Error::other)?.connection;
+    let rows: Vec<mysql_async::Row> =
+        (connection.query(galera::ASK).await).map_err(io::Error::other)?;
+    connection.disconnect().await.map_err(io::Error::other)?;
+    let rows: Vec<SqlRow> = rows.iter().map(texts).collect();
     Ok(galera::status(&rows, address))
 }
 
@@ -163,5 +204,12 @@ mod tests {
         for code in [1213, 1020, 1205, 1047, 1180, 1317, 0] {
             assert!(!is_undone(code, true), "{code}");
         }
+    }
+
+    #[test]
+    fn columns_are_texts() {
+        assert_eq!(text(Value::NULL), None);
+        assert_eq!(text(Value::Bytes(b"1,2".to_vec())).as_deref(), Some("1,2"));
+        assert_eq!(text(Value::Int(-3)).as_deref(), Some("-3"));
     }
 }

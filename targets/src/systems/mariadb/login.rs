@@ -1,280 +1,347 @@
-//! Connects to a server that speaks MySQL's protocol, and logs in.
+//! Connects to a MySQL or MariaDB server by its URL.
 
-use std::io;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use percent_encoding::percent_decode_str;
-use tokio::net::{TcpStream, UnixStream};
+use mysql_async::{ClientIdentity, DriverError, Error, IoError, OptsBuilder, SslOpts};
+use rustls::CertificateError;
 use url::Url;
 
-use super::packets::{END, MESSAGE_MAX, MessageFields, MySqlError, OK, PacketStream, malformed};
-use super::password;
+use super::client::{MariaDbConnection, base_options, describe_error};
+use crate::systems::sql::url::{
+    Environment, connect_within, parse_connect_timeout, percent_decode, split_query,
+    unknown_parameter,
+};
+use crate::target::tls::{ClientCertificate, ServerVerification, TlsSettings, TrustRoots};
 
 const DEFAULT_PORT: u16 = 3306;
-/// The character set `utf8mb4`.
-const UTF_8: u8 = 45;
 
-const LONG_PASSWORD: u32 = 1;
-const WITH_DATABASE: u32 = 1 << 3;
-const PROTOCOL_41: u32 = 1 << 9;
-const TRANSACTIONS: u32 = 1 << 13;
-const SECURE_CONNECTION: u32 = 1 << 15;
-const MULTI_STATEMENTS: u32 = 1 << 16;
-const MULTI_RESULTS: u32 = 1 << 17;
-const PLUGIN_AUTH: u32 = 1 << 19;
-const CAPABILITIES: u32 = LONG_PASSWORD
-    | PROTOCOL_41
-    | TRANSACTIONS
-    | SECURE_CONNECTION
-    | MULTI_STATEMENTS
-    | MULTI_RESULTS
-    | PLUGIN_AUTH;
+/// Parameters of other drivers about what this client does not have: pools, prepared statements,
+/// and conversions of dates. URLs are often copied from an application. In the form of [`fold`].
+const INAPPLICABLE: &[&str] = &[
+    "poolmin",
+    "poolmax",
+    "pooltimeout",
+    "connectionlimit",
+    "connttl",
+    "absconnttl",
+    "absconnttljitter",
+    "inactiveconnectionttl",
+    "ttlcheckinterval",
+    "resetconnection",
+    "stmtcachesize",
+    "statementcachecapacity",
+    "cacheprepstmts",
+    "useserverprepstmts",
+    "rewritebatchedstatements",
+    "interpolateparams",
+    "parsetime",
+    "loc",
+    "timezone",
+    "servertimezone",
+    "zerodatetimebehavior",
+    "uselegacydatetimecode",
+];
 
-const NATIVE: &[u8] = b"mysql_native_password";
-const CACHING_SHA2: &[u8] = b"caching_sha2_password";
-const CLEAR: &[u8] = b"mysql_clear_password";
+/// `mysql_async` 0.37 skips the check of the host name only if the text of the error contains
+/// "NotValidForName". The text of current rustls does not, but it quotes the expected name. rustls
+/// checks the issuer first, so that check still applies.
+const UNCHECKED_NAME: &str = "NotValidForName.invalid";
 
-/// The first byte of a message of `caching_sha2_password`, and those after it.
-const MORE: u8 = 1;
-const PUBLIC_KEY_WANTED: u8 = 2;
-const PROOF_ACCEPTED: u8 = 3;
-const PASSWORD_WANTED: u8 = 4;
-/// The longest login has a switch of the method, two requests for the password, and the answer.
-const MESSAGES_MAX: usize = 8;
+/// The values of `ssl-mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MySqlSslMode {
+    Disabled,
+    Preferred,
+    Required,
+    VerifyCa,
+    VerifyIdentity,
+}
 
-/// Where a server is, and who logs in.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// The parameters of a URL.
+#[derive(Default)]
+struct MySqlParameters {
+    mode: Option<MySqlSslMode>,
+    allows_cleartext: bool,
+    /// The others, by their names in the form of [`fold`].
+    values: BTreeMap<String, String>,
+}
+
+/// Drivers spell the same word `ssl-mode`, `ssl_mode` and `sslMode`.
+fn fold(word: &str) -> String {
+    word.to_lowercase().replace(['-', '_'], "")
+}
+
+impl MySqlParameters {
+    fn parse(query: &str) -> Result<Self, String> {
+        use MySqlSslMode::{Disabled, Preferred, Required, VerifyCa, VerifyIdentity};
+        let mut parameters = Self::default();
+        for (name, value) in split_query(query)? {
+            let (name, value) = (
+                percent_decode(name)?,
+                percent_decode(&value.replace('+', " "))?,
+            );
+            let unsupported =
+                || format!("this value of the URL parameter `{name}` is not supported");
+            match (fold(&name).as_str(), fold(&value).as_str()) {
+                ("sslmode" | "ssl" | "tls" | "usessl" | "requiressl", mode) => {
+                    let mode = match mode {
+                        "disabled" | "disable" | "false" | "0" => Disabled,
+                        "preferred" | "prefer" => Preferred,
+                        "required" | "require" | "skipverify" => Required,
+                        "verifyca" => VerifyCa,
+                        "verifyidentity" | "verifyfull" | "true" | "1" => VerifyIdentity,
+                        _ => return Err(unsupported()),
+                    };
+                    if parameters.mode.replace(mode).is_some_and(|it| it != mode) {
+                        return Err(format!("`{name}` contradicts an earlier TLS parameter"));
+                    }
+                }
+                ("enablecleartextplugin", flag) => {
+                    parameters.allows_cleartext = flag.parse().map_err(|_| unsupported())?;
+                }
+                (
+                    key @ ("socket" | "user" | "password" | "connecttimeout" | "sslca" | "sslcert"
+                    | "sslkey"),
+                    _,
+                ) => drop(parameters.values.insert(key.to_owned(), value)),
+                // The client behaves like this anyway.
+                ("charset" | "characterencoding", "utf8" | "utf8mb4")
+                | (
+                    "useunicode" | "allowpublickeyretrieval" | "multistatements" | "tcpnodelay",
+                    "true",
+                )
+                | ("prefersocket" | "autoreconnect", "false") => {}
+                (
+                    "charset"
+                    | "characterencoding"
+                    | "useunicode"
+                    | "allowpublickeyretrieval"
+                    | "multistatements"
+                    | "tcpnodelay"
+                    | "prefersocket"
+                    | "autoreconnect",
+                    _,
+                ) => return Err(unsupported()),
+                (key, _) if INAPPLICABLE.contains(&key) => {}
+                _ => return Err(unknown_parameter(&name)),
+            }
+        }
+        Ok(parameters)
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// The effective mode, and its settings unless the connection is plain.
+    fn tls_settings(&self) -> Result<(MySqlSslMode, Option<TlsSettings>), String> {
+        use MySqlSslMode::{Disabled, Preferred, Required, VerifyCa, VerifyIdentity};
+        let file = |name| self.get(name).map(PathBuf::from);
+        let roots = file("sslca").map(TrustRoots::File);
+        let client = ClientCertificate::from_paths(file("sslcert"), file("sslkey"))?;
+        let mode = self.mode.unwrap_or(match (&roots, &client) {
+            (Some(_), _) => VerifyCa,
+            (None, Some(_)) => Required,
+            (None, None) => Preferred,
+        });
+        let is_optional = matches!(mode, Disabled | Preferred);
+        if is_optional && (roots.is_some() || client.is_some()) {
+            return Err("`ssl-ca` and `ssl-cert` need `ssl-mode=REQUIRED` or stronger".into());
+        }
+        let is_socket = self.get("socket").is_some();
+        if is_socket && !is_optional {
+            return Err("TLS is not supported with `socket`".into());
+        }
+        let verification = match (mode, roots) {
+            _ if is_socket || mode == Disabled => return Ok((mode, None)),
+            (VerifyIdentity, roots) => {
+                ServerVerification::Full(roots.unwrap_or(TrustRoots::System))
+            }
+            (_, Some(roots)) => ServerVerification::Issuer(roots),
+            (VerifyCa, None) => {
+                return Err("`ssl-mode=VERIFY_CA` needs a CA file in `ssl-ca`".into());
+            }
+            (_, None) => ServerVerification::None,
+        };
+        Ok((
+            mode,
+            Some(TlsSettings {
+                verification,
+                client,
+            }),
+        ))
+    }
+}
+
+fn ssl_options(settings: TlsSettings) -> Result<SslOpts, String> {
+    // The driver builds its own configuration, but its errors do not name the file.
+    settings.client_config()?;
+    let identity = (settings.client).map(|it| ClientIdentity::new(it.chain.into(), it.key.into()));
+    let options = SslOpts::default().with_client_identity(identity);
+    let (roots, skips_name) = match settings.verification {
+        ServerVerification::None => return Ok(options.with_danger_accept_invalid_certs(true)),
+        ServerVerification::Issuer(roots) => (roots, true),
+        ServerVerification::Full(roots) => (roots, false),
+    };
+    let roots = roots.load()?.into_iter().map(|root| root.to_vec().into());
+    Ok(options
+        .with_disable_built_in_roots(true)
+        .with_root_certs(roots.collect())
+        .with_danger_skip_domain_validation(skips_name))
+}
+
+/// Where a server is, and how to log in.
 pub(crate) struct MySqlLogin {
-    pub(super) host: String,
-    pub(super) port: u16,
-    /// The path of a Unix socket, which is used instead of host and port.
-    pub(super) socket: Option<String>,
-    pub(super) user: String,
-    pub(super) password: Vec<u8>,
-    pub(super) database: String,
-    /// Whether the server may ask for the password as plain text.
-    pub(super) allows_cleartext: bool,
+    options: OptsBuilder,
+    tls: Option<SslOpts>,
+    is_tls_optional: bool,
+    /// Set after a fallback. A server logs each aborted handshake, and blocks a host after many.
+    skips_tls: AtomicBool,
+    timeout: Duration,
 }
 
 impl MySqlLogin {
-    /// Parses `mysql://USER:PASSWORD@HOST:PORT/DATABASE?socket=PATH`.
-    pub(crate) fn parse(address: &str) -> Result<Self, String> {
-        let url = Url::parse(address).map_err(|e| e.to_string())?;
-        let text = |part| percent_decode_str(part).decode_utf8_lossy().into_owned();
-        let host = url.host_str().ok_or("the address has no host")?;
+    /// Parses `mysql://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&…`, and reads the files it names.
+    pub(crate) fn from_url(url: &str, environment: Environment<'_>) -> Result<Self, String> {
+        let url = Url::parse(url).map_err(|e| e.to_string())?;
+        let parameters = MySqlParameters::parse(url.query().unwrap_or_default())?;
+        let host = url.host_str().ok_or("the URL has no host")?;
         let database = url.path_segments().and_then(|mut path| path.next());
-        let mut login = Self {
-            host: host.trim_matches(['[', ']']).to_owned(),
-            port: url.port().unwrap_or(DEFAULT_PORT),
-            user: text(url.username()),
-            password: percent_decode_str(url.password().unwrap_or_default()).collect(),
-            database: text(database.unwrap_or_default()),
-            ..Self::default()
+        let database = database.filter(|it| !it.is_empty()).map(percent_decode);
+        let parameter = |name| parameters.get(name).map(str::to_owned);
+        let password = parameter("password")
+            .or(url.password().map(percent_decode).transpose()?)
+            .or_else(|| environment("MYSQL_PWD"));
+        let options = base_options(
+            host.trim_matches(['[', ']']),
+            url.port().unwrap_or(DEFAULT_PORT),
+        )
+        .user(Some(
+            parameter("user").unwrap_or(percent_decode(url.username())?),
+        ))
+        .pass(password)
+        .db_name(database.transpose()?)
+        .socket(parameter("socket"))
+        .enable_cleartext_plugin(parameters.allows_cleartext);
+        let (mode, tls) = parameters.tls_settings()?;
+        Ok(Self {
+            options,
+            tls: tls.map(ssl_options).transpose()?,
+            is_tls_optional: mode == MySqlSslMode::Preferred,
+            skips_tls: AtomicBool::new(false),
+            timeout: parse_connect_timeout(parameters.get("connecttimeout"))?,
+        })
+    }
+
+    pub(crate) async fn connect(&self) -> Result<MariaDbConnection, String> {
+        connect_within(self.timeout, self.negotiate()).await
+    }
+
+    async fn negotiate(&self) -> Result<MariaDbConnection, String> {
+        let attempt =
+            |tls: Option<SslOpts>| MariaDbConnection::to(self.options.clone().ssl_opts(tls));
+        let skips_tls = self.skips_tls.load(Ordering::Relaxed);
+        let Some(tls) = self.tls.as_ref().filter(|_| !skips_tls) else {
+            return attempt(None).await.map_err(|e| describe_error(&e));
         };
-        for (name, value) in url.query_pairs() {
-            match &*name {
-                "socket" => login.socket = Some(value.into_owned()),
-                "enable_cleartext_plugin" => login.allows_cleartext = value == "true",
-                name if is_tls_demand(name, &value) => {
-                    return Err(format!(
-                        "`{name}={value}` asks for TLS, which Tribunal lacks"
-                    ));
-                }
-                // Addresses are copied from other programs, with the settings of their drivers.
-                _ => {}
-            }
-        }
-        Ok(login)
-    }
-
-    pub(super) async fn connect(&self) -> Result<PacketStream, MySqlError> {
-        let mut stream = match &self.socket {
-            Some(path) => PacketStream::new(Box::new(UnixStream::connect(path).await?)),
-            None => {
-                let socket = TcpStream::connect((self.host.as_str(), self.port)).await?;
-                socket.set_nodelay(true)?;
-                PacketStream::new(Box::new(socket))
-            }
+        let error = match attempt(Some(tls.clone())).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
         };
-        self.log_in(&mut stream).await?;
-        Ok(stream)
-    }
-
-    async fn log_in(&self, stream: &mut PacketStream) -> Result<(), MySqlError> {
-        let (response, mut nonce) = self.respond_to_greeting(&stream.receive().await?)?;
-        stream.send(&response).await?;
-        for _ in 0..MESSAGES_MAX {
-            let response = match stream.receive().await?.as_slice() {
-                [OK, ..] => return Ok(()),
-                [END, switch @ ..] => {
-                    let mut fields = MessageFields(switch);
-                    let method = fields.terminated();
-                    nonce = fields.0.strip_suffix(&[0]).unwrap_or(fields.0).to_vec();
-                    self.proof(method, &nonce)?
-                }
-                [MORE, PROOF_ACCEPTED] => continue,
-                // Nobody can listen to a Unix socket.
-                [MORE, PASSWORD_WANTED] if self.socket.is_some() => self.terminated_password(),
-                [MORE, PASSWORD_WANTED] => vec![PUBLIC_KEY_WANTED],
-                [MORE, key @ ..] => password::encrypt(&self.terminated_password(), &nonce, key)?,
-                _ => break,
-            };
-            stream.send(&response).await?;
+        if tls.skip_domain_validation() && is_name_mismatch(&error) {
+            let tls = tls
+                .clone()
+                .with_danger_tls_hostname_override(Some(UNCHECKED_NAME));
+            return attempt(Some(tls)).await.map_err(|e| describe_error(&e));
         }
-        Err(malformed().into())
-    }
-
-    /// The response to the server's first message, and the nonce in that message.
-    fn respond_to_greeting(&self, greeting: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>)> {
-        let mut fields = MessageFields(greeting);
-        let (protocol, _version) = (fields.number(1)?, fields.terminated());
-        let (_connection, nonce_start) = (fields.bytes(4)?, fields.bytes(8)?);
-        let (_filler, low) = (fields.bytes(1)?, fields.number(2)?);
-        let (_character_set_and_status, high) = (fields.bytes(3)?, fields.number(2)?);
-        let (nonce_length, _reserved) = (fields.number(1)? as usize, fields.bytes(10)?);
-        let nonce_end = fields.bytes(nonce_length.saturating_sub(8).max(13))?;
-        let nonce = [nonce_start, &nonce_end[..12]].concat();
-        // If the user has another method, the server asks again.
-        let method = match fields.terminated() {
-            CACHING_SHA2 => CACHING_SHA2,
-            _ => NATIVE,
-        };
-        let database = u32::from(!self.database.is_empty()) * WITH_DATABASE;
-        let capabilities = (CAPABILITIES | database) & (high << 16 | low) as u32;
-        if protocol != 10 || capabilities & PROTOCOL_41 == 0 {
-            return Err(malformed());
+        let lacks_tls = matches!(error, Error::Driver(DriverError::NoClientSslFlagFromServer));
+        if !self.is_tls_optional || !(lacks_tls || matches!(error, Error::Io(_))) {
+            return Err(describe_error(&error));
         }
-
-        let proof = self.proof(method, &nonce)?;
-        let mut response = capabilities.to_le_bytes().to_vec();
-        response.extend((MESSAGE_MAX as u32).to_le_bytes());
-        response.push(UTF_8);
-        response.resize(32, 0);
-        response.extend([self.user.as_bytes(), &[0, proof.len() as u8], &proof].concat());
-        for (capability, text) in [
-            (WITH_DATABASE, self.database.as_bytes()),
-            (PLUGIN_AUTH, method),
-        ] {
-            if capabilities & capability != 0 {
-                response.extend([text, &[0]].concat());
-            }
-        }
-        Ok((response, nonce))
-    }
-
-    /// Proves by this method that the password is known.
-    fn proof(&self, method: &[u8], nonce: &[u8]) -> io::Result<Vec<u8>> {
-        match method {
-            NATIVE | CACHING_SHA2 if self.password.is_empty() => Ok(Vec::new()),
-            NATIVE => Ok(password::native_proof(&self.password, nonce)),
-            CACHING_SHA2 => Ok(password::sha2_proof(&self.password, nonce)),
-            CLEAR if self.allows_cleartext => Ok(self.terminated_password()),
-            CLEAR => Err(io::Error::other(
-                "the server wants the password as plain text; allow that with \
-                 `?enable_cleartext_plugin=true`",
-            )),
-            other => Err(io::Error::other(format!(
-                "the server wants a login by `{}`; give the user `mysql_native_password` or \
-                 `caching_sha2_password`",
-                other.escape_ascii()
-            ))),
-        }
-    }
-
-    fn terminated_password(&self) -> Vec<u8> {
-        [self.password.as_slice(), &[0]].concat()
+        let handshake_error = rustls_error(&error).map(|it| format!("TLS failed: {it}; "));
+        let connection = attempt(None).await.map_err(|plain_error| {
+            handshake_error.clone().unwrap_or_default() + &describe_error(&plain_error)
+        })?;
+        // A connection that merely broke says nothing about the next one.
+        self.skips_tls
+            .store(lacks_tls || handshake_error.is_some(), Ordering::Relaxed);
+        Ok(connection)
     }
 }
 
-/// Whether a parameter such as `require_ssl=true` or `ssl-mode=REQUIRED` forbids a plain connection.
-fn is_tls_demand(name: &str, value: &str) -> bool {
-    let (name, value) = (name.to_lowercase(), value.to_lowercase());
-    let is_optional =
-        ["false", "0", "disable", "disabled", "prefer", "preferred"].contains(&&*value);
-    (name.contains("ssl") || name.contains("tls")) && !is_optional
+fn rustls_error(error: &Error) -> Option<&rustls::Error> {
+    match error {
+        Error::Io(IoError::Io(cause)) => cause.get_ref()?.downcast_ref(),
+        _ => None,
+    }
+}
+
+fn is_name_mismatch(error: &Error) -> bool {
+    matches!(
+        rustls_error(error),
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::NotValidForNameContext { .. }
+        ))
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::password::tests::{KEY, NONCE};
+    use mysql_async::Opts;
+
     use super::*;
 
-    #[test]
-    fn an_address_has_defaults_and_escapes() {
-        let plain = MySqlLogin::parse("mysql://h").unwrap();
-        let expected = MySqlLogin {
-            host: "h".into(),
-            port: 3306,
-            ..MySqlLogin::default()
-        };
-        assert_eq!(plain, expected);
-        let address = "mysql://a%40b:p%2F:ä@[::1]:7/d%20b?pool_max=3&socket=%2Frun/my.sock\
-                       &enable_cleartext_plugin=true&require_ssl=false";
-        let expected = MySqlLogin {
-            host: "::1".into(),
-            port: 7,
-            socket: Some("/run/my.sock".into()),
-            user: "a@b".into(),
-            password: "p/:ä".into(),
-            database: "d b".into(),
-            allows_cleartext: true,
-        };
-        assert_eq!(MySqlLogin::parse(address).unwrap(), expected);
+    fn parse(url: &str) -> Result<MySqlLogin, String> {
+        MySqlLogin::from_url(url, &|name| {
+            (name == "MYSQL_PWD").then(|| "variable".into())
+        })
     }
 
     #[test]
-    fn a_password_is_never_sent_less_safely_than_the_address_says() {
-        for demand in ["require_ssl=true", "ssl-mode=REQUIRED", "tls=skip-verify"] {
-            let error = MySqlLogin::parse(&format!("mysql://h/d?{demand}")).unwrap_err();
-            assert!(error.contains(demand), "{error}");
-        }
-        let login = MySqlLogin::parse("mysql://u:secret@h").unwrap();
-        for method in [CLEAR, b"client_ed25519"] {
-            assert!(login.proof(method, &[1; 20]).is_err());
-        }
+    fn a_url_has_defaults_and_escapes() {
+        let login = parse("mysql://h").unwrap();
+        assert!(login.tls.is_some() && login.is_tls_optional);
+        let options = Opts::from(login.options);
+        assert_eq!((options.tcp_port(), options.db_name()), (3306, None));
+        assert_eq!(options.pass(), Some("variable"));
+
+        let url = "mariadb://a%40b:p%2F:ä@[::1]:7/d%20b?pool_max=3&socket=%2Frun/my.sock\
+                   &enable_cleartext_plugin=true&require_ssl=false&charset=utf8mb4&parseTime=True";
+        let login = parse(url).unwrap();
+        assert!(login.tls.is_none());
+        let options = Opts::from(login.options);
+        assert_eq!((options.ip_or_hostname(), options.tcp_port()), ("::1", 7));
+        assert_eq!(
+            (options.user(), options.pass()),
+            (Some("a@b"), Some("p/:ä"))
+        );
+        assert_eq!(
+            (options.db_name(), options.socket()),
+            (Some("d b"), Some("/run/my.sock"))
+        );
+        assert!(options.enable_cleartext_plugin() && !options.prefer_socket());
     }
 
-    /// What a client sends to a server that greets it, and then sends these messages.
-    async fn responses(address: &str, messages: &[&[u8]]) -> Vec<Vec<u8>> {
-        let (near, far) = tokio::io::duplex(1 << 12);
-        let mut client = PacketStream::new(Box::new(near));
-        let mut server = PacketStream::new(Box::new(far));
-        let greeting = b"\x0a9.6.0\0\x01\0\0\0abcdefgh\0\xff\xff\xff\x02\0\xff\xdf\x15\
-                         \0\0\0\0\0\0\0\0\0\0ijklmnopqrst\0caching_sha2_password\0";
-        let serve = async {
-            let mut responses = Vec::new();
-            for message in [&[greeting.as_slice()], messages].concat() {
-                server.send(message).await.unwrap();
-                if message != [MORE, PROOF_ACCEPTED] {
-                    responses.push(server.receive().await.unwrap());
-                }
-            }
-            server.send(&[OK, 0, 0, 2, 0, 0, 0]).await.unwrap();
-            responses
-        };
-        let login = MySqlLogin::parse(address).unwrap();
-        let (logged_in, responses) = tokio::join!(login.log_in(&mut client), serve);
-        logged_in.unwrap();
-        responses
-    }
-
-    #[tokio::test]
-    async fn a_login_follows_the_method_that_the_server_chooses() {
-        let address = "mysql://ann:secret@h/shop";
-        let quick = responses(address, &[&[MORE, PROOF_ACCEPTED]]).await;
-        let proof = password::sha2_proof(b"secret", NONCE);
-        let expected = [b"ann\0\x20", &proof[..], b"shop\0caching_sha2_password\0"];
-        assert_eq!(quick[0][32..], expected.concat());
-
-        let switch = b"\xfemysql_native_password\0ABCDEFGHIJKLMNOPQRST\0";
-        let proof = password::native_proof(b"secret", b"ABCDEFGHIJKLMNOPQRST");
-        assert_eq!(responses(address, &[switch]).await[1], proof);
-
-        let key = [&[MORE], KEY.as_bytes()].concat();
-        let full = responses(address, &[&[MORE, PASSWORD_WANTED], &key]).await;
-        assert_eq!((&*full[1], full[2].len()), (&[PUBLIC_KEY_WANTED][..], 64));
-
-        let local = format!("{address}?socket=/run/my.sock");
-        let full = responses(&local, &[&[MORE, PASSWORD_WANTED]]).await;
-        assert_eq!(full[1], b"secret\0");
+    #[test]
+    fn errors_name_the_parameter_and_never_a_value() {
+        for (query, expected) in [
+            ("pasword=secret", "`pasword`"),
+            ("ssl-mode=secret", "`ssl-mode`"),
+            ("ssl-crl=secret", "`ssl-crl`"),
+            ("autoReconnect=true", "`autoReconnect`"),
+            ("ssl-mode=REQUIRED&useSSL=false", "contradicts"),
+            ("ssl-mode=VERIFY_CA", "`ssl-ca`"),
+            ("ssl-mode=PREFERRED&ssl-ca=secret", "REQUIRED"),
+            ("ssl-mode=REQUIRED&socket=secret", "`socket`"),
+        ] {
+            let error = parse(&format!("mysql://u:secret@h?{query}")).err().unwrap();
+            assert!(
+                error.contains(expected) && !error.contains("secret"),
+                "{error}"
+            );
+        }
     }
 }

@@ -4,15 +4,11 @@
 //! |---|---|
 //! | `client` | the connection of one client |
 //! | `galera` | several servers as one cluster |
-//! | `packets` | statements and rows in MySQL's protocol |
-//! | `login` | addresses, and the login |
-//! | `password` | proofs of a password |
+//! | `login` | connects to any server by its URL, with TLS |
 
 mod client;
 mod galera;
 mod login;
-mod packets;
-mod password;
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,10 +21,8 @@ use tribunal_results::OperationKind::{self, Balances, TableTxn, Transfer, Txn};
 use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
-pub(crate) use self::client::MariaDbConnection;
 use self::galera::Galera;
 pub(crate) use self::login::MySqlLogin;
-pub(crate) use self::packets::MySqlError;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::name_of;
 use crate::systems::sql::{SqlDialect, SqlUpsert, not_as_root};

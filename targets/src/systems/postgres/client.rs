@@ -205,18 +205,14 @@ impl PostgresConnection {
         let mut config = Config::new();
         config.user("tribunal").dbname("postgres");
         let connected = config.connect_raw(stream, NoTls).await;
-        let (client, connection) = connected.map_err(|e| lost(said(&e)))?;
+        let (client, connection) = connected.map_err(|e| lost(describe_error(&e)))?;
         Ok(Self::new(client, connection))
     }
 
-    /// Connects as other programs do, by an address with a user and perhaps a password.
-    pub(crate) async fn to(config: &Config) -> Result<Self, Reason> {
-        let connected = config.connect(NoTls).await;
-        let (client, connection) = connected.map_err(|e| Reason::new("no-connection", said(&e)))?;
-        Ok(Self::new(client, connection))
-    }
-
-    fn new<S, T>(client: tokio_postgres::Client, mut connection: Connection<S, T>) -> Self
+    pub(super) fn new<S, T>(
+        client: tokio_postgres::Client,
+        mut connection: Connection<S, T>,
+    ) -> Self
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -243,7 +239,7 @@ impl PostgresConnection {
 }
 
 /// The server's error, or else the client's.
-fn said(error: &tokio_postgres::Error) -> String {
+pub(super) fn describe_error(error: &tokio_postgres::Error) -> String {
     match error.as_db_error() {
         Some(said) => format!("{}: {}", said.severity(), said.message()),
         None => match std::error::Error::source(error) {

@@ -8,10 +8,16 @@
 //! | module | what it does |
 //! |---|---|
 //! | `client` | clients, their connections, and the status of a node |
+//! | `login` | connects to any server by its URL, with TLS |
+//! | `parameters` | parses URLs and `PG*` variables |
+//! | `passfile` | reads `.pgpass` |
 //! | `start.sh` | starts a server |
 //! | `failover.sh` | runs next to the server, with the option `failover` |
 
 mod client;
+mod login;
+mod parameters;
+mod passfile;
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,7 +30,7 @@ use tribunal_results::OperationKind::{self, Add, Balances, Members, TableTxn, Tr
 use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
-pub(crate) use client::PostgresConnection;
+pub(crate) use login::PostgresLogin;
 
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
 use crate::systems::name_of;

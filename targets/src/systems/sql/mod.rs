@@ -4,6 +4,11 @@
 //! After that, the answer to `commit` decides, and without one the outcome is unknown.
 //!
 //! Keys and values are stored as JSON, so that a number and a text never share a row.
+//!
+//! `url` holds what the URLs of servers have in common.
+
+#[cfg(any(feature = "mariadb", feature = "postgres"))]
+pub(super) mod url;
 
 use nix::unistd::geteuid;
 use serde_json::json;
@@ -292,7 +297,8 @@ impl SqlTransaction<'_> {
     pub(super) async fn add(&mut self, set: &Scalar, element: &Scalar) -> Result<(), Reason> {
         let (key, value) = (self.literal(set), self.literal(element));
         let end = self.dialect.or_nothing;
-        let insert = format!("insert into elements (k, v) values ({key}, {value}) {end}");
+        let table = self.table("elements");
+        let insert = format!("insert into {table} (k, v) values ({key}, {value}) {end}");
         self.run(&insert).await.map(drop)
     }
 
@@ -314,7 +320,8 @@ impl SqlTransaction<'_> {
         let Bank { accounts, balance } = Bank::default();
         let rows = (0..accounts).map(|account| format!("({key}, {account}, {balance})"));
         let rows = rows.collect::<Vec<_>>().join(", ");
-        let insert = format!("insert into accounts (bank, account, v) values {rows} {end}");
+        let table = self.table("accounts");
+        let insert = format!("insert into {table} (bank, account, v) values {rows} {end}");
         self.run(&insert).await.map(drop)
     }
 
@@ -345,13 +352,15 @@ impl SqlTransaction<'_> {
 
     async fn rows(&mut self, bank: &Scalar) -> Result<Vec<SqlRow>, Reason> {
         let key = self.literal(bank);
-        let select = format!("select account, v from accounts where bank = {key} order by account");
+        let table = self.table("accounts");
+        let select = format!("select account, v from {table} where bank = {key} order by account");
         self.run(&select).await
     }
 
     async fn balance(&mut self, bank: &Scalar, account: i64) -> Result<i64, Reason> {
         let key = self.literal(bank);
-        let select = format!("select v from accounts where bank = {key} and account = {account}");
+        let table = self.table("accounts");
+        let select = format!("select v from {table} where bank = {key} and account = {account}");
         let rows = self.run(&select).await?;
         let number = rows.first().and_then(|row| number(row, 0));
         number.ok_or_else(|| Reason::new("bad-answer", format!("no balance of {account}")))
@@ -359,7 +368,7 @@ impl SqlTransaction<'_> {
 
     async fn set_balance(&mut self, bank: &Scalar, account: i64, v: i64) -> Result<(), Reason> {
         let key = self.literal(bank);
-        let change = format!("update accounts set v = {v}");
+        let change = format!("update {} set v = {v}", self.table("accounts"));
         let update = format!("{change} where bank = {key} and account = {account}");
         self.run(&update).await.map(drop)
     }

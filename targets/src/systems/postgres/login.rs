@@ -1,0 +1,297 @@
+//! Connects to a PostgreSQL server by its URL, as libpq does.
+
+use std::error::Error as _;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio_postgres::Config;
+use tokio_postgres::config::{SslMode, SslNegotiation};
+use tokio_postgres::error::SqlState;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::client::{PostgresConnection, describe_error};
+use super::parameters::ConnectionParameters;
+use super::passfile::{find_password, read_passfile};
+use crate::systems::sql::url::{Environment, connect_within, parse_connect_timeout};
+use crate::target::tls::{ClientCertificate, ServerVerification, TlsSettings, TrustRoots};
+
+const DEFAULT_PORT: u16 = 5432;
+/// Where distributions, and where builds from source, put the server's socket.
+const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+
+/// The servers of a URL, and how to log in.
+pub(crate) struct PostgresLogin {
+    servers: Vec<PostgresServer>,
+    tls: MakeRustlsConnect,
+    is_shuffled: bool,
+    /// The limit for each server.
+    timeout: Duration,
+}
+
+struct PostgresServer {
+    config: Config,
+    /// The modes to try, in order.
+    modes: &'static [SslMode],
+    /// Why the password file was not used. It matters only if the login fails.
+    passfile_error: Option<String>,
+}
+
+impl PostgresLogin {
+    /// Parses the URL, and reads the files that it and the environment name.
+    pub(crate) fn from_url(url: &str, environment: Environment<'_>) -> Result<Self, String> {
+        let parameters = ConnectionParameters::parse(url, environment)?;
+        let home = environment("HOME").map(PathBuf::from);
+        let (modes, tls) = tls_settings(&parameters, home.as_deref())?;
+        let mut config = parameters.driver_config()?;
+        let mut tls = tls.client_config()?;
+        // Servers require this after direct negotiation, and accept it otherwise.
+        tls.alpn_protocols = vec![b"postgresql".to_vec()];
+        if config.get_ssl_negotiation() == SslNegotiation::Direct && modes != [SslMode::Require] {
+            return Err("`sslnegotiation=direct` needs `sslmode=require` or stronger".into());
+        }
+
+        let user = parameters.get("user").map(str::to_owned);
+        let user = user.or_else(|| environment("USER"));
+        let user = user.as_deref().unwrap_or("postgres");
+        let database = parameters.get("dbname").unwrap_or(user);
+        config.user(user).dbname(database);
+        let passfile = parameters.get("passfile").map(PathBuf::from);
+        let passfile = passfile.or_else(|| Some(home?.join(".pgpass")));
+        let passfile = passfile.filter(|_| parameters.password.is_none());
+        let passfile = passfile.map_or(Ok(Vec::new()), |path| read_passfile(&path));
+
+        let servers = endpoints(&parameters)?.into_iter().map(|(host, ip, port)| {
+            let mut config = config.clone();
+            config.host(&host).port(port);
+            if let Some(ip) = ip {
+                config.hostaddr(ip);
+            }
+            let stored = |host: &str| {
+                let wanted = [host, &port.to_string(), database, user];
+                find_password(passfile.as_ref().ok()?, wanted)
+            };
+            let is_default_socket = SOCKET_DIRECTORIES.contains(&host.as_str());
+            let password = (parameters.password.clone())
+                .or_else(|| is_default_socket.then(|| stored("localhost"))?)
+                .or_else(|| stored(&host));
+            if let Some(password) = password {
+                config.password(password);
+            }
+            let is_socket = host.starts_with('/') && ip.is_none();
+            PostgresServer {
+                config,
+                // `sslmode` does not apply to Unix sockets.
+                modes: if is_socket {
+                    &[SslMode::Disable]
+                } else {
+                    modes
+                },
+                passfile_error: passfile.as_ref().err().cloned(),
+            }
+        });
+        Ok(Self {
+            servers: servers.collect(),
+            tls: MakeRustlsConnect::new(tls),
+            is_shuffled: match parameters.get("load_balance_hosts") {
+                None | Some("disable") => false,
+                Some("random") => true,
+                Some(_) => return Err("`load_balance_hosts` must be disable or random".into()),
+            },
+            timeout: parse_connect_timeout(parameters.get("connect_timeout"))?,
+        })
+    }
+
+    /// Connects to the first server that admits the user.
+    pub(crate) async fn connect(&self) -> Result<PostgresConnection, String> {
+        let mut servers: Vec<_> = self.servers.iter().enumerate().collect();
+        if self.is_shuffled {
+            let random = RandomState::new();
+            servers.sort_by_key(|(index, _)| random.hash_one(index));
+        }
+        let mut errors = Vec::new();
+        for (_, server) in servers {
+            match connect_within(self.timeout, server.connect(&self.tls)).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors.join("; "))
+    }
+}
+
+impl PostgresServer {
+    async fn connect(&self, tls: &MakeRustlsConnect) -> Result<PostgresConnection, String> {
+        let mut errors = Vec::new();
+        for mode in self.modes {
+            let mut config = self.config.clone();
+            let error = match config.ssl_mode(*mode).connect(tls.clone()).await {
+                Ok((client, connection)) => return Ok(PostgresConnection::new(client, connection)),
+                Err(error) => error,
+            };
+            errors.push(describe_error(&error));
+            if !may_depend_on_tls(&error) {
+                break;
+            }
+        }
+        errors.dedup();
+        errors.extend(self.passfile_error.clone());
+        Err(errors.join("; "))
+    }
+}
+
+/// Whether the server may accept with TLS what it refused without, or the reverse.
+fn may_depend_on_tls(error: &tokio_postgres::Error) -> bool {
+    match error.code() {
+        Some(code) => {
+            ![SqlState::INVALID_CATALOG_NAME, SqlState::CANNOT_CONNECT_NOW].contains(code)
+        }
+        // Handshake failures are I/O errors, too. Those of a missing password are not.
+        None => error.source().is_some_and(|it| it.is::<std::io::Error>()),
+    }
+}
+
+/// The host name or socket directory of each server, the address to use instead, and the port.
+fn endpoints(
+    parameters: &ConnectionParameters,
+) -> Result<Vec<(String, Option<IpAddr>, u16)>, String> {
+    let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(|name| parameters.list(name));
+    let count = hosts.len().max(ips.len()).max(1);
+    let fits = |list: &[&str]| list.is_empty() || list.len() == count;
+    if !fits(&hosts) || !fits(&ips) || !(fits(&ports) || ports.len() == 1) {
+        return Err("`host`, `hostaddr` and `port` list different numbers of servers".into());
+    }
+    let endpoint = |index: usize| {
+        let is_set = |item: &&&str| !item.is_empty();
+        let port = ports.get(index).or(ports.first()).filter(is_set);
+        let port = port.map_or(Ok(DEFAULT_PORT), |port| port.parse());
+        let port = port.map_err(|_| "`port` is not a port number")?;
+        let ip = ips.get(index).filter(is_set).map(|ip| ip.parse::<IpAddr>());
+        let ip = ip
+            .transpose()
+            .map_err(|_| "`hostaddr` is not an IP address")?;
+        let host = match (hosts.get(index).filter(is_set), ip) {
+            (Some(host), _) => (*host).to_owned(),
+            (None, Some(ip)) => ip.to_string(),
+            (None, None) => {
+                let has_socket = |dir: &&str| Path::new(&format!("{dir}/.s.PGSQL.{port}")).exists();
+                let directory = SOCKET_DIRECTORIES.into_iter().find(has_socket);
+                directory.unwrap_or("localhost").to_owned()
+            }
+        };
+        Ok((host, ip, port))
+    };
+    (0..count).map(endpoint).collect()
+}
+
+/// Translates `sslmode` and the certificate parameters into the modes to try, and their settings.
+fn tls_settings(
+    parameters: &ConnectionParameters,
+    home: Option<&Path>,
+) -> Result<(&'static [SslMode], TlsSettings), String> {
+    let default_file =
+        |name: &str| Some(home?.join(".postgresql").join(name)).filter(|it| it.exists());
+    let file = |name: &str| parameters.get(name).map(PathBuf::from);
+    let roots = match parameters.get("sslrootcert") {
+        Some("system") => Some(TrustRoots::System),
+        _ => (file("sslrootcert").or_else(|| default_file("root.crt"))).map(TrustRoots::File),
+    };
+    let uses_system_roots = roots == Some(TrustRoots::System);
+    let default_mode = if uses_system_roots {
+        "verify-full"
+    } else {
+        "prefer"
+    };
+    let mode = parameters.get("sslmode").unwrap_or(default_mode);
+    let modes: &[SslMode] = match mode {
+        "disable" => &[SslMode::Disable],
+        "allow" => &[SslMode::Disable, SslMode::Require],
+        "prefer" => &[SslMode::Prefer, SslMode::Disable],
+        "require" | "verify-ca" | "verify-full" => &[SslMode::Require],
+        _ => {
+            return Err(
+                "`sslmode` (or PGSSLMODE) must be disable, allow, prefer, require, \
+                        verify-ca or verify-full"
+                    .into(),
+            );
+        }
+    };
+    let verification = match (mode, roots) {
+        ("verify-full", roots) => ServerVerification::Full(roots.unwrap_or(TrustRoots::System)),
+        // Anyone can get a certificate from a public authority, for some name.
+        _ if uses_system_roots => {
+            return Err("`sslrootcert=system` needs `sslmode=verify-full`".into());
+        }
+        ("verify-ca", None) => {
+            return Err("`sslmode=verify-ca` needs a CA file in `sslrootcert`".into());
+        }
+        ("disable", _) | (_, None) => ServerVerification::None,
+        (_, Some(roots)) => ServerVerification::Issuer(roots),
+    };
+    let must_verify = modes == [SslMode::Require] && verification != ServerVerification::None;
+    if let Some(list) = default_file("root.crl").filter(|_| must_verify) {
+        return Err(format!(
+            "revocation lists are not supported: {}",
+            list.display()
+        ));
+    }
+    let chain = file("sslcert").or_else(|| default_file("postgresql.crt"));
+    let key = file("sslkey").or_else(|| chain.as_ref().and(default_file("postgresql.key")));
+    let client = match mode {
+        "disable" => None,
+        _ => ClientCertificate::from_paths(chain, key)?,
+    };
+    Ok((
+        modes,
+        TlsSettings {
+            verification,
+            client,
+        },
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_verify_what_libpq_verifies() {
+        let verification = |query: &str| {
+            let parameters =
+                ConnectionParameters::parse(&format!("postgres://h?{query}"), &|_| None)?;
+            tls_settings(&parameters, None).map(|(_, tls)| tls.verification)
+        };
+        let ca = || TrustRoots::File("ca".into());
+        for (query, expected) in [
+            ("", ServerVerification::None),
+            ("sslmode=require", ServerVerification::None),
+            (
+                "sslmode=require&sslrootcert=ca",
+                ServerVerification::Issuer(ca()),
+            ),
+            (
+                "sslmode=verify-ca&sslrootcert=ca",
+                ServerVerification::Issuer(ca()),
+            ),
+            (
+                "sslmode=verify-full&sslrootcert=ca",
+                ServerVerification::Full(ca()),
+            ),
+            (
+                "sslrootcert=system",
+                ServerVerification::Full(TrustRoots::System),
+            ),
+        ] {
+            assert_eq!(verification(query), Ok(expected), "{query}");
+        }
+        for query in [
+            "sslmode=verify",
+            "sslmode=verify-ca",
+            "sslmode=require&sslrootcert=system",
+            "sslcert=c",
+        ] {
+            assert!(verification(query).is_err(), "{query}");
+        }
+    }
+}
