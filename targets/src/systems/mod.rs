@@ -6,8 +6,6 @@
 pub mod database;
 #[cfg(feature = "etcd")]
 pub mod etcd;
-#[cfg(any(feature = "nats", feature = "redis"))]
-mod line;
 #[cfg(feature = "mariadb")]
 pub mod mariadb;
 #[cfg(feature = "nats")]

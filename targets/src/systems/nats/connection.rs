@@ -8,11 +8,12 @@ use std::task::Poll;
 use std::{fmt, io};
 
 use serde_json::Value as Json;
-use tokio::io::{AsyncBufRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{
+    AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
+};
 use tokio::net::TcpStream;
 use tribunal_results::Reason;
 
-use crate::systems::line::read_line;
 use crate::target::{Failure, peek, write_request};
 
 /// The greeting of a client. It asks for an error if nobody receives a message.
@@ -178,6 +179,8 @@ fn judge(message: NatsMessage) -> Result<Vec<u8>, Failure> {
     }
 }
 
+/// The longest line that is read, in bytes. The greeting of a server names all others.
+const LINE_MAX: u64 = 1 << 18;
 /// The longest message that is read, in bytes.
 const MESSAGE_MAX: usize = 1 << 24;
 
@@ -238,7 +241,7 @@ fn bad(what: &str, line: &str) -> io::Error {
 
 /// Reads the next frame. Fails if the source ends, or does not speak NATS.
 pub(super) async fn frame<S: AsyncBufRead + Unpin + Send>(source: &mut S) -> io::Result<NatsFrame> {
-    let line = read_line(source).await?;
+    let line = line(source).await?;
     let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
     Ok(match verb {
         "INFO" => {
@@ -308,6 +311,14 @@ fn status(headers: &[u8]) -> Option<u16> {
     let first = headers.split(|byte| *byte == b'\r').next()?;
     let said = std::str::from_utf8(first).ok()?.strip_prefix("NATS/1.0")?;
     said.split_ascii_whitespace().next()?.parse().ok()
+}
+
+async fn line<S: AsyncBufRead + Unpin + Send>(source: &mut S) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    source.take(LINE_MAX).read_until(b'\n', &mut bytes).await?;
+    let line = bytes.strip_suffix(b"\r\n");
+    let line = line.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+    Ok(String::from_utf8_lossy(line).into_owned())
 }
 
 #[cfg(test)]

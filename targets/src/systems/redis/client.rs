@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use redis::Value;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
-use super::connection::{RedisConnection, SentinelClient, bad_answer};
-use super::protocol::RedisReply;
+use super::connection::{RedisConnection, SentinelClient, bad_answer, text};
 use super::{MasterLookup, Options, RedisDeployment};
 use crate::systems::stored;
 use crate::target::{Client, ClientSpec, Failure, Pending};
@@ -57,7 +57,7 @@ async fn connect(address: SocketAddr, to_master: bool) -> Result<RedisConnection
     let mut connection = RedisConnection::open(address).await.map_err(lost)?;
     if to_master {
         let role = connection.ask(&[b"ROLE"]).await.map_err(Failure::reason)?;
-        let role = role.items().and_then(|items| items.first()?.text());
+        let role = role.as_sequence().and_then(|items| text(items.first()?));
         if role != Some("master") {
             let text = format!("{address} says that it is {}", role.unwrap_or("no master"));
             return Err(Reason::new("no-master", text));
@@ -66,15 +66,15 @@ async fn connect(address: SocketAddr, to_master: bool) -> Result<RedisConnection
     Ok(connection)
 }
 
-fn restored(answer: &RedisReply) -> Result<Scalar, Failure> {
-    let value = answer.text().map(serde_json::from_str);
+fn restored(answer: &Value) -> Result<Scalar, Failure> {
+    let value = text(answer).map(serde_json::from_str);
     match value {
         Some(Ok(value)) => Ok(value),
         _ => Err(bad_answer(answer)),
     }
 }
 
-fn done(answer: &RedisReply, is_good: bool) -> Result<Answer, Failure> {
+fn done(answer: &Value, is_good: bool) -> Result<Answer, Failure> {
     match is_good {
         true => Ok(Answer::Done),
         false => Err(bad_answer(answer)),
@@ -99,14 +99,13 @@ impl RedisClient {
             Operation::Members { key } => self.members(key).await,
             Operation::Write { key, value } => {
                 let words = [b"SET".as_slice(), &register(key), &stored(value)];
-                self.update(&words, |said| done(said, said.is_ok())).await
+                self.update(&words, |said| done(said, *said == Value::Okay))
+                    .await
             }
             Operation::Add { key, value } => {
                 let words = [b"SADD".as_slice(), &set(key), &stored(value)];
-                self.update(&words, |said| {
-                    done(said, matches!(said, RedisReply::Integer(_)))
-                })
-                .await
+                self.update(&words, |said| done(said, matches!(said, Value::Int(_))))
+                    .await
             }
             Operation::Cas { key, from, to } => {
                 let words = [
@@ -118,11 +117,11 @@ impl RedisClient {
                     &stored(to),
                 ];
                 self.update(&words, |said| match said {
-                    RedisReply::Integer(0) => {
+                    Value::Int(0) => {
                         let text = format!("it does not hold {from}");
                         Err(Failure::Refused(Reason::new("precondition-failed", text)))
                     }
-                    said => done(said, *said == RedisReply::Integer(1)),
+                    said => done(said, *said == Value::Int(1)),
                 })
                 .await
             }
@@ -155,7 +154,7 @@ impl RedisClient {
     async fn update(
         &mut self,
         words: &[&[u8]],
-        judge: impl Fn(&RedisReply) -> Result<Answer, Failure>,
+        judge: impl Fn(&Value) -> Result<Answer, Failure>,
     ) -> Result<Answer, Failure> {
         let (said, confirmed) = self.confirmed(words).await?;
         let answer = judge(&said)?;
@@ -166,7 +165,7 @@ impl RedisClient {
         Err(Failure::Unknown(Reason::new("not-replicated", text)))
     }
 
-    async fn confirmed(&mut self, words: &[&[u8]]) -> Result<(RedisReply, bool), Failure> {
+    async fn confirmed(&mut self, words: &[&[u8]]) -> Result<(Value, bool), Failure> {
         if self.options.wait == 0 {
             return Ok((self.connection.ask(words).await?, true));
         }
@@ -176,21 +175,18 @@ impl RedisClient {
         let said = self.connection.ask(words).await?;
         let waited = self.connection.ask(&wait).await;
         let enough = |n: i64| usize::try_from(n).is_ok_and(|n| n >= self.options.wait);
-        Ok((
-            said,
-            matches!(waited, Ok(RedisReply::Integer(n)) if enough(n)),
-        ))
+        Ok((said, matches!(waited, Ok(Value::Int(n)) if enough(n))))
     }
 
     /// Reads a key. With `wait`, returns only what enough replicas have.
-    async fn look(&mut self, command: &[u8], key: &[u8]) -> Result<RedisReply, Failure> {
+    async fn look(&mut self, command: &[u8], key: &[u8]) -> Result<Value, Failure> {
         if self.options.wait == 0 {
             return self.connection.ask(&[command, key]).await;
         }
         let words = [b"EVAL", READ, b"1", key, command];
         let (said, confirmed) = self.confirmed(&words).await?;
         match (said, confirmed) {
-            (said @ RedisReply::Error { .. }, _) => Err(bad_answer(&said)),
+            (said @ Value::ServerError(_), _) => Err(bad_answer(&said)),
             (said, true) => Ok(said),
             (_, false) => {
                 let text = "too few replicas have what was read";
@@ -201,7 +197,7 @@ impl RedisClient {
 
     async fn read(&mut self, key: &Scalar) -> Result<Answer, Failure> {
         let value = match self.look(b"GET", &register(key)).await? {
-            RedisReply::Nil => None,
+            Value::Nil => None,
             said => Some(restored(&said)?),
         };
         Ok(Answer::Value(value))
@@ -209,7 +205,7 @@ impl RedisClient {
 
     async fn members(&mut self, key: &Scalar) -> Result<Answer, Failure> {
         let said = self.look(b"SMEMBERS", &set(key)).await?;
-        let RedisReply::Array(items) = &said else {
+        let Value::Array(items) = &said else {
             return Err(bad_answer(&said));
         };
         let members = items.iter().map(restored).collect::<Result<_, _>>()?;

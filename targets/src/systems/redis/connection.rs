@@ -4,12 +4,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use tokio::io::BufReader;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, ServerError, Value};
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
 use tribunal_results::{NodeId, Reason};
 
-use super::protocol::{RedisReply, encode_request, read_reply};
-use crate::target::{ClientSpec, Failure, peek, write_request};
+use crate::target::{ClientSpec, Failure};
 
 /// The codes of errors after which a request had no effect, for certain.
 const DEFINITE: [&str; 9] = [
@@ -26,18 +27,32 @@ const DEFINITE: [&str; 9] = [
 
 #[derive(Debug)]
 pub(super) struct RedisConnection {
-    stream: BufReader<TcpStream>,
+    requests: MultiplexedConnection,
+    /// The task that transfers the bytes. It ends with the connection.
+    carrier: JoinHandle<()>,
     /// An answer is missing or invalid. A late one could be taken for that of another request.
     is_lost: bool,
 }
 
+impl Drop for RedisConnection {
+    fn drop(&mut self) {
+        self.carrier.abort();
+    }
+}
+
 /// The failure if an answer does not fit the request.
-pub(super) fn bad_answer(answer: &RedisReply) -> Failure {
-    let RedisReply::Error { code, text } = answer else {
-        return Failure::bad_answer(answer);
-    };
+pub(super) fn bad_answer(answer: &Value) -> Failure {
+    match answer {
+        Value::ServerError(error) => of_error(error),
+        Value::BulkString(said) => Failure::bad_answer(String::from_utf8_lossy(said)),
+        other => Failure::bad_answer(format!("{other:?}")),
+    }
+}
+
+fn of_error(error: &ServerError) -> Failure {
+    let (code, text) = (error.code(), error.details().unwrap_or_default());
     let reason = Reason::new(code.to_lowercase(), text);
-    match DEFINITE.contains(&code.as_str()) {
+    match DEFINITE.contains(&code) {
         true => Failure::Refused(reason),
         false => Failure::Unknown(reason),
     }
@@ -47,31 +62,47 @@ impl RedisConnection {
     pub(super) async fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
+        let plain = RedisConnectionInfo::default().set_skip_set_lib_name();
+        // Callers limit the time.
+        let patient = AsyncConnectionConfig::new().set_response_timeout(None);
+        let opened = MultiplexedConnection::new_with_config(&plain, stream, patient).await;
+        let (requests, carrier) = opened.map_err(io::Error::other)?;
         Ok(Self {
-            stream: BufReader::new(stream),
+            requests,
+            carrier: tokio::spawn(carrier),
             is_lost: false,
         })
     }
 
-    /// Sends a request, and waits for its answer, which may be an error of Redis. Callers limit the
-    /// time.
-    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<RedisReply, Failure> {
-        if !self.is_usable() {
+    /// Sends a request, and waits for its answer, which may be an error of Redis.
+    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Value, Failure> {
+        if self.carrier.is_finished() {
             return Err(Failure::not_sent("the connection had ended"));
+        }
+        let mut request = Cmd::new();
+        for word in words {
+            request.arg(*word);
         }
         // This must also hold if the future is dropped.
         self.is_lost = true;
-        write_request(self.stream.get_mut(), &encode_request(words)).await?;
-        let reply = read_reply(&mut self.stream).await.map_err(Failure::lost)?;
+        let said = self.requests.send_packed_command(&request).await;
+        let said = said.map_err(Failure::lost)?;
         self.is_lost = false;
-        Ok(reply)
+        Ok(said)
     }
 
-    /// Whether the connection can carry another request: no answer is missing, and the server has
-    /// neither closed it nor sent bytes that would be taken for the next answer.
     pub(super) fn is_usable(&self) -> bool {
-        let is_silent = self.stream.buffer().is_empty() && peek(self.stream.get_ref()).is_pending();
-        !self.is_lost && is_silent
+        !self.is_lost && !self.carrier.is_finished()
+    }
+}
+
+/// The text of an answer, if it is a word or a string in UTF-8.
+pub(super) fn text(said: &Value) -> Option<&str> {
+    match said {
+        Value::Okay => Some("OK"),
+        Value::SimpleString(word) => Some(word),
+        Value::BulkString(bytes) => std::str::from_utf8(bytes).ok(),
+        _ => None,
     }
 }
 
@@ -106,12 +137,12 @@ impl SentinelClient {
         ];
         let said = self.connection.ask(&words).await.map_err(Failure::reason)?;
         let ip = said
-            .items()
-            .and_then(|items| items.first()?.text()?.parse().ok());
+            .as_sequence()
+            .and_then(|items| text(items.first()?)?.parse().ok());
         let at = |ip: IpAddr| self.nodes.iter().find(|(_, address)| address.ip() == ip);
         match ip.and_then(at) {
             Some((_, address)) => Ok(*address),
-            None => Err(Reason::new("no-master", format!("Sentinel says {said}"))),
+            None => Err(Reason::new("no-master", format!("Sentinel says {said:?}"))),
         }
     }
 
@@ -132,12 +163,12 @@ pub(super) struct SentinelView {
 
 impl SentinelView {
     /// Parses the answer to `SENTINEL MASTER`: names and values in turn.
-    pub(super) fn of(said: &RedisReply) -> Option<Self> {
-        let items = said.items()?;
+    pub(super) fn of(said: &Value) -> Option<Self> {
+        let items = said.as_sequence()?;
         let field = |name: &str| {
             let mut pairs = items.chunks(2);
-            let pair = pairs.find(|pair| pair.first().and_then(RedisReply::text) == Some(name));
-            pair?.get(1)?.text()
+            let pair = pairs.find(|pair| pair.first().and_then(text) == Some(name));
+            text(pair?.get(1)?)
         };
         Some(Self {
             master: field("ip")?.parse().ok()?,
@@ -154,18 +185,18 @@ mod tests {
 
     #[test]
     fn a_view_is_read_from_names_and_values_in_turn() {
-        let text = |text: &str| RedisReply::Bytes(text.into());
+        let text = |text: &str| Value::BulkString(text.into());
         let said = "name tribunal ip 10.0.0.3 port 21000 flags s_down,master num-slaves 4 \
                     num-other-sentinels 3";
-        let words: Vec<RedisReply> = said.split(' ').map(text).collect();
-        let view = SentinelView::of(&RedisReply::Array(words.clone())).unwrap();
+        let words: Vec<Value> = said.split(' ').map(text).collect();
+        let view = SentinelView::of(&Value::Array(words.clone())).unwrap();
         assert_eq!(view.master, IpAddr::from([10, 0, 0, 3]));
         assert_eq!(
             (view.flags.as_str(), view.replicas, view.others),
             ("s_down,master", 4, 3)
         );
-        let cut_off = RedisReply::Array(words[..4].to_vec());
+        let cut_off = Value::Array(words[..4].to_vec());
         assert_eq!(SentinelView::of(&cut_off), None);
-        assert_eq!(SentinelView::of(&RedisReply::Nil), None);
+        assert_eq!(SentinelView::of(&Value::Nil), None);
     }
 }

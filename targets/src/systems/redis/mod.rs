@@ -11,14 +11,12 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `protocol` | requests and replies as bytes |
 //! | `connection` | requests, what their failures mean, and Sentinel |
 //! | `client` | registers and sets |
 //! | `redlock` | locks |
 
 mod client;
 mod connection;
-mod protocol;
 mod redlock;
 
 use std::collections::BTreeMap;
@@ -28,6 +26,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use redis::Value;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{
@@ -37,7 +36,6 @@ use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::{NodeId, Reason};
 
 use self::connection::{NAME, PORT, RedisConnection, SentinelView};
-use self::protocol::RedisReply;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, locked};
@@ -77,16 +75,16 @@ impl Redis {
         let mut redis = RedisConnection::open(address).await?;
         if self.options.mode != RedisDeployment::Sentinel {
             let said = redis.ask(&[b"PING"]).await.map_err(failed)?;
-            let ready = said.text() == Some("PONG");
-            return Ok(Status::new(ready, "instance", said.to_string()));
+            let ready = connection::text(&said) == Some("PONG");
+            return Ok(Status::new(ready, "instance", format!("{said:?}")));
         }
         let said = redis.ask(&[b"ROLE"]).await.map_err(failed)?;
-        let role = RedisRole::of(&said).ok_or_else(|| io::Error::other(said.to_string()))?;
+        let role = RedisRole::of(&said).ok_or_else(|| io::Error::other(format!("{said:?}")))?;
         let beside = SocketAddr::new(address.ip(), PORT);
         let mut sentinel = RedisConnection::open(beside).await?;
         let words = [b"SENTINEL".as_slice(), b"MASTER", NAME.as_bytes()];
         let said = sentinel.ask(&words).await.map_err(failed)?;
-        let view = SentinelView::of(&said).ok_or_else(|| io::Error::other(said.to_string()))?;
+        let view = SentinelView::of(&said).ok_or_else(|| io::Error::other(format!("{said:?}")))?;
         let nodes = locked(&self.nodes);
         Ok(status(&role, &view, &nodes))
     }
@@ -101,11 +99,11 @@ enum RedisRole {
 }
 
 impl RedisRole {
-    fn of(said: &RedisReply) -> Option<Self> {
-        let items = said.items()?;
-        let text = |place: usize| items.get(place)?.text();
+    fn of(said: &Value) -> Option<Self> {
+        let items = said.as_sequence()?;
+        let text = |place: usize| connection::text(items.get(place)?);
         match text(0)? {
-            "master" => Some(Self::Master(items.get(2)?.items()?.len())),
+            "master" => Some(Self::Master(items.get(2)?.as_sequence()?.len())),
             "slave" => {
                 let connected = text(3)? == "connected";
                 Some(Self::Replica(text(1)?.parse().ok()?, connected))
@@ -198,7 +196,7 @@ impl Configured for Redis {
     async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
         let mut redis = RedisConnection::open(address).await.ok()?;
         let said = redis.ask(&[b"INFO", b"server"]).await.ok()?;
-        told_version(said.text()?)
+        told_version(connection::text(&said)?)
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
@@ -520,23 +518,19 @@ mod tests {
 
     #[test]
     fn roles_are_read_as_redis_tells_them() {
-        let text = |text: &str| RedisReply::Bytes(text.into());
-        let array = |items: Vec<RedisReply>| RedisReply::Array(items);
+        let text = |text: &str| Value::BulkString(text.into());
+        let array = |items: Vec<Value>| Value::Array(items);
         let replica = array(vec![text("10.0.0.2"), text("21000"), text("7")]);
-        let master = array(vec![
-            text("master"),
-            RedisReply::Integer(7),
-            array(vec![replica]),
-        ]);
+        let master = array(vec![text("master"), Value::Int(7), array(vec![replica])]);
         assert_eq!(RedisRole::of(&master), Some(Master(1)));
         let slave = |state: &str| {
-            let port = RedisReply::Integer(21_000);
+            let port = Value::Int(21_000);
             array(vec![
                 text("slave"),
                 text("10.0.0.1"),
                 port,
                 text(state),
-                RedisReply::Integer(7),
+                Value::Int(7),
             ])
         };
         assert_eq!(

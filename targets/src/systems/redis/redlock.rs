@@ -10,12 +10,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use redis::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tribunal_results::{Answer, LockGrant, NodeId, Operation, Outcome, Reason};
 
 use super::connection::RedisConnection;
-use super::protocol::RedisReply;
 use crate::target::{Client, ClientSpec, Failure, Pending};
 
 /// The values of locks, which are unique here, and also serve as tickets.
@@ -185,10 +185,10 @@ async fn vote(
     };
     let said = connection.ask(words).await.ok()?;
     let yes = match said {
-        _ if said.is_ok() => true,
-        RedisReply::Integer(n) => n == 1,
+        Value::Okay => true,
+        Value::Int(n) => n == 1,
         // Another client holds the lock.
-        RedisReply::Nil => false,
+        Value::Nil => false,
         _ => return None,
     };
     Some((connection, yes))
