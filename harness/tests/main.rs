@@ -43,7 +43,7 @@ mod follow;
 mod gates;
 #[cfg(target_os = "linux")]
 #[cfg(feature = "http")]
---
+mod https;
 mod init;
 mod isolation;
 mod kill;

@@ -9,7 +9,7 @@ use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{NodeId, OperationKind};
 
 use super::template::{TemplateVariables, specimen, stray_variable, with_version};
-use crate::custom::http::{HttpApi, NO_HTTP, check_pointer};
+use crate::custom::http::{HttpApi, HttpTls, NO_HTTP, check_pointer};
 use crate::node::NodeSpec;
 use crate::target::program;
 
@@ -46,7 +46,7 @@ pub enum StopSignal {
 pub enum ReadinessProbe {
     /// When it accepts a connection at this address.
     Tcp(String),
-    /// When it answers a GET of this `http://` URL with a status from 200 to 299.
+    /// When it answers a GET of this URL with a status from 200 to 299.
     Http(String),
     /// When a line that it has printed since its start contains this text.
     Log(String),
@@ -78,7 +78,7 @@ pub struct CrashPatterns {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpQuery {
-    /// The `http://` URL.
+    /// The `http://` or `https://` URL.
     pub url: String,
     /// The place of the value in the answer's body, as a JSON pointer; the whole body if absent.
     #[serde(default)]
@@ -330,6 +330,18 @@ impl Options {
 }
 
 impl ClientOptions {
+    /// The settings for HTTPS, which probes use, too.
+    pub(super) fn tls(&self) -> Option<&HttpTls> {
+        self.http.as_ref()?.tls.as_ref()
+    }
+
+    /// Checks that the files for HTTPS are usable.
+    pub(super) fn check_certificates(&self) -> Result<(), String> {
+        #[cfg(feature = "http")]
+        self.tls().map(HttpTls::client_config).transpose()?;
+        Ok(())
+    }
+
     fn check(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         let adapter = match (&self.adapter, &self.http, &self.test_template) {
             (Some(adapter), None, None) => adapter,
@@ -430,9 +442,12 @@ fn none_with_variables(path: &str, texts: &[String]) -> Result<(), OptionError> 
 
 fn check_url(path: &str, url: &str, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
     filled(path, url, variables)?;
-    match url.starts_with("http://") {
+    match url.starts_with("http://") || url.starts_with("https://") {
         true => Ok(()),
-        false => Err(OptionError::new(path, "a URL that begins with http://")),
+        false => Err(OptionError::new(
+            path,
+            "a URL that begins with http:// or https://",
+        )),
     }
 }
 
@@ -496,7 +511,7 @@ mod tests {
             env | { "A": "{{peer.n3.addr}}" } | env.A | n1, n2
             files | { "../x": "" } | files | within
             files | { "/x": "" } | files | within
-            ready | { "http": "https://x" } | ready.http | http://
+            ready | { "http": "ftp://x" } | ready.http | http://
             ready | { "udp": "x" } | ready | udp
             stop | { "signal": "FOO" } | stop.signal | FOO
             status | ["sh", "{{member.id}}"] | status[1] | unknown variable

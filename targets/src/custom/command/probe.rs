@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
+use crate::custom::http::HttpTls;
 use crate::node::NodeSpec;
 use crate::target::assertion_files;
 
@@ -26,7 +27,10 @@ pub(super) async fn tcp(address: &str) -> io::Result<()> {
 }
 
 /// Succeeds if a GET is answered with a status from 200 to 299.
-pub(super) async fn http(url: &str) -> io::Result<()> {
+pub(super) async fn http(url: &str, tls: Option<&HttpTls>) -> io::Result<()> {
+    if url.starts_with("https://") {
+        return get(url, "", tls).await.map(drop);
+    }
     let rest = url.strip_prefix("http://").unwrap_or(url);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let mut stream = TcpStream::connect(host).await?;
@@ -47,15 +51,22 @@ pub(super) async fn http(url: &str) -> io::Result<()> {
 /// Sends a GET, and returns the value at the JSON pointer in the answer's body; empty if it is
 /// missing or null. Fails if the status is not from 200 to 299.
 #[cfg(feature = "http")]
-pub(super) async fn get(url: &str, pointer: &str) -> io::Result<String> {
+pub(super) async fn get(url: &str, pointer: &str, tls: Option<&HttpTls>) -> io::Result<String> {
     use crate::custom::http::client::HttpConnection;
     use serde_json::Value as Json;
 
-    let rest = url.strip_prefix("http://").unwrap_or(url);
+    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let address = tokio::net::lookup_host(host).await?.next();
+    let is_secure = scheme == "https";
+    let lacks_port = is_secure && (host.ends_with(']') || !host.contains(':'));
+    let host = format!("{host}{}", if lacks_port { ":443" } else { "" });
+    let address = tokio::net::lookup_host(&host).await?.next();
     let address = address.ok_or_else(|| io::Error::other(format!("{host} has no address")))?;
-    let mut connection = HttpConnection::open(address).await?;
+    let mut connection = if is_secure {
+        HttpConnection::open_secure(address, &host, &tls.cloned().unwrap_or_default()).await?
+    } else {
+        HttpConnection::open(address).await?
+    };
     let answered = connection.get(&format!("/{path}")).await;
     let reply = answered.map_err(|e| io::Error::other(format!("{url}: {e}")))?;
     let text = String::from_utf8_lossy(&reply.body).trim().to_owned();
@@ -78,7 +89,7 @@ pub(super) async fn get(url: &str, pointer: &str) -> io::Result<String> {
 /// Fails, since this build has no HTTP client.
 #[cfg(not(feature = "http"))]
 #[expect(clippy::unused_async, reason = "as with a client")]
-pub(super) async fn get(_: &str, _: &str) -> io::Result<String> {
+pub(super) async fn get(_: &str, _: &str, _: Option<&HttpTls>) -> io::Result<String> {
     Err(io::Error::other(crate::custom::http::NO_HTTP))
 }
 
@@ -191,9 +202,9 @@ mod tests {
         };
         let ask = async {
             for (pointer, said) in [("/leader", "n2"), ("/term", "7"), ("/vote", ""), ("/x", "")] {
-                assert_eq!(get(&url, pointer).await.unwrap(), said);
+                assert_eq!(get(&url, pointer, None).await.unwrap(), said);
             }
-            assert!(get(&url, "").await.unwrap().starts_with('{'));
+            assert!(get(&url, "", None).await.unwrap().starts_with('{'));
         };
         tokio::select! { () = serve => unreachable!(), () = ask => {} }
     }
@@ -215,8 +226,8 @@ mod tests {
             }
         };
         let ask = async {
-            assert!(http(&url).await.is_ok());
-            let error = http(&url).await.unwrap_err().to_string();
+            assert!(http(&url, None).await.is_ok());
+            let error = http(&url, None).await.unwrap_err().to_string();
             assert!(error.contains("503"), "{error}");
         };
         tokio::select! { () = serve => unreachable!(), () = ask => {} }

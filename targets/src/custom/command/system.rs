@@ -215,9 +215,13 @@ impl CommandSystem {
             return Ok(None);
         };
         let fill = |text| variables.fill(text).map_err(io::Error::other);
-        probe::get(&fill(&get.url)?, &fill(&get.value)?)
-            .await
-            .map(Some)
+        probe::get(
+            &fill(&get.url)?,
+            &fill(&get.value)?,
+            self.common.client.tls(),
+        )
+        .await
+        .map(Some)
     }
 
     async fn probe(&self, variables: &TemplateVariables<'_>) -> io::Result<()> {
@@ -238,7 +242,7 @@ impl CommandSystem {
             ReadinessProbe::Started => Ok(()),
             ReadinessProbe::Assertions => probe::set_up(variables.spec),
             ReadinessProbe::Tcp(address) => probe::tcp(&text(address)?).await,
-            ReadinessProbe::Http(url) => probe::http(&text(url)?).await,
+            ReadinessProbe::Http(url) => probe::http(&text(url)?, self.common.client.tls()).await,
             ReadinessProbe::Command(words) => self.ask(words, variables).await.map(drop),
             ReadinessProbe::Log(wanted) => {
                 let wanted = text(wanted)?;
@@ -377,6 +381,7 @@ impl Configured for CommandSystem {
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
+        self.common.client.check_certificates()?;
         for name in &self.common.running {
             let found = name.to_socket_addrs().map(|mut all| all.next());
             if !matches!(found, Ok(Some(_))) {
@@ -555,7 +560,8 @@ impl Configured for CommandSystem {
         };
         #[cfg(feature = "http")]
         if let Some(api) = &self.api {
-            return crate::custom::http::open(Arc::clone(api), spec).await;
+            let authority = self.runs_at(&spec.node);
+            return crate::custom::http::client::open_as(Arc::clone(api), spec, authority).await;
         }
         if let Some(directory) = &self.common.client.test_template {
             return Ok(Box::new(self.test_client(directory, spec)?));

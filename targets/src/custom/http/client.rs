@@ -10,12 +10,13 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use serde_json::Value as Json;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::fill::OperationVariables;
-use super::{HttpApi, HttpOperation};
+use super::{HttpApi, HttpOperation, HttpTls};
 use crate::target::{Client, ClientSpec, Failure, Pending, unknown};
 
 struct HttpClient {
@@ -29,11 +30,25 @@ struct HttpClient {
 /// # Errors
 /// Why there is no connection.
 pub async fn open(api: Arc<HttpApi>, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
+    open_as(api, spec, None).await
+}
+
+/// Connects to a node that may have a `HOST:PORT` of its own, which HTTPS verifies.
+pub(crate) async fn open_as(
+    api: Arc<HttpApi>,
+    spec: &ClientSpec,
+    authority: Option<String>,
+) -> Result<Box<dyn Client>, Reason> {
     let address = spec.address;
     let lost = |e| Reason::new("no-connection", format!("{} at {address}: {e}", spec.node));
+    let authority = authority.unwrap_or_else(|| address.to_string());
+    let connection = match &api.tls {
+        Some(tls) => HttpConnection::open_secure(address, &authority, tls).await,
+        None => HttpConnection::open(address).await,
+    };
     Ok(Box::new(HttpClient {
         api,
-        connection: HttpConnection::open(address).await.map_err(lost)?,
+        connection: connection.map_err(lost)?,
         process: spec.process,
     }))
 }
@@ -140,11 +155,39 @@ pub(crate) struct HttpResponse {
     pub(crate) body: Bytes,
 }
 
+async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
 impl HttpConnection {
     /// Connects. Sends nothing: a dead node behind a proxy shows with the first request.
     pub(crate) async fn open(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        Self::over(connect(address).await?, address.to_string()).await
+    }
+
+    /// Connects by TLS to the server that is known as `HOST:PORT`.
+    pub(crate) async fn open_secure(
+        address: SocketAddr,
+        authority: &str,
+        tls: &HttpTls,
+    ) -> io::Result<Self> {
+        let (host, port) = authority.rsplit_once(':').unwrap_or((authority, "443"));
+        let host = tls.server_name.as_deref().unwrap_or(host);
+        let stream = tls.secure(connect(address).await?, host).await?;
+        let header = if port == "443" {
+            host.to_owned()
+        } else {
+            format!("{host}:{port}")
+        };
+        Self::over(stream, header).await
+    }
+
+    async fn over(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        host: String,
+    ) -> io::Result<Self> {
         let shaken = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(io::Error::other)?;
         let carrier = tokio::spawn(async move {
@@ -154,7 +197,7 @@ impl HttpConnection {
         Ok(Self {
             sender,
             carrier,
-            host: address.to_string(),
+            host,
         })
     }
 

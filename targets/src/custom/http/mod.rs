@@ -4,10 +4,12 @@
 //! |---|---|
 //! | [`fill`] | requests with variables |
 //! | `client` | one connection, and the client that asks what the suite says (feature `http`) |
+//! | `tls` | HTTPS |
 
 #[cfg(feature = "http")]
 pub(crate) mod client;
 pub mod fill;
+mod tls;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ use tribunal_results::{Operation, OperationKind};
 
 #[cfg(feature = "http")]
 pub use client::open;
+pub use tls::HttpTls;
 
 /// The error if this build has no HTTP client.
 pub(crate) const NO_HTTP: &str = "this build has no HTTP client; build with the feature `http`";
@@ -94,6 +97,14 @@ pub struct HttpApi {
     pub headers: BTreeMap<String, String>,
     /// The request for each operation, by the name of its kind.
     pub operations: BTreeMap<String, HttpOperation>,
+    /// If present, requests use HTTPS.
+    #[serde(default, deserialize_with = "present")]
+    pub tls: Option<HttpTls>,
+}
+
+/// Reads an empty `tls:` as `tls: {}`, so that it never means plain HTTP.
+fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<HttpTls>, D::Error> {
+    Ok(Some(Option::deserialize(deserializer)?.unwrap_or_default()))
 }
 
 impl HttpApi {
