@@ -13,14 +13,14 @@ mod adapter;
 mod conformance;
 #[cfg(feature = "etcd")]
 mod etcd;
-mod garbage;
 #[cfg(all(
     feature = "mariadb",
     feature = "postgres",
     feature = "rabbitmq",
     feature = "zookeeper"
 ))]
-mod installed;
+mod external;
+mod garbage;
 #[cfg(feature = "nats")]
 mod nats;
 #[cfg(feature = "postgres")]

@@ -1,4 +1,4 @@
-//! What the client of NATS makes of servers that fail in every way; and, where it is installed, of a
+//! What the client of NATS makes of servers that fail in every way; and, in `external`, of a
 //! real cluster.
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -253,102 +253,103 @@ async fn a_compare_and_set_is_refused_if_another_value_came_first() {
     assert_eq!(ended, Outcome::Ok(Answer::Value(None)));
 }
 
-/// A real cluster, which ends with the test.
-struct Cluster {
-    nodes: Vec<(Child, SocketAddr)>,
-    folder: tempfile::TempDir,
-}
+mod external {
+    use super::*;
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for (server, _) in &mut self.nodes {
-            let _ = server.kill();
-            let _ = server.wait();
-        }
+    /// A real cluster, which ends with the test.
+    struct Cluster {
+        nodes: Vec<(Child, SocketAddr)>,
+        folder: tempfile::TempDir,
     }
-}
 
-impl Cluster {
-    /// Three servers at addresses that no other test has, once they are ready; `None`, and why,
-    /// where NATS is not installed.
-    async fn start() -> Option<Self> {
-        let target = tribunal_targets::find("nats").unwrap();
-        if let Err(missing) = target.installed(&Json::Null) {
-            eprintln!("skipped: {missing}");
-            return None;
-        }
-        let target = System::new(target, &json!({ "replicas": 3 })).unwrap();
-        let own = std::process::id().to_be_bytes();
-        let at = |last| SocketAddr::from(([127, 100 + own[2] % 100, own[3], last], 21_000));
-        let ids: Vec<NodeId> = ["n1", "n2", "n3"].map(NodeId::from).into();
-        let all: Vec<_> = ids.iter().cloned().zip((1..).map(at)).collect();
-        let mut cluster = Self {
-            nodes: Vec::new(),
-            folder: tempfile::tempdir().unwrap(),
-        };
-        for (id, listen) in &all {
-            let data = cluster.folder.path().join(id.to_string());
-            std::fs::create_dir(&data).unwrap();
-            let launch = target.launch(&NodeSpec {
-                id: id.clone(),
-                listen: *listen,
-                peers: all.iter().filter(|(it, _)| it != id).cloned().collect(),
-                advertised: None,
-                nodes: ids.clone(),
-                data,
-                bug: None,
-                options: Json::Null,
-            });
-            for (path, content) in &launch.files {
-                std::fs::write(path, content).unwrap();
+    impl Drop for Cluster {
+        fn drop(&mut self) {
+            for (server, _) in &mut self.nodes {
+                let _ = server.kill();
+                let _ = server.wait();
             }
-            let mut command = Command::new(launch.program.unwrap());
-            command.args(launch.args).stdout(Stdio::null());
-            command.stderr(Stdio::null());
-            cluster.nodes.push((command.spawn().unwrap(), *listen));
         }
-        for (_, listen) in &cluster.nodes {
-            let ready = async {
-                // Whoever asks bounds the time.
-                let ask = || tokio::time::timeout(Duration::from_secs(1), target.status(*listen));
-                while !matches!(ask().await, Ok(Ok(status)) if status.ready) {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            };
-            let waited = tokio::time::timeout(Duration::from_secs(60), ready).await;
-            assert!(waited.is_ok(), "NATS is not ready within 60 s");
-        }
-        Some(cluster)
     }
-}
 
-#[tokio::test]
-#[cfg(target_os = "linux")]
-async fn a_real_cluster_keeps_sets_that_every_node_reads() {
-    let Some(mut cluster) = Cluster::start().await else {
-        return;
-    };
-    let session =
-        |cluster: &Cluster, node: usize| session(cluster.nodes[node].1, Duration::from_secs(20));
-    let nothing = Outcome::Ok(Answer::Values(Vec::new()));
-    assert_eq!(session(&cluster, 1).perform(&members()).await, nothing);
-    // More than are read at once.
-    let mut writer = session(&cluster, 0);
-    for value in 0..600 {
-        let mut ended = writer.perform(&add(value)).await;
-        while failed(&ended, "no-responders") || failed(&ended, "jetstream-10008") {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            ended = writer.perform(&add(value)).await;
+    impl Cluster {
+        /// Starts three servers at addresses that no other test has, and waits until they are ready.
+        async fn start() -> Self {
+            let target = tribunal_targets::find("nats").unwrap();
+            target.installed(&Json::Null).unwrap();
+            let target = System::new(target, &json!({ "replicas": 3 })).unwrap();
+            let own = std::process::id().to_be_bytes();
+            let at = |last| SocketAddr::from(([127, 100 + own[2] % 100, own[3], last], 21_000));
+            let ids: Vec<NodeId> = ["n1", "n2", "n3"].map(NodeId::from).into();
+            let all: Vec<_> = ids.iter().cloned().zip((1..).map(at)).collect();
+            let mut cluster = Self {
+                nodes: Vec::new(),
+                folder: tempfile::tempdir().unwrap(),
+            };
+            for (id, listen) in &all {
+                let data = cluster.folder.path().join(id.to_string());
+                std::fs::create_dir(&data).unwrap();
+                let launch = target.launch(&NodeSpec {
+                    id: id.clone(),
+                    listen: *listen,
+                    peers: all.iter().filter(|(it, _)| it != id).cloned().collect(),
+                    advertised: None,
+                    nodes: ids.clone(),
+                    data,
+                    bug: None,
+                    options: Json::Null,
+                });
+                for (path, content) in &launch.files {
+                    std::fs::write(path, content).unwrap();
+                }
+                let mut command = Command::new(launch.program.unwrap());
+                command.args(launch.args).stdout(Stdio::null());
+                command.stderr(Stdio::null());
+                cluster.nodes.push((command.spawn().unwrap(), *listen));
+            }
+            for (_, listen) in &cluster.nodes {
+                let ready = async {
+                    // Whoever asks bounds the time.
+                    let ask =
+                        || tokio::time::timeout(Duration::from_secs(1), target.status(*listen));
+                    while !matches!(ask().await, Ok(Ok(status)) if status.ready) {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                };
+                let waited = tokio::time::timeout(Duration::from_secs(60), ready).await;
+                assert!(waited.is_ok(), "NATS is not ready within 60 s");
+            }
+            cluster
         }
-        assert_eq!(ended, Outcome::Ok(Answer::Done), "{value}");
     }
-    let all = Outcome::Ok(Answer::Values((0..600).map(Into::into).collect()));
-    for node in 0..3 {
-        assert_eq!(session(&cluster, node).perform(&members()).await, all);
+
+    #[tokio::test]
+    #[ignore = "needs NATS"]
+    #[cfg(target_os = "linux")]
+    async fn a_real_cluster_keeps_sets_that_every_node_reads() {
+        let mut cluster = Cluster::start().await;
+        let session = |cluster: &Cluster, node: usize| {
+            session(cluster.nodes[node].1, Duration::from_secs(20))
+        };
+        let nothing = Outcome::Ok(Answer::Values(Vec::new()));
+        assert_eq!(session(&cluster, 1).perform(&members()).await, nothing);
+        // More than are read at once.
+        let mut writer = session(&cluster, 0);
+        for value in 0..600 {
+            let mut ended = writer.perform(&add(value)).await;
+            while failed(&ended, "no-responders") || failed(&ended, "jetstream-10008") {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                ended = writer.perform(&add(value)).await;
+            }
+            assert_eq!(ended, Outcome::Ok(Answer::Done), "{value}");
+        }
+        let all = Outcome::Ok(Answer::Values((0..600).map(Into::into).collect()));
+        for node in 0..3 {
+            assert_eq!(session(&cluster, node).perform(&members()).await, all);
+        }
+        let (server, _) = &mut cluster.nodes[0];
+        server.kill().unwrap();
+        server.wait().unwrap();
+        let ended = writer.perform(&add(600)).await;
+        assert!(!matches!(ended, Outcome::Ok(_)), "it is gone: {ended:?}");
     }
-    let (server, _) = &mut cluster.nodes[0];
-    server.kill().unwrap();
-    server.wait().unwrap();
-    let ended = writer.perform(&add(600)).await;
-    assert!(!matches!(ended, Outcome::Ok(_)), "it is gone: {ended:?}");
 }

@@ -1,5 +1,5 @@
-//! What the clients of Redis make of servers that fail in every way; and, where it is installed, of
-//! a real one.
+//! What the clients of Redis make of servers that fail in every way; and, in `external`, of a
+//! real one.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
@@ -245,143 +245,154 @@ async fn a_lock_takes_a_majority_and_is_released_if_any_instance_has_it() {
     }
 }
 
-/// Real servers, which end with the test.
-struct Servers(Vec<(Child, tempfile::TempDir, SocketAddr)>);
+mod external {
+    use super::*;
 
-impl Drop for Servers {
-    fn drop(&mut self) {
-        for (server, ..) in &mut self.0 {
-            let _ = server.kill();
-            let _ = server.wait();
+    /// Real servers, which end with the test.
+    struct Servers(Vec<(Child, tempfile::TempDir, SocketAddr)>);
+
+    impl Drop for Servers {
+        fn drop(&mut self) {
+            for (server, ..) in &mut self.0 {
+                let _ = server.kill();
+                let _ = server.wait();
+            }
         }
     }
-}
 
-impl Servers {
-    /// So many, once they are ready; `None`, and why, where Redis is not installed.
-    async fn start(count: usize, options: &Json) -> Option<Self> {
-        let target = tribunal_targets::find("redis").unwrap();
-        if let Err(missing) = target.installed(&Json::Null) {
-            eprintln!("skipped: {missing}");
-            return None;
+    impl Servers {
+        /// Starts this many, and waits until they are ready.
+        async fn start(count: usize, options: &Json) -> Self {
+            let target = tribunal_targets::find("redis").unwrap();
+            target.installed(&Json::Null).unwrap();
+            let target = System::new(target, options).unwrap();
+            let mut servers = Self(Vec::new());
+            for _ in 0..count {
+                let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+                let listen = free.local_addr().unwrap();
+                drop(free);
+                let folder = tempfile::tempdir().unwrap();
+                let launch = target.launch(&NodeSpec {
+                    id: "n1".into(),
+                    listen,
+                    peers: Vec::new(),
+                    advertised: None,
+                    nodes: vec!["n1".into()],
+                    data: folder.path().to_owned(),
+                    bug: None,
+                    options: options.clone(),
+                });
+                let mut command = Command::new(launch.program.unwrap());
+                command.args(launch.args).stdout(Stdio::null());
+                servers.0.push((command.spawn().unwrap(), folder, listen));
+            }
+            for (_, _, listen) in &servers.0 {
+                let ready = async {
+                    // Whoever asks bounds the time.
+                    let ask =
+                        || tokio::time::timeout(Duration::from_secs(1), target.status(*listen));
+                    while !matches!(ask().await, Ok(Ok(status)) if status.ready) {
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
+                };
+                let waited = tokio::time::timeout(Duration::from_secs(20), ready).await;
+                assert!(waited.is_ok(), "Redis is not ready within 20 s");
+            }
+            servers
         }
-        let target = System::new(target, options).unwrap();
-        let mut servers = Self(Vec::new());
-        for _ in 0..count {
-            let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            let listen = free.local_addr().unwrap();
-            drop(free);
-            let folder = tempfile::tempdir().unwrap();
-            let launch = target.launch(&NodeSpec {
-                id: "n1".into(),
-                listen,
-                peers: Vec::new(),
-                advertised: None,
-                nodes: vec!["n1".into()],
-                data: folder.path().to_owned(),
-                bug: None,
-                options: options.clone(),
-            });
-            let mut command = Command::new(launch.program.unwrap());
-            command.args(launch.args).stdout(Stdio::null());
-            servers.0.push((command.spawn().unwrap(), folder, listen));
+
+        fn session(&self, options: &Json) -> Session {
+            let nodes: Vec<SocketAddr> = self.0.iter().map(|(.., listen)| *listen).collect();
+            session(&nodes, options)
         }
-        for (_, _, listen) in &servers.0 {
-            let ready = async {
-                // Whoever asks bounds the time.
-                let ask = || tokio::time::timeout(Duration::from_secs(1), target.status(*listen));
-                while !matches!(ask().await, Ok(Ok(status)) if status.ready) {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            };
-            let waited = tokio::time::timeout(Duration::from_secs(20), ready).await;
-            assert!(waited.is_ok(), "Redis is not ready within 20 s");
-        }
-        Some(servers)
     }
 
-    fn session(&self, options: &Json) -> Session {
-        let nodes: Vec<SocketAddr> = self.0.iter().map(|(.., listen)| *listen).collect();
-        session(&nodes, options)
+    #[tokio::test]
+    #[ignore = "needs Redis"]
+    async fn a_real_redis_keeps_registers_and_sets() {
+        let options = json!({ "appendonly": true, "fsync": "always" });
+        let servers = Servers::start(1, &options).await;
+        let mut session = servers.session(&options);
+        let key = || "k".into();
+        let read = Operation::Read { key: key() };
+        let mut cas = async |from: i64, to: i64| {
+            let (from, to) = (from.into(), to.into());
+            session
+                .perform(&Operation::Cas {
+                    key: key(),
+                    from,
+                    to,
+                })
+                .await
+        };
+        assert!(failed(&cas(1, 2).await, "precondition-failed"));
+        let value = 1.into();
+        let mut session = servers.session(&options);
+        assert_eq!(
+            session.perform(&read).await,
+            Outcome::Ok(Answer::Value(None))
+        );
+        let write = Operation::Write { key: key(), value };
+        assert_eq!(session.perform(&write).await, Outcome::Ok(Answer::Done));
+        let swap = Operation::Cas {
+            key: key(),
+            from: 1.into(),
+            to: "two".into(),
+        };
+        assert_eq!(session.perform(&swap).await, Outcome::Ok(Answer::Done));
+        let two = Outcome::Ok(Answer::Value(Some("two".into())));
+        assert_eq!(session.perform(&read).await, two);
+        assert_eq!(session.perform(&add()).await, Outcome::Ok(Answer::Done));
+        let one = Outcome::Ok(Answer::Values(vec![1.into()]));
+        assert_eq!(session.perform(&members()).await, one);
     }
-}
 
-#[tokio::test]
-async fn a_real_redis_keeps_registers_and_sets() {
-    let options = json!({ "appendonly": true, "fsync": "always" });
-    let Some(servers) = Servers::start(1, &options).await else {
-        return;
-    };
-    let mut session = servers.session(&options);
-    let key = || "k".into();
-    let read = Operation::Read { key: key() };
-    let mut cas = async |from: i64, to: i64| {
-        let (from, to) = (from.into(), to.into());
-        session
-            .perform(&Operation::Cas {
-                key: key(),
-                from,
-                to,
-            })
-            .await
-    };
-    assert!(failed(&cas(1, 2).await, "precondition-failed"));
-    let value = 1.into();
-    let mut session = servers.session(&options);
-    assert_eq!(
-        session.perform(&read).await,
-        Outcome::Ok(Answer::Value(None))
-    );
-    let write = Operation::Write { key: key(), value };
-    assert_eq!(session.perform(&write).await, Outcome::Ok(Answer::Done));
-    let swap = Operation::Cas {
-        key: key(),
-        from: 1.into(),
-        to: "two".into(),
-    };
-    assert_eq!(session.perform(&swap).await, Outcome::Ok(Answer::Done));
-    let two = Outcome::Ok(Answer::Value(Some("two".into())));
-    assert_eq!(session.perform(&read).await, two);
-    assert_eq!(session.perform(&add()).await, Outcome::Ok(Answer::Done));
-    let one = Outcome::Ok(Answer::Values(vec![1.into()]));
-    assert_eq!(session.perform(&members()).await, one);
-}
-
-#[tokio::test]
-async fn on_real_instances_redlock_excludes_others_until_it_is_released() {
-    let options = json!({ "mode": "redlock", "lock_ttl": "60s" });
-    let Some(servers) = Servers::start(3, &options).await else {
-        return;
-    };
-    let (mut first, mut second) = (servers.session(&options), servers.session(&options));
-    let acquire = Operation::Acquire {
-        lock: "a".into(),
-        ticket: Some(1),
-    };
-    let granted = first.perform(&acquire).await;
-    let Outcome::Ok(Answer::Grant(grant)) = granted else {
-        panic!("{granted:?}");
-    };
-    assert!(failed(
-        &second.perform(&acquire).await,
-        "temporarily-unavailable"
-    ));
-    let (lock, token) = ("a".into(), grant.token);
-    let renew = Operation::Renew { lock, token };
-    assert!(matches!(
-        first.perform(&renew).await,
-        Outcome::Ok(Answer::Grant(_))
-    ));
-    let lock = "a".into();
-    let release = Operation::Release { lock, token };
-    assert_eq!(first.perform(&release).await, Outcome::Ok(Answer::Done));
-    assert!(failed(
-        &first.perform(&release).await,
-        "precondition-failed"
-    ));
-    assert!(failed(&first.perform(&renew).await, "precondition-failed"));
-    assert!(matches!(
-        second.perform(&acquire).await,
-        Outcome::Ok(Answer::Grant(_))
-    ));
+    #[tokio::test]
+    #[ignore = "needs Redis"]
+    async fn on_real_instances_redlock_excludes_others_until_it_is_released() {
+        let options = json!({ "mode": "redlock", "lock_ttl": "60s" });
+        let servers = Servers::start(3, &options).await;
+        let (mut first, mut second) = (servers.session(&options), servers.session(&options));
+        let acquire = Operation::Acquire {
+            lock: "a".into(),
+            ticket: Some(1),
+        };
+        let granted = first.perform(&acquire).await;
+        let Outcome::Ok(Answer::Grant(grant)) = granted else {
+            panic!("{granted:?}");
+        };
+        assert!(failed(
+            &second.perform(&acquire).await,
+            "temporarily-unavailable"
+        ));
+        let (lock, token) = ("a".into(), grant.token);
+        let renew = Operation::Renew { lock, token };
+        assert!(matches!(
+            first.perform(&renew).await,
+            Outcome::Ok(Answer::Grant(_))
+        ));
+        let lock = "a".into();
+        let release = Operation::Release { lock, token };
+        assert_eq!(first.perform(&release).await, Outcome::Ok(Answer::Done));
+        assert!(failed(
+            &first.perform(&release).await,
+            "precondition-failed"
+        ));
+        assert!(failed(&first.perform(&renew).await, "precondition-failed"));
+        assert!(matches!(
+            second.perform(&acquire).await,
+            Outcome::Ok(Answer::Grant(_))
+        ));
+        // Neither a stale release nor a failed attempt deletes the keys of the new holder.
+        assert!(failed(
+            &first.perform(&release).await,
+            "precondition-failed"
+        ));
+        for _ in 0..2 {
+            assert!(failed(
+                &first.perform(&acquire).await,
+                "temporarily-unavailable"
+            ));
+        }
+    }
 }

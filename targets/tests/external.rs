@@ -1,5 +1,5 @@
 //! Systems of others as they are installed here: started as a run starts them, asked as its clients
-//! ask. What is not installed is skipped, and said.
+//! ask. Each test fails if its system is not installed.
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
@@ -34,16 +34,9 @@ struct Server {
 }
 
 impl Server {
-    /// Starts one that listens where nobody does; `None`, and why on standard error, if it is not
-    /// installed.
-    async fn start(target: &'static dyn Target, options: Json) -> Option<Self> {
-        match target.installed(&options) {
-            Ok(version) => eprintln!("{}: {}", target.name(), version.unwrap()),
-            Err(why) => {
-                eprintln!("skipped: {why}");
-                return None;
-            }
-        }
+    /// Starts one on a free port.
+    async fn start(target: &'static dyn Target, options: Json) -> Self {
+        target.installed(&options).unwrap();
         let system = System::new(target, &options).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let address = {
@@ -95,7 +88,7 @@ impl Server {
             let log = fs::read_to_string(server.dir.path().join("log")).unwrap();
             panic!("{} is not ready: {log}", target.name());
         }
-        Some(server)
+        server
     }
 
     fn signal(&self, signal: Signal) {
@@ -159,12 +152,11 @@ fn cas(key: &str, from: i64, to: i64) -> Operation {
 }
 
 #[tokio::test]
+#[ignore = "needs ZooKeeper"]
 async fn zookeeper_keeps_registers() {
     for reads in ["plain", "sync"] {
         let options = json!({ "reads": reads });
-        let Some(server) = Server::start(&zookeeper::TARGET, options).await else {
-            return;
-        };
+        let server = Server::start(&zookeeper::TARGET, options).await;
         let (mut one, mut other) = (server.session(1), server.session(2));
         let key = "it's a/key";
         let read = Operation::Read { key: key.into() };
@@ -254,24 +246,23 @@ async fn keeps_what_transactions_do(server: &Server) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_keeps_what_transactions_do() {
-    if let Some(server) = Server::start(&postgres::TARGET, json!({})).await {
-        keeps_what_transactions_do(&server).await;
-    }
+    let server = Server::start(&postgres::TARGET, json!({})).await;
+    keeps_what_transactions_do(&server).await;
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn mariadb_keeps_what_transactions_do() {
-    if let Some(server) = Server::start(&mariadb::TARGET, json!({})).await {
-        keeps_what_transactions_do(&server).await;
-    }
+    let server = Server::start(&mariadb::TARGET, json!({})).await;
+    keeps_what_transactions_do(&server).await;
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn mariadb_admits_a_user_by_its_password_and_answers_with_cells_of_any_length() {
-    let Some(server) = Server::start(&mariadb::TARGET, json!({})).await else {
-        return;
-    };
+    let server = Server::start(&mariadb::TARGET, json!({})).await;
     let run = async |user: &str, statement: &str| {
         let database = SqlDatabase::at(&format!("mysql://{user}@{}", server.address)).unwrap();
         database.run(statement).await
@@ -293,13 +284,11 @@ async fn mariadb_admits_a_user_by_its_password_and_answers_with_cells_of_any_len
 }
 
 #[tokio::test]
-#[ignore = "long: its nodes take half a minute to start"]
+#[ignore = "needs RabbitMQ"]
 async fn rabbitmq_keeps_sets_that_several_read_at_once() {
     for queues in ["quorum", "mirrored"] {
         let options = json!({ "queues": queues });
-        let Some(server) = Server::start(&rabbitmq::TARGET, options).await else {
-            return;
-        };
+        let server = Server::start(&rabbitmq::TARGET, options).await;
         let members = Operation::Members { key: "s".into() };
         let nothing = Answer::Values(Vec::new());
         assert_eq!(done(server.session(0).perform(&members).await), nothing);
