@@ -173,7 +173,7 @@ fn the_legend_of_all_operations_says_what_is_broken_and_who_leads() {
 }
 
 #[test]
-#[ignore = "by hand: a million operations; build with --release for the figures"]
+#[ignore = "long: needs Chromium, and an optimised build"]
 fn a_million_operations_are_usable() {
     let (opened, median, frames) = usable(1_000_000);
     assert!(
