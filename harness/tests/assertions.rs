@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::common::{Run, text_of, tribunal};
+use crate::common::{Run, text_of};
 
 /// A server that says something of itself before it serves.
 fn suite(said: &str, more: &str) -> String {
