@@ -202,7 +202,7 @@ fn what_cannot_be_asked_is_told_in_one_sentence() {
         ("postgres://127.0.0.1:1/x", "Connection refused"),
         (
             "mysql://u:secret@127.0.0.1:1/x",
-            "mysql://u:…@127.0.0.1:1/x",
+            "mysql://u:***@127.0.0.1:1/x",
         ),
         ("oracle://x", "no database is known at `oracle://`"),
         ("true", "the program has ended"),

@@ -51,6 +51,8 @@ mod library;
 mod machine_failures;
 #[cfg(target_os = "linux")]
 mod maelstrom;
+#[cfg(target_os = "linux")]
+mod no_harm;
 mod output;
 mod outside;
 mod own_machine;
@@ -63,6 +65,8 @@ mod reports;
 mod running;
 mod schema;
 mod search;
+#[cfg(all(target_os = "linux", feature = "http", feature = "postgres"))]
+mod secrets;
 #[cfg(feature = "serve")]
 mod serve;
 #[cfg(all(target_os = "linux", feature = "etcd", feature = "redis"))]

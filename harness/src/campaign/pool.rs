@@ -16,6 +16,7 @@ use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
 
 use crate::program::child::die_with_parent;
+use crate::program::secrets;
 use crate::run::RunOutcome;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +103,7 @@ pub async fn run_tribunal(
     let program = std::env::current_exe();
     let program = program.map_err(|e| format!("cannot find this program: {e}"))?;
     let mut command = Command::new(program);
-    command.args(args);
+    command.args(args).envs(secrets::variables());
     command.args(["--format", "json", "--quiet", "--out"]);
     command.arg(out);
     command.stdin(Stdio::null()).stdout(Stdio::piped());

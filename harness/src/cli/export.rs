@@ -70,6 +70,10 @@ pub(super) fn export(args: &ExportArgs) -> CliResult {
         .with_context(|| format!("unknown format {}", args.format))
         .map_err(CliError::usage)?;
     let (header, history, clients) = read(&args.record).map_err(CliError::usage)?;
+    if let Some(file) = &args.output {
+        super::output::check_not_input(file, &args.record)?;
+        super::output::check_not_input(file, &RunDir::at(&args.record).history())?;
+    }
     let exported = ExportedHistory {
         header: &header,
         history: &history,
@@ -120,7 +124,18 @@ fn whole(
         let mut output = BufWriter::with_capacity(1 << 16, terminal::RawStdout);
         return write(format, &mut output, exported, Path::new("standard output"));
     };
-    keep(prepared(format, path, exported)?, path)?;
+    // A rename would replace a link, a pipe or a device such as /dev/stdout with a file.
+    if path
+        .symlink_metadata()
+        .is_ok_and(|it| !it.is_file() && !it.is_dir())
+    {
+        let file = std::fs::File::create(path);
+        let file = file.with_context(|| format!("cannot write {}", path.display()));
+        let mut output = BufWriter::new(file.map_err(CliError::usage)?);
+        write(format, &mut output, exported, path)?;
+    } else {
+        keep(prepared(format, path, exported)?, path)?;
+    }
     let operations = counted(exported.history.calls().len() as u64, "operation");
     note!("{operations} written to {}", path.display());
     Ok(())

@@ -15,6 +15,7 @@ use super::{CliError, CliResult, check, exit, output, stop};
 use crate::isolation::{
     Expectation, IsolationQuestion, IsolationResult, LevelResult, Load, write_page,
 };
+use crate::program::secrets;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -82,7 +83,7 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
     let directory = args
         .out
         .join(format!("{started}-{}", &table["tribunal_".len()..]));
-    let is_new_file = database.file().is_some_and(|file| !file.exists());
+    let new_files = database.file().map(new_sqlite_files).unwrap_or_default();
     let question = IsolationQuestion {
         name: args.name.clone(),
         levels,
@@ -103,13 +104,9 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
     };
     let mut result = IsolationResult::default();
     let was_stopped = ask(&question, &mut result, args.json)?;
-    if let Some(file) = question.database.file().filter(|_| is_new_file) {
-        for ending in ["", "-journal", "-wal", "-shm"] {
-            let mut path = file.as_os_str().to_owned();
-            path.push(ending);
-            // Most of them are not there.
-            let _absent = std::fs::remove_file(path);
-        }
+    for file in new_files {
+        // Most of them are not there.
+        let _absent = std::fs::remove_file(file);
     }
     if result.levels.is_empty() {
         let why = result.stopped.unwrap_or_default();
@@ -217,14 +214,24 @@ fn named(level: &str) -> String {
     level.trim().to_lowercase().replace([' ', '_'], "-")
 }
 
-/// The address without its password.
-fn shown(address: &str) -> String {
-    let secret = address.split_once("://").and_then(|(scheme, rest)| {
-        let (user, host) = rest.rsplit_once('@')?;
-        let (user, _) = user.split_once(':')?;
-        Some(format!("{scheme}://{user}:…@{host}"))
+/// The files that SQLite would create for a database; none if the database exists.
+fn new_sqlite_files(database: &Path) -> Vec<PathBuf> {
+    // A link counts even if its target is missing.
+    let is_new = |file: &Path| file.symlink_metadata().is_err();
+    let files = ["", "-journal", "-wal", "-shm"].map(|ending| {
+        let mut path = database.as_os_str().to_owned();
+        path.push(ending);
+        PathBuf::from(path)
     });
-    secret.unwrap_or_else(|| address.to_owned())
+    let files = files.into_iter();
+    files
+        .filter(|file| is_new(database) && is_new(file))
+        .collect()
+}
+
+/// The address without its credentials.
+fn shown(address: &str) -> String {
+    secrets::mask_arguments(&[address.to_owned()]).concat()
 }
 
 fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, CliError> {
@@ -278,7 +285,7 @@ fn ask(
             if !question.clean_up().await && !result.levels.is_empty() {
                 why += &format!("; a table `{}` may remain", question.table);
             }
-            result.stopped = Some(why);
+            result.stopped = Some(secrets::mask(&why));
         }
     });
     (shown.get()..result.levels.len()).for_each(|at| show(result, at));

@@ -191,6 +191,20 @@ pub(super) fn write_summaries(
     summary.map_or(Ok(()), |path| save(path, &report::markdown::render(runs)))
 }
 
+/// Refuses to overwrite a file that the command reads.
+pub(super) fn check_not_input(output: &Path, input: &Path) -> Result<(), super::CliError> {
+    match (output.canonicalize(), input.canonicalize()) {
+        (Ok(real), Ok(input)) if real == input && real.is_file() => {
+            let message = anyhow::anyhow!(
+                "{} is an input of this command; choose another output file",
+                output.display()
+            );
+            Err(super::CliError::usage(message))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(super) fn save(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }

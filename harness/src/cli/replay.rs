@@ -23,6 +23,7 @@ use crate::run::deterministic::{
     DeterministicReplay, HistoryComparison, InspectionSession, compare, tools, was_ended_by_hand,
 };
 use crate::run::status::StatusDisplay;
+use crate::suite;
 
 /// The plan of the replay, in the run directory.
 const FILE: &str = "replay.yaml";
@@ -135,7 +136,11 @@ pub(super) fn replay(args: &ReplayArgs) -> CliResult {
     let file = match shrink::write(&file, &plan) {
         Ok(()) => file,
         Err(_) => {
-            let file = out.join(FILE);
+            // A file of that name in --out may be the user's.
+            let mut builder = tempfile::Builder::new();
+            let file = builder.prefix("replay-").suffix(".yaml").tempfile_in(&out);
+            let file = file.and_then(|file| Ok(file.keep()?.1));
+            let file = file.with_context(|| format!("cannot write to {}", out.display()))?;
             shrink::write(&file, &plan).map_err(CliError::usage)?;
             file
         }
@@ -175,7 +180,9 @@ pub(super) fn read(path: &Path) -> Result<ReplayCase, CliError> {
         .with_context(|| format!("there is no run at {}", path.display()))
         .map_err(CliError::usage)?;
     let dir = RunDir::at(path);
-    let plan = plan_of(&dir)?;
+    let recorded = plan_of(&dir)?;
+    // A reference without a value must never be used as a password.
+    let plan = suite::load_recorded_to_run(&dir.plan())?.unwrap_or(recorded);
     plan.check_target().map_err(CliError::usage)?;
     ReplayCase::read(dir, plan).map_err(CliError::usage)
 }

@@ -21,6 +21,7 @@ use super::{CliError, CliResult, OutputArgs, exit, github, profile, quoted, stop
 use crate::campaign::CampaignOptions;
 use crate::campaign::corpus::Corpus;
 use crate::campaign::shard::ShardManifest;
+use crate::program::terminal;
 use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, RunContext, RunOutcome, execute};
 use crate::suite::known::KnownIssue;
@@ -227,6 +228,9 @@ pub(super) fn run(mut args: RunArgs) -> CliResult {
     if let Some(name) = args.profile.take() {
         args = profile::apply(&name, std::env::args_os().skip(2).collect())?;
         args.of_profile = Some(name);
+    }
+    for file in args.junit.iter().chain(&args.summary) {
+        output::check_not_input(file, args.suite.as_ref())?;
     }
     let mut named = load(&args)?;
     if args.skip_missing {
@@ -512,7 +516,7 @@ pub(super) fn print_json(run: &RunOutcome) -> anyhow::Result<()> {
         "directory": run.dir.path(),
         "report": run.dir.report(),
     });
-    say!("{}", serde_json::to_string(&object)?);
+    terminal::unmasked_results(format_args!("{object}\n"));
     Ok(())
 }
 

@@ -103,6 +103,7 @@ pub(super) fn run(args: &ShrinkArgs) -> CliResult {
     let file = args.to.clone();
     let file = file.unwrap_or_else(|| case.dir.path().join(FILE));
     // Check this before the trials, which take minutes.
+    output::check_not_input(&file, &case.dir.plan())?;
     can_write(&file)?;
     let ask = ShrinkOptions {
         trials: args.trials,

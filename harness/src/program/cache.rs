@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -13,6 +13,8 @@ use tempfile::TempDir;
 
 /// The prefix of entries that are not complete yet.
 const NEW: &str = "new-";
+/// The number of random characters at the end of their names.
+const RANDOM_LENGTH: usize = 6;
 /// Advice if the cache cannot be written.
 const ADVICE: &str = "free some space, or name another cache with TRIBUNAL_CACHE";
 
@@ -80,7 +82,13 @@ impl CacheAddition {
                 let Some(begun) = begun.strip_prefix(NEW) else {
                     continue;
                 };
-                let other = begun.split('.').next().unwrap_or(begun);
+                // The cache may be a directory in which the user has files, too.
+                let parts = begun.rsplit_once('.');
+                let Some((other, _)) = parts.filter(|(other, random)| {
+                    random.len() == RANDOM_LENGTH && lock_of(other).exists()
+                }) else {
+                    continue;
+                };
                 let is_made = File::open(lock_of(other)).is_ok_and(|its| its.try_lock().is_err());
                 if other == name || !is_made {
                     fs::remove_dir_all(entry.path())?;
@@ -89,6 +97,9 @@ impl CacheAddition {
             let prefix = format!("{NEW}{name}.");
             let new = tempfile::Builder::new()
                 .prefix(&prefix)
+                .rand_bytes(RANDOM_LENGTH)
+                // The memory of a snapshot has the secrets of its plan.
+                .permissions(fs::Permissions::from_mode(0o700))
                 .tempdir_in(directory)?;
             Ok(Self { new, _lock: lock })
         };
@@ -164,6 +175,21 @@ fn hex(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[test]
+    fn only_incomplete_entries_of_killed_processes_are_removed() {
+        let cache = tempfile::tempdir().unwrap();
+        let names = ["new-killed.a1B2c3", "new-images", "new-images.backup"];
+        for name in names {
+            fs::create_dir(cache.path().join(name)).unwrap();
+        }
+        fs::write(cache.path().join("killed.lock"), "").unwrap();
+        CacheAddition::begin(cache.path(), "name").unwrap();
+        assert_eq!(
+            names.map(|name| cache.path().join(name).exists()),
+            [false, true, true]
+        );
+    }
 
     #[test]
     fn one_at_a_time_makes_an_addition_and_no_lock_is_left() {

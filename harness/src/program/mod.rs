@@ -9,6 +9,7 @@
 //! | `name_service` | keeps name lookups of a static program inside it |
 //! | `pages` | asks for large memory pages |
 //! | `scratch` | temporary directories outside of runs |
+//! | `secrets` | keeps credentials out of files and output |
 //! | `child` | kills a child process when this one ends |
 //! | `held_calls` | holds system calls of other processes until they are answered |
 
@@ -28,6 +29,7 @@ pub(crate) mod held_calls;
 pub(crate) mod name_service;
 pub(crate) mod pages;
 pub(crate) mod scratch;
+pub(crate) mod secrets;
 
 /// A runtime on the thread that blocks on it.
 pub(crate) fn runtime() -> anyhow::Result<Runtime> {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::Uid;
@@ -11,6 +11,7 @@ use tempfile::TempDir;
 const PREFIX: &str = "tribunal-";
 /// This file in each directory is locked while the directory is in use.
 const LOCK: &str = "in-use";
+const FILES: &str = "files";
 
 /// A directory that is removed when this is dropped. If the process is killed before, the next
 /// process that makes such a directory removes it.
@@ -30,10 +31,16 @@ impl ScratchDirectory {
         sweep(place);
         loop {
             let prefix = format!("{PREFIX}{purpose}-");
-            let folder = tempfile::Builder::new().prefix(&prefix).tempdir_in(place)?;
+            // The work of an emulated machine may have secrets.
+            let private = fs::Permissions::from_mode(0o700);
+            let mut builder = tempfile::Builder::new();
+            let folder = builder
+                .prefix(&prefix)
+                .permissions(private)
+                .tempdir_in(place)?;
             let lock = File::create(folder.path().join(LOCK))?;
             lock.lock()?;
-            let path = folder.path().join("files");
+            let path = folder.path().join(FILES);
             // Another process may have removed the directory before it was locked.
             match fs::create_dir(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -65,6 +72,7 @@ fn sweep(place: &Path) {
         let is_scratch = entry.file_name().to_string_lossy().starts_with(PREFIX);
         let owner = entry.metadata().map(|it| it.uid());
         if is_scratch
+            && has_only_own_entries(&entry.path())
             && owner.is_ok_and(|owner| owner == Uid::effective().as_raw())
             && let Ok(lock) = File::open(entry.path().join(LOCK))
             && lock.try_lock().is_ok()
@@ -72,6 +80,12 @@ fn sweep(place: &Path) {
             let _gone = fs::remove_dir_all(entry.path());
         }
     }
+}
+
+/// A directory of the user may have a similar name.
+fn has_only_own_entries(folder: &Path) -> bool {
+    let is_own = |entry: fs::DirEntry| entry.file_name() == LOCK || entry.file_name() == FILES;
+    fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_own)))
 }
 
 #[cfg(test)]
@@ -92,8 +106,10 @@ mod tests {
         let logs = kept.path().to_owned();
         kept.keep();
         let (killed, other) = (left("tribunal-test-1"), left("other"));
+        let notes = left("tribunal-mine").join("notes");
+        fs::write(&notes, "").unwrap();
         let last = begin();
-        assert!(!killed.exists());
+        assert!(!killed.exists() && notes.exists());
         assert!(
             [&other, &logs, used.path(), last.path()]
                 .iter()

@@ -17,7 +17,7 @@ use terminal_size::Width;
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
 
-use super::lock;
+use super::{lock, secrets};
 
 /// Prints a line of results to standard output.
 macro_rules! say {
@@ -45,6 +45,11 @@ static RESULTS: Mutex<Option<Errno>> = Mutex::new(None);
 static REMARKS: Mutex<()> = Mutex::new(());
 
 pub(crate) fn results(text: Arguments<'_>) {
+    unmasked_results(format_args!("{}", secrets::mask(&text.to_string())));
+}
+
+/// Prints results that another program parses, and whose secrets were removed field by field.
+pub(crate) fn unmasked_results(text: Arguments<'_>) {
     let choice = AutoStream::choice(&io::stdout());
     let text = fit_width(apply_colour(text, choice), &io::stdout());
     let mut lost = lock(&RESULTS);
@@ -55,6 +60,7 @@ pub(crate) fn results(text: Arguments<'_>) {
 
 /// Prints a remark; errors are ignored.
 pub(crate) fn remark(text: Arguments<'_>) {
+    let text = secrets::mask(&text.to_string());
     let choice = AutoStream::choice(&io::stderr());
     let text = fit_width(
         apply_colour(format_args!("{text}\n"), choice),

@@ -4,6 +4,8 @@
 //! not be able to execute a command.
 
 use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_nemesis::field::HealDebt;
 
 use super::cluster::{is_running, started};
-use crate::program::cache;
+use crate::program::{cache, secrets};
 
 /// A node that a run broke and has not healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +25,9 @@ pub struct BrokenNode {
     pub node: String,
     /// The command that heals it.
     pub heal: Vec<String>,
+    /// The same without secrets, which a later process would not recognise.
+    #[serde(default)]
+    masked_heal: Option<Vec<String>>,
     #[serde(skip)]
     note: PathBuf,
 }
@@ -41,10 +46,16 @@ pub(super) fn note(debt: &HealDebt, heal: Vec<String>, is_owed: bool) -> Result<
                 controller: pid,
                 started: started(pid).unwrap_or_default(),
                 node: debt.node.to_string(),
+                masked_heal: Some(secrets::mask_arguments(&heal)),
                 heal,
                 note: note.clone(),
             };
-            fs::write(&note, serde_json::to_string(&broken).unwrap_or_default())
+            // The command may have a password.
+            let mut options = fs::File::options();
+            let file = options.write(true).create(true).truncate(true).mode(0o600);
+            let text = serde_json::to_string(&broken).unwrap_or_default();
+            file.open(&note)
+                .and_then(|mut file| file.write_all(text.as_bytes()))
         }
         false => fs::remove_file(&note),
     };
@@ -86,6 +97,7 @@ impl BrokenNode {
     /// # Errors
     /// What failed, with the command to type by hand.
     pub fn heal(&self) -> Result<(), String> {
+        secrets::learn(&serde_json::json!(self.heal));
         let (program, words) = self.heal.split_first().ok_or("there is no command")?;
         let output = Command::new(program)
             .args(words)
@@ -108,7 +120,7 @@ impl std::fmt::Display for BrokenNode {
             f,
             "the broken node {}, healed by `{}`",
             self.node,
-            self.heal.join(" ")
+            secrets::mask_arguments(self.masked_heal.as_ref().unwrap_or(&self.heal)).join(" ")
         )
     }
 }

@@ -15,6 +15,7 @@ use tribunal_targets::Target;
 use super::context::RunContext;
 use super::node_names;
 use crate::judge::NOTHING_WRONG;
+use crate::program::secrets;
 use crate::suite::plan::Plan;
 use crate::{record, suite};
 
@@ -29,6 +30,7 @@ const TESTED: &str = "tested system";
 /// Makes the directory of a run, with its plan and `run.json`.
 pub(super) fn create(plan: &Plan, context: &RunContext) -> anyhow::Result<(RunDir, RunInfo)> {
     let (dir, started) = make(&context.out, plan)?;
+    secrets::add_public(&context.out.display().to_string());
     let info = describe(plan, context, started, &dir);
     let yaml = suite::plan_to_yaml(plan).context("cannot put the plan into YAML")?;
     dir.write(&dir.plan(), yaml.as_bytes())
@@ -105,8 +107,8 @@ fn describe(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) ->
         time_ms: u64::try_from(plan.time.0.as_millis()).ok(),
         rate: Some(plan.rate),
         started,
-        command: context.command.clone(),
-        reproduce: context.reproduce.clone(),
+        command: secrets::mask_arguments(&context.command),
+        reproduce: secrets::mask(&context.reproduce),
         version: version(),
         machine: machine_facts(plan),
         directory: dir.path().display().to_string(),
@@ -194,12 +196,21 @@ pub(super) fn link_latest(dir: &RunDir) {
     let (Some(suite), Some(name)) = (dir.path().parent(), dir.path().file_name()) else {
         return;
     };
+    let latest = suite.join(LATEST);
+    if latest.symlink_metadata().is_ok() && !is_own_link(&latest) {
+        tracing::warn!("{} is not a link to a run, and is kept", latest.display());
+        return;
+    }
     let fresh = suite.join(format!(".latest-{}", std::process::id()));
-    let linked = std::os::unix::fs::symlink(name, &fresh)
-        .and_then(|()| fs::rename(&fresh, suite.join(LATEST)));
+    let linked = std::os::unix::fs::symlink(name, &fresh).and_then(|()| fs::rename(&fresh, latest));
     if let Err(e) = linked {
         tracing::warn!("cannot link latest: {e}");
     }
+}
+
+/// Whether the path is a link as [`link_latest`] makes them: to a name in the same folder.
+fn is_own_link(path: &Path) -> bool {
+    fs::read_link(path).is_ok_and(|target| target.file_name() == Some(target.as_os_str()))
 }
 
 /// Points `latest` to the last remaining run of a suite, or removes the empty folder.
@@ -208,12 +219,40 @@ pub(crate) fn tidy(suite: &Path) {
     if latest.exists() {
         return;
     }
-    // What cannot be removed is merely kept.
-    let _kept = fs::remove_file(latest);
+    if is_own_link(&latest) {
+        // What cannot be removed is merely kept.
+        let _kept = fs::remove_file(latest);
+    }
     let entries = fs::read_dir(suite).into_iter().flatten().flatten();
     // Names begin with the time.
-    match entries.map(|entry| entry.path()).max() {
+    let paths = entries.map(|entry| entry.path());
+    match paths.filter(|path| RunDir::at(path).info().is_file()).max() {
         Some(run) => link_latest(&RunDir::at(run)),
         None => drop(fs::remove_dir(suite)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_link_to_a_run_is_replaced_or_removed() {
+        let suite = tempfile::tempdir().unwrap();
+        let (suite, latest) = (suite.path(), suite.path().join(LATEST));
+        let run = RunDir::at(suite.join("2026"));
+        fs::create_dir(run.path()).unwrap();
+        fs::write(run.info(), "").unwrap();
+        fs::write(&latest, "mine").unwrap();
+        link_latest(&run);
+        assert_eq!(fs::read_to_string(&latest).unwrap(), "mine");
+
+        fs::rename(&latest, suite.join("notes")).unwrap();
+        for (target, expected) in [("/unmounted/run", "/unmounted/run"), ("2025", "2026")] {
+            std::os::unix::fs::symlink(target, &latest).unwrap();
+            tidy(suite);
+            assert_eq!(fs::read_link(&latest).unwrap(), Path::new(expected));
+            fs::remove_file(&latest).unwrap();
+        }
     }
 }

@@ -26,8 +26,9 @@ use super::monitor::{self, FailFastMonitor, NodeMonitors};
 use super::recorder::{OperationTotals, Recorder};
 use super::stage::{RunningSystem, Stage, unless_stopped, wait_ready};
 use super::status::StatusDisplay;
-use super::{debts, deterministic, logging};
+use super::{debts, deterministic, logging, redact};
 use crate::judge::{self, ExecutionOutcome, FrozenRun, LiveCheckProcess};
+use crate::program::secrets;
 use crate::record;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
@@ -115,7 +116,8 @@ pub(super) async fn record_run(
     problems.extend(debts::heal_own());
     let error = played.err().map(|e| format!("{e:#}"));
     let causes: Vec<String> = error.into_iter().chain(problems).collect();
-    let error = (!causes.is_empty()).then(|| causes.join("; "));
+    redact::output_files(run.dir);
+    let error = (!causes.is_empty()).then(|| secrets::mask(&causes.join("; ")));
     if let Some(error) = &error {
         tracing::error!("{error}");
     }

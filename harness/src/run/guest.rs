@@ -14,7 +14,7 @@ use tribunal_results::run::RunDir;
 
 use super::context::{ActiveRun, PhaseTimer, RunContext, RunHooks};
 use super::deterministic::interleavings::InterleavingProcess;
-use super::deterministic::{ENDING, GuestReport, LOOKUPS, has_programs};
+use super::deterministic::{ENDING, GuestReport, LOOKUPS, has_programs, take_variables};
 use super::execute::record_run;
 use super::leftovers::LeftoverRegister;
 use super::logging;
@@ -80,7 +80,7 @@ fn read_plan(suite: &SuiteSource) -> anyhow::Result<Plan> {
 fn plan_of(work: &GuestWork) -> anyhow::Result<Plan> {
     read_plan(&SuiteSource::Text {
         name: "plan".into(),
-        yaml: work.plan.clone(),
+        yaml: take_variables(&work.plan)?.to_owned(),
     })
 }
 

@@ -9,10 +9,12 @@
 //! So if the file exists and the controller is gone, the run was killed: [`find`] reads the file,
 //! and [`undo`] performs its actions, the last first. An action does nothing if its thing is
 //! already gone. The actions are a closed list ([`CleanupAction`]), so that a run directory from
-//! elsewhere cannot execute a command.
+//! elsewhere cannot execute a command. A copy of a list undoes nothing: its paths and processes
+//! belong to another run, perhaps of another machine.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -53,6 +55,13 @@ pub struct Leftover {
 struct ControllerProcess {
     controller: u32,
     started: u64,
+    /// The inode of the run directory, which tells the original list from a copy.
+    #[serde(default)]
+    inode: Option<u64>,
+}
+
+fn inode(directory: &Path) -> Option<u64> {
+    fs::metadata(directory).ok().map(|metadata| metadata.ino())
 }
 
 /// The list of an active run. The run directory is locked until this is dropped.
@@ -72,6 +81,7 @@ impl LeftoverRegister {
         let controller = ControllerProcess {
             controller: pid,
             started: started(pid).unwrap_or_default(),
+            inode: inode(dir.path()),
         };
         write_line(&path, &controller)?;
         Ok(Self {
@@ -178,6 +188,13 @@ fn read_killed(file: &Path) -> Option<KilledRun> {
     if controller.is_some_and(|of| is_running(of.controller, of.started)) {
         return None;
     }
+    // Any other file of this name is the user's. A list is empty until its first line is written.
+    if controller.is_none() && !(text.is_empty() && file.with_file_name("run.json").exists()) {
+        return None;
+    }
+    let recorded = controller.and_then(|controller| controller.inode);
+    let is_original = recorded.is_some() && recorded == file.parent().and_then(inode);
+    let lines = lines.filter(|_| is_original);
     // Skips lines of other versions, and a last line that is incomplete.
     let left = lines.filter_map(|line| serde_json::from_str(line).ok());
     Some(KilledRun {
@@ -298,6 +315,7 @@ mod tests {
         let gone = ControllerProcess {
             controller: u32::MAX,
             started: 1,
+            inode: inode(dir.path()),
         };
         let mut text = serde_json::to_string(&gone).unwrap();
         for each in left {
@@ -366,6 +384,25 @@ mod tests {
             "{problems:?}"
         );
         assert_eq!(find(out.path()).runs.len(), 1);
+    }
+
+    #[test]
+    fn a_copied_list_and_a_file_of_the_user_remove_nothing() {
+        let (out, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let precious = out.path().join("precious");
+        fs::write(&precious, "").unwrap();
+        let original = run(elsewhere.path(), "one");
+        killed_run(&original, &[file(precious.clone())]);
+        let copy = run(out.path(), "copy").path().join(FILE);
+        fs::copy(original.path().join(FILE), copy).unwrap();
+        let notes = run(out.path(), "recipes").path().join(FILE);
+        fs::write(&notes, "soup").unwrap();
+        let found = LeftoverScan {
+            runs: find(out.path()).runs,
+            ..LeftoverScan::default()
+        };
+        assert_eq!(undo(&found), Vec::<String>::new());
+        assert!(precious.exists() && notes.exists());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::program::lock;
+use crate::program::{lock, secrets};
 
 static FILE: Mutex<Option<File>> = Mutex::new(None);
 
@@ -59,7 +59,11 @@ impl<'a> MakeWriter<'a> for FileLogger {
 impl Write for FileLogger {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match lock(&FILE).as_mut() {
-            Some(file) => file.write(bytes),
+            Some(file) => {
+                // The subscriber writes each event by one call.
+                let text = secrets::mask(&String::from_utf8_lossy(bytes));
+                file.write_all(text.as_bytes()).map(|()| bytes.len())
+            }
             None => Ok(bytes.len()),
         }
     }

@@ -19,6 +19,7 @@
 //! | `load`, [`drive`] | clients and generators; invokes operations and records how they end |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
 //! | [`recorder`] | timestamps events and writes the history |
+//! | `redact` | removes secrets from events, and from the output of nodes and clients |
 //! | [`messages`] | the journal of messages between nodes |
 //! | `monitor` | status and logs of nodes; pauses them at the first anomaly |
 //! | [`stalls`] | notices when this machine, not the system, is slow |
@@ -47,6 +48,7 @@ pub mod messages;
 mod monitor;
 mod network;
 pub mod recorder;
+mod redact;
 mod stage;
 pub mod stalls;
 mod standstill;

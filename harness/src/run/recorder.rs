@@ -22,7 +22,7 @@ use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
 };
 
-use super::standstill;
+use super::{redact, standstill};
 use crate::program::clock::RunClock;
 use crate::program::lock;
 
@@ -138,7 +138,8 @@ impl Recorder {
 
     /// Records an event, and returns its time. After an [`error`](Self::error), events are dropped:
     /// no thread would empty the buffer.
-    pub fn record(&self, process: Process, node: Option<NodeId>, body: EventBody) -> Nanos {
+    pub fn record(&self, process: Process, node: Option<NodeId>, mut body: EventBody) -> Nanos {
+        redact::event(&mut body);
         self.count(&body);
         let mut state = lock(&self.shared.state);
         while state.journal.pending_bytes() > PENDING_BYTES_MAX && state.error.is_none() {

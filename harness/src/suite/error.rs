@@ -7,6 +7,7 @@ use annotate_snippets::{AnnotationKind, Element, Group, Level, Origin, Renderer,
 use tribunal_results::options::OptionError;
 
 use super::locate::{DuplicateKey, EntryPart, SpanIndex, ValuePath};
+use crate::program::secrets;
 
 const PROBLEMS_LISTED_MAX: usize = 10;
 
@@ -257,10 +258,16 @@ impl SuiteError {
         Self::of(file, text, findings)
     }
 
-    fn of(file: &str, text: &str, findings: Vec<LocatedProblem>) -> Self {
+    fn of(file: &str, text: &str, mut findings: Vec<LocatedProblem>) -> Self {
+        let text = secrets::mask_source(text);
+        for finding in &mut findings {
+            for message in finding.help.iter_mut().chain([&mut finding.title]) {
+                *message = secrets::mask(message);
+            }
+        }
         Self {
             file: file.to_owned(),
-            text: text.to_owned(),
+            text,
             findings,
             nothing_selected: false,
         }

@@ -10,13 +10,16 @@ use serde_json::{Value as Json, json};
 use tribunal_results::options::forms::{As, FileNameFormat};
 use tribunal_results::options::{self, HumanDuration};
 use tribunal_results::template;
+use tribunal_targets::System;
+use tribunal_targets::custom::compose;
 
 use super::catalogue::Catalogue;
 use super::document::{Document, mapping};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems, nearest};
 use super::naming::{self, PlanNamer};
 use super::plan::Plan;
-use super::{expand, resolve};
+use super::{environment, expand, resolve};
+use crate::program::secrets;
 
 /// Options of the command line that replace those of the suite.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -72,7 +75,7 @@ pub fn load(
     catalogue: &Catalogue,
     overrides: &Overrides,
 ) -> Result<Vec<Plan>, SuiteError> {
-    read(source, catalogue, overrides, false)
+    read(source, catalogue, overrides, ReadPurpose::Run)
 }
 
 /// Reads the plan of a recorded run. Nothing is checked that only matters before a run: its
@@ -81,24 +84,63 @@ pub fn load(
 /// # Errors
 /// If the file is not a plan.
 pub fn load_recorded(plan: &Path) -> Result<Option<Plan>, SuiteError> {
+    read_recorded(plan, ReadPurpose::Inspect)
+}
+
+/// Like [`load_recorded`], but fails unless every variable of the plan has a value.
+pub(crate) fn load_recorded_to_run(plan: &Path) -> Result<Option<Plan>, SuiteError> {
+    read_recorded(plan, ReadPurpose::Replay)
+}
+
+fn read_recorded(plan: &Path, purpose: ReadPurpose) -> Result<Option<Plan>, SuiteError> {
     let source = SuiteSource::File(plan.into());
-    let plans = read(&source, &Catalogue::built_in(), &Overrides::default(), true)?;
+    let plans = read(
+        &source,
+        &Catalogue::built_in(),
+        &Overrides::default(),
+        purpose,
+    )?;
     Ok(plans.into_iter().next())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadPurpose {
+    Run,
+    Replay,
+    /// To judge or show a recorded run, which needs neither its programs nor its secrets.
+    Inspect,
 }
 
 fn read(
     source: &SuiteSource,
     catalogue: &Catalogue,
     overrides: &Overrides,
-    is_over: bool,
+    purpose: ReadPurpose,
 ) -> Result<Vec<Plan>, SuiteError> {
     overrides
         .check()
         .map_err(|problem| SuiteError::whole("command line", problem.title, "see --help"))?;
     let text = source.read()?;
-    let mut document = Document::parse(&text.file, &text.yaml)?;
-    if let Some(dir) = &text.dir {
-        fill_in(&mut document.root, dir);
+    let mut document = text.parse()?;
+    for file in environment::sources(&text.yaml) {
+        let original = file
+            .is_file()
+            .then(|| SuiteSource::File(file.clone()).read());
+        let original = original.and_then(|text| text.ok()?.parse().ok());
+        environment::recover(&text.yaml, &file, original.map(|document| document.root));
+    }
+    let file = match source {
+        SuiteSource::File(path) => std::path::absolute(path).ok(),
+        _ => None,
+    };
+    let unresolved = environment::expand(&mut document.root, file.as_deref());
+    let mut unset = SuiteProblems::default();
+    unresolved
+        .problems
+        .into_iter()
+        .for_each(|it| unset.push(it));
+    if purpose != ReadPurpose::Inspect && !unset.is_empty() {
+        return Err(document.error(unset));
     }
     let mut problems = SuiteProblems::default();
     let read = plans(
@@ -106,13 +148,19 @@ fn read(
         &text.stem,
         catalogue,
         overrides,
-        is_over,
+        purpose != ReadPurpose::Run,
         &mut problems,
     );
     let mut plans = read.unwrap_or_else(|problem| {
         problems.push(problem);
         Vec::new()
     });
+    plans.iter().for_each(learn_compose_secrets);
+    // The target's options choose checkers, so a run is not judged with options that do not parse.
+    let is_unusable = |plan: &Plan| matches!(plan.ask(System::new), Some(Err(_)));
+    if unresolved.has_user_variable && (!problems.is_empty() || plans.iter().any(is_unusable)) {
+        return Err(document.error(unset));
+    }
     if !problems.is_empty() {
         return Err(document.error(problems));
     }
@@ -125,6 +173,15 @@ fn read(
         }
     }
     Ok(plans)
+}
+
+/// A Compose file has environments and commands that the suite does not show.
+fn learn_compose_secrets(plan: &Plan) {
+    if plan.target.target == "compose"
+        && let Ok(options) = compose::as_options(&plan.target.options)
+    {
+        secrets::learn(&options);
+    }
 }
 
 /// The whole of a suite's file.
@@ -303,6 +360,17 @@ struct SuiteText {
     yaml: String,
     /// The folder of the file, for `{{suite.dir}}`.
     dir: Option<PathBuf>,
+}
+
+impl SuiteText {
+    fn parse(&self) -> Result<Document, SuiteError> {
+        let mut document = Document::parse(&self.file, &self.yaml)?;
+        if let Some(dir) = &self.dir {
+            secrets::add_public(&dir.display().to_string());
+            fill_in(&mut document.root, dir);
+        }
+        Ok(document)
+    }
 }
 
 impl SuiteSource {

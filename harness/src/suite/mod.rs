@@ -22,6 +22,7 @@
 //! |---|---|
 //! | `load` | reads a suite from a file, or a built-in one |
 //! | `document`, `locate` | text → JSON, and the place of each value |
+//! | `environment` | `{{env.NAME}}`, and the secrets of stored plans |
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked |
 //! | `naming`, [`seed`] | names, selection and seeds |
@@ -36,6 +37,7 @@
 
 pub mod catalogue;
 mod document;
+mod environment;
 mod error;
 mod expand;
 pub mod known;
@@ -55,6 +57,7 @@ mod write;
 pub use self::catalogue::Catalogue;
 pub use self::error::SuiteError;
 pub(crate) use self::error::nearest;
+pub(crate) use self::load::load_recorded_to_run;
 pub use self::load::{BuiltInSuite, Overrides, SuiteSource, built_in, load, load_recorded};
 pub(crate) use self::naming::selected;
 pub use self::schema::schema;

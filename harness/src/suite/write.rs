@@ -6,7 +6,9 @@ use serde::Serialize;
 use serde_json::Value as Json;
 use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepAction};
 
+use super::environment;
 use super::plan::Plan;
+use crate::program::secrets;
 
 #[derive(Serialize)]
 struct SingleRunSuite<'a> {
@@ -14,11 +16,13 @@ struct SingleRunSuite<'a> {
     runs: [Plan; 1],
 }
 
-/// Renders a plan as a suite with one run and every choice made, as in `plan.yaml`.
+/// Renders a plan as a suite with one run and every choice made, as in `plan.yaml`. Secrets are
+/// written as references to environment variables.
 ///
 /// # Errors
 /// If YAML cannot express an option.
 pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
+    let plan = &with_references(plan.clone());
     let run = Plan {
         nemesis: NemesisPlan {
             schedule: Vec::new(),
@@ -35,9 +39,35 @@ pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
         let steps = steps(&plan.nemesis.schedule, "    ");
         yaml = yaml.replacen("\n  nemesis:\n", &format!("\n  nemesis:\n{steps}"), 1);
     }
+    let sources = environment::source_comments(&yaml);
     Ok(format!(
-        "# One run with every choice made: `tribunal run` with this file repeats it.\n{yaml}"
+        "# One run with every choice made: `tribunal run` with this file repeats it.\n{sources}{yaml}"
     ))
+}
+
+fn with_references(mut plan: Plan) -> Plan {
+    secrets::conceal(&mut plan.target.options);
+    for (key, value) in plan.workload.options.as_object_mut().into_iter().flatten() {
+        if secrets::is_secret_name(key) {
+            let mut option = serde_json::json!({ key: value });
+            secrets::conceal(&mut option);
+            *value = option[key].take();
+        }
+    }
+    let forks = plan.deterministic.iter_mut().flat_map(|it| &mut it.forks);
+    let later = forks.filter_map(|fork| fork.nemesis.as_mut());
+    for nemesis in later.chain([&mut plan.nemesis]) {
+        for fault in &mut nemesis.faults {
+            secrets::conceal(&mut fault.options);
+        }
+        for step in &mut nemesis.schedule {
+            secrets::conceal(match &mut step.act {
+                StepAction::Drawn(fault) => &mut fault.options,
+                StepAction::Given { injection } => &mut injection.detail,
+            });
+        }
+    }
+    plan
 }
 
 /// Words that YAML does not read as text.

@@ -190,6 +190,10 @@ pub(super) fn command(
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
         }
+        // Before a restart, the node may have linked it to a file outside of the run.
+        if path.is_symlink() {
+            std::fs::remove_file(path)?;
+        }
         std::fs::write(path, content)?;
     }
     let (stdout, stderr, mark) = logs.open()?;

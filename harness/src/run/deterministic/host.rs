@@ -13,9 +13,10 @@ use tribunal_results::Nanos;
 use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir, RunInfo};
 
 use super::programs::{GuestPrograms, add_named, list};
-use super::{ENDING, GuestReport, has_programs};
+use super::{ENDING, GuestReport, has_programs, with_variables};
 use crate::judge::ExecutionOutcome;
 use crate::program::clock::nanos;
+use crate::program::secrets;
 use crate::run::context::{ActiveRun, PhaseTimer};
 use crate::run::stage::{Recording, unless_stopped};
 use crate::run::status::StatusDisplay;
@@ -44,12 +45,13 @@ pub(in crate::run) async fn run(
     info: &mut RunInfo,
 ) -> ExecutionOutcome {
     let mut done = try_run(run, phases, info).await;
+    secrets::mask_files(&run.dir.path().join(CONSOLE));
     let interrupted = *run.context.stop.borrow();
     if done.is_err() && interrupted && !run.dir.history().exists() {
         done = record_nothing(run.plan, run.dir).await;
     }
     done.unwrap_or_else(|error| ExecutionOutcome {
-        error: Some(format!("{error:#}")),
+        error: Some(secrets::mask(&format!("{error:#}"))),
         interrupted,
         frozen: None,
     })
@@ -213,7 +215,7 @@ impl PreparedMachine {
             seed: START_SEED,
             until: Nanos::MAX,
             part: RunPart::START,
-            plan: suite::plan_to_yaml(&shared)?,
+            plan: with_variables(suite::plan_to_yaml(&shared)?),
         };
         let said = |line: &str| match line.strip_prefix(&shared.name) {
             Some(rest) => status.relay(&format!("{}{rest}", plan.name)),
@@ -252,11 +254,11 @@ impl PreparedMachine {
             seed: plan.seed,
             until,
             part,
-            plan: yaml,
+            plan: with_variables(yaml),
         };
         for (nth, fork) in forks.iter().enumerate() {
             if nth == 0 {
-                work.plan = suite::plan_to_yaml(&without_forks(plan))?;
+                work.plan = with_variables(suite::plan_to_yaml(&without_forks(plan))?);
             }
             let before = GuestWork {
                 until: nanos(fork.at.0),

@@ -15,6 +15,8 @@ mod host;
 pub(super) mod interleavings;
 mod programs;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::again::{
@@ -24,6 +26,7 @@ pub(crate) use self::host::look;
 pub(super) use self::host::run;
 pub(crate) use self::interleavings::hold_up;
 use crate::judge::ExecutionOutcome;
+use crate::program::secrets;
 use crate::suite::plan::Plan;
 
 /// The file in which the machine reports how the run ended, for the host.
@@ -41,4 +44,28 @@ pub(super) struct GuestReport {
 /// Whether the nodes are other programs than this one.
 pub(super) fn has_programs(plan: &Plan) -> bool {
     plan.ask(|target, _| target.reference().is_none()) != Some(false)
+}
+
+/// Begins the line that carries the variables of a plan into the machine, which has no environment.
+const VARIABLES_LINE: &str = "# variables: ";
+
+/// Adds the values of its variables to a stored plan. The result must not reach a run directory.
+fn with_variables(yaml: String) -> String {
+    let variables = secrets::variables_of(&yaml);
+    if variables.is_empty() {
+        return yaml;
+    }
+    format!("{VARIABLES_LINE}{}\n{yaml}", serde_json::json!(variables))
+}
+
+/// Defines the variables that [`with_variables`] added, and returns the stored plan.
+pub(super) fn take_variables(text: &str) -> anyhow::Result<&str> {
+    let line = text.strip_prefix(VARIABLES_LINE);
+    let Some((variables, yaml)) = line.and_then(|rest| rest.split_once('\n')) else {
+        return Ok(text);
+    };
+    for (name, value) in serde_json::from_str::<BTreeMap<String, String>>(variables)? {
+        secrets::define(&name, &value);
+    }
+    Ok(yaml)
 }

@@ -15,6 +15,7 @@ use tribunal_results::run::RunDir;
 use super::{ENDING, GuestReport, LOOKUPS};
 use crate::program::child::die_with_parent;
 use crate::program::scratch::ScratchDirectory;
+use crate::program::secrets;
 use crate::run::context::{ActiveRun, RunContext};
 use crate::suite;
 use crate::suite::plan::{MachinePlan, Plan};
@@ -158,7 +159,8 @@ async fn run_trial(
     let scratch = ScratchDirectory::new("trial")?;
     let folder = scratch.path().canonicalize()?;
     let (suite, directory) = (folder.join("suite.yaml"), folder.join("run"));
-    fs::write(&suite, suite::plan_to_yaml(&trial)?)?;
+    let yaml = suite::plan_to_yaml(&trial)?;
+    fs::write(&suite, &yaml)?;
     fs::create_dir(&directory)?;
     let mut command = Command::new(plan.parts.program()?);
     command
@@ -168,6 +170,7 @@ async fn run_trial(
         .arg(&suite)
         .env_clear()
         .envs(&place.variables)
+        .envs(secrets::variables_of(&yaml))
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())

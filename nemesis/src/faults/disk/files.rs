@@ -131,6 +131,12 @@ pub fn empty(dir: &Path) -> Result<(), String> {
 pub fn chosen(dir: &Path, name: Option<String>) -> Result<PathBuf, String> {
     if let Some(name) = name {
         let path = dir.join(&name);
+        let mut below = path.ancestors().take_while(|above| *above != dir);
+        if is_inside(&name) && below.any(Path::is_symlink) {
+            return Err(format!(
+                "{name} is behind a link, which faults do not follow"
+            ));
+        }
         return if is_inside(&name) && path.is_file() {
             Ok(path)
         } else {

@@ -67,9 +67,14 @@ impl AffectedNode {
         self.processes.pid(&self.name)
     }
 
-    /// The node's data directory.
+    /// The node's data directory. Fails if the node replaced it with a link, since a fault must not
+    /// damage files outside of the run.
     pub fn data(&self) -> Result<PathBuf, String> {
-        self.processes.data(&self.name)
+        let data = self.processes.data(&self.name)?;
+        if data.is_symlink() {
+            return Err("its data directory is a link, which faults do not follow".into());
+        }
+        Ok(data)
     }
 
     /// The node's disk, if the node was started with the layer for disk faults.

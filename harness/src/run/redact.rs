@@ -1,0 +1,51 @@
+//! Removes secrets from the record of a run, before it is judged.
+
+use tribunal_results::operation::test_command::TestCommand;
+use tribunal_results::run::RunDir;
+use tribunal_results::{Answer, EventBody, Outcome};
+
+use crate::program::secrets;
+use crate::record;
+
+/// Masks the texts for people in an event. The values that checkers judge stay as they are.
+pub(super) fn event(body: &mut EventBody) {
+    let mask = |text: &mut String| *text = secrets::mask(text);
+    match body {
+        EventBody::Complete(_, Outcome::Fail(reason) | Outcome::Info(reason)) => {
+            mask(&mut reason.text);
+            // Checkers compare codes, but an adapter may put a whole message there.
+            if !reason
+                .code
+                .chars()
+                .all(|c| c.is_ascii_lowercase() || c == '-')
+            {
+                mask(&mut reason.code);
+            }
+        }
+        EventBody::Complete(operation, Outcome::Ok(Answer::Custom(output)))
+            if TestCommand::of(operation).is_some() =>
+        {
+            secrets::mask_json(output);
+        }
+        EventBody::Fault(event) => {
+            mask(&mut event.what);
+            event.skipped.iter_mut().for_each(mask);
+            secrets::mask_json(&mut event.proof);
+            // `replay` repeats the injection, so it needs references instead of masks.
+            if let Some(detail) = event.injection.get_mut("detail") {
+                secrets::conceal(detail);
+            }
+        }
+        EventBody::Node(event) => mask(&mut event.detail),
+        EventBody::Invoke(_)
+        | EventBody::Complete(..)
+        | EventBody::Machine(_)
+        | EventBody::Leader(_) => {}
+    }
+}
+
+/// Masks the files of nodes and clients, which must have stopped.
+pub(super) fn output_files(dir: &RunDir) {
+    secrets::mask_files(&dir.nodes());
+    secrets::mask_files(&record::clients(dir));
+}

@@ -1,0 +1,227 @@
+//! No command prints or stores a secret, and stored plans still run.
+
+use std::fs;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::common::text_of;
+
+/// Every secret has these letters, which no encoding changes.
+const PLANTED: &str = "Pl4nted";
+const FROM_ENVIRONMENT: &str = "Pl4nted-env \"q\"/ü@";
+
+const SUITE: &str = r#"
+suite: leaky
+runs:
+  - target:
+      type: command
+      options:
+        command: [python3, PROGRAM, node, --password, Pl4nted-flag, "--api-key=Pl4nted key",
+                  "postgres://app:Pl4nted%40u/r@l@db/app?sslpassword=Pl4nted-query",
+                  "host=db password='Pl4nted quoted'", "Authorization: Bearer Pl4nted-header",
+                  --id, "1", --db-pass, "1"]
+        env: { DB_PASSWORD: "Pl4nted-p@ss'#:" }
+        files: { node.conf: "requirepass Pl4nted-file\n" }
+        ready: { log: serving }
+        client:
+          adapter: [python3, PROGRAM, adapter]
+          env: { DB_PASSWORD: "{{env.LOGIN}}" }
+          operations: [read, write]
+    workload: register
+    nemesis:
+      schedule:
+        - at: 1ms
+          hold: 10ms
+          type: command
+          inject: [sh, -c, 'PGPASSWORD=Pl4nted-inject printenv PGPASSWORD']
+          heal: [echo, --token, "{{env.LOGIN}}"]
+    nodes: 1
+    clients: 2
+    rate: 50
+    time: 2s
+    timeout: 30s
+    ready: 60s
+    recovery: 60s
+"#;
+
+/// A folder with a suite, in which commands run and leave all their files.
+struct Project {
+    folder: tempfile::TempDir,
+}
+
+impl Project {
+    fn new(suite: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let program = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/systems/indiscreet.py");
+        fs::write(
+            folder.path().join("suite.yaml"),
+            suite.replace("PROGRAM", program),
+        )
+        .unwrap();
+        Self { folder }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Runs a command, which must end with one of `codes` and print no secret.
+    #[track_caller]
+    fn run_with(&self, variables: &[(&str, &str)], line: &str, codes: &[i32]) -> String {
+        let output = Command::new(env!("CARGO_BIN_EXE_tribunal"))
+            .args(line.split(' '))
+            .current_dir(self.folder.path())
+            .env_remove("LOGIN")
+            .env("TRIBUNAL_OUT", "runs")
+            .envs(variables.iter().copied())
+            .stdin(Stdio::null())
+            .output()
+            .unwrap();
+        let text = text_of(&output);
+        assert!(!text.contains(PLANTED), "{line}: {text}");
+        let code = output.status.code();
+        assert!(codes.contains(&code.unwrap()), "{line}: {code:?}: {text}");
+        text
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str, codes: &[i32]) -> String {
+        self.run_with(&[("LOGIN", FROM_ENVIRONMENT)], line, codes)
+    }
+}
+
+/// Searches all files but the suite. Compressed data is searched after decompression.
+fn assert_no_secret_below(path: &Path) {
+    if path.is_symlink() || path.ends_with("suite.yaml") {
+        return;
+    }
+    if path.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            assert_no_secret_below(&entry.unwrap().path());
+        }
+        return;
+    }
+    let mut bytes = fs::read(path).unwrap();
+    let mut unpacked = Vec::new();
+    if flate2::read::GzDecoder::new(&bytes[..])
+        .read_to_end(&mut unpacked)
+        .is_ok()
+    {
+        bytes = unpacked;
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let leak = text.lines().find(|line| line.contains(PLANTED));
+    assert_eq!(leak, None, "{}", path.display());
+    // The middle of its Base64, at each of the three alignments.
+    for encoded in ["UGw0bnRlZ", "BsNG50ZW", "QbDRudGVk"] {
+        assert!(!text.contains(encoded), "{}", path.display());
+    }
+}
+
+#[test]
+fn no_output_of_any_command_has_a_planted_secret() {
+    let project = Project::new(SUITE);
+    let plan = project.run("run suite.yaml --dry-run", &[0]);
+    assert!(
+        plan.contains("{{env.LOGIN}}") && plan.contains("- --id\n      - '1'"),
+        "{plan}"
+    );
+    project.run(
+        "run suite.yaml --junit j.xml --summary s.md --seed-corpus corpus",
+        &[1],
+    );
+    let run = fs::canonicalize(project.path("runs/leaky/latest")).unwrap();
+    let history = fs::read_to_string(run.join("history.jsonl")).unwrap();
+    assert!(history.contains("cannot log in with ***"), "{history}");
+    let run = run.display();
+    for (line, codes) in [
+        (
+            "run suite.yaml --repeat 2 --jobs 2 --format json".to_owned(),
+            &[1][..],
+        ),
+        (format!("run {run}/plan.yaml"), &[1]),
+        (format!("replay {run} --times 1"), &[1]),
+        (
+            format!("shrink {run} --trials 1 --confirm 1 --within 10s"),
+            &[0, 70],
+        ),
+        ("search suite.yaml --for 2s --jobs 1".to_owned(), &[1]),
+        ("triage runs".to_owned(), &[0, 1]),
+        (format!("compare {run} {run}"), &[0, 1]),
+        ("report runs --small small --full full".to_owned(), &[0, 1]),
+        ("doctor".to_owned(), &[0, 70]),
+    ] {
+        project.run(&line, codes);
+    }
+    // A downloaded run is judged and shown without its secrets.
+    fs::remove_file(project.path("suite.yaml")).unwrap();
+    project.run_with(&[], &format!("check {run}"), &[1]);
+    project.run_with(&[], &format!("report {run}"), &[0, 1]);
+    for format in ["trace", "jepsen-edn", "jsonl"] {
+        project.run_with(&[], &format!("export {run} --format {format}"), &[0]);
+    }
+    assert_no_secret_below(project.folder.path());
+}
+
+#[test]
+fn a_replay_without_a_secret_names_the_variable_to_set() {
+    let project = Project::new(SUITE);
+    project.run("run suite.yaml", &[1]);
+    let replay = "replay runs/leaky/latest --times 1";
+    let text = project.run_with(&[], replay, &[64]);
+    assert!(text.contains("export LOGIN="), "{text}");
+
+    fs::remove_file(project.path("suite.yaml")).unwrap();
+    let text = project.run(replay, &[64]);
+    assert!(text.contains("export TRIBUNAL_SECRET_"), "{text}");
+    let plan = fs::read_to_string(project.path("runs/leaky/latest/plan.yaml")).unwrap();
+    let names = tribunal::results::template::variables(&plan);
+    let names = names.filter_map(|name| name.strip_prefix("env."));
+    let variables: Vec<_> = names.map(|name| (name, "Pl4nted-rotated")).collect();
+    project.run_with(&variables, replay, &[1]);
+    assert_no_secret_below(project.folder.path());
+}
+
+#[test]
+fn errors_show_no_secret() {
+    for (right, wrong) in [
+        ("env: { DB", "evn: { DB"),
+        ("--id, ", "--id, ]["),
+        ("node.conf: ", "node.conf: [1], x: "),
+        (
+            "env: { DB_PASSWORD: \"Pl4nted-p@ss'#:\" }",
+            "env: DB_PASSWORD=Pl4nted-text",
+        ),
+        ("nodes: 1", "name: \"{{env.LOGIN}}\""),
+    ] {
+        Project::new(&SUITE.replacen(right, wrong, 1)).run("run suite.yaml", &[64]);
+    }
+    // Nothing listens at the port of a socket that was closed.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    drop(listener);
+    let project = Project::new("");
+    for url in [
+        format!("postgres://app:Pl4nted%2F1@{address}/app"),
+        format!("postgres://app@{address}/app?password=Pl4nted&unknown=1"),
+    ] {
+        project.run(&format!("isolation {url}"), &[64]);
+        project.run(&format!("isolation app.db {url}"), &[64]);
+    }
+    assert_no_secret_below(project.folder.path());
+}
+
+mod external {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs QEMU"]
+    fn a_deterministic_run_gets_its_secrets_and_replays_identically() {
+        let project = Project::new(SUITE);
+        project.run("run suite.yaml --deterministic", &[1]);
+        let text = project.run("replay runs/leaky/latest", &[0, 1]);
+        assert!(text.contains("identical"), "{text}");
+        assert_no_secret_below(project.folder.path());
+    }
+}
