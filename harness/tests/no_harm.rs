@@ -38,10 +38,7 @@ const ADAPTER: &str = "import json, sys\\nfor line in sys.stdin: \
 fn faults_and_restarts_follow_no_links() {
     for (script, fault) in [
         (r#"ln -sfn "$0" linked"#, "type: wipe"),
-        (
-            r#"ln -sfn "$0" linked"#,
-            "type: torn-tail, file: linked/config",
-        ),
+        (r#"ln -sfn "$0" linked"#, "type: tear, file: linked/config"),
         (r#"cd ..; rm -r "$1"; ln -s "$0" "$1""#, "type: wipe"),
         (r#"ln -sf "$0/config" config"#, "type: kill"),
     ] {

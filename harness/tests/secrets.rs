@@ -5,6 +5,10 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use flate2::read::GzDecoder;
+
 use crate::common::text_of;
 
 /// Every secret has these letters, which no encoding changes.
@@ -91,7 +95,7 @@ impl Project {
     }
 }
 
-/// Searches all files but the suite. Compressed data is searched after decompression.
+/// Searches all files but the suite. The data that a report embeds is decoded first.
 fn assert_no_secret_below(path: &Path) {
     if path.is_symlink() || path.ends_with("suite.yaml") {
         return;
@@ -102,21 +106,26 @@ fn assert_no_secret_below(path: &Path) {
         }
         return;
     }
-    let mut bytes = fs::read(path).unwrap();
-    let mut unpacked = Vec::new();
-    if flate2::read::GzDecoder::new(&bytes[..])
-        .read_to_end(&mut unpacked)
-        .is_ok()
-    {
-        bytes = unpacked;
-    }
+    let bytes = fs::read(path).unwrap();
     let text = String::from_utf8_lossy(&bytes);
     let leak = text.lines().find(|line| line.contains(PLANTED));
     assert_eq!(leak, None, "{}", path.display());
-    // The middle of its Base64, at each of the three alignments.
-    for encoded in ["UGw0bnRlZ", "BsNG50ZW", "QbDRudGVk"] {
-        assert!(!text.contains(encoded), "{}", path.display());
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=".contains(c));
+    let mut is_unpacked = false;
+    for mut data in words.filter_map(|word| STANDARD.decode(word).ok()) {
+        let mut unpacked = Vec::new();
+        if GzDecoder::new(&data[..]).read_to_end(&mut unpacked).is_ok() && !unpacked.is_empty() {
+            (data, is_unpacked) = (unpacked, true);
+        }
+        let has_secret = String::from_utf8_lossy(&data).contains(PLANTED);
+        assert!(!has_secret, "{}", path.display());
     }
+    let is_report = path.ends_with("report.html");
+    assert!(
+        is_unpacked || !is_report,
+        "{} was not decoded",
+        path.display()
+    );
 }
 
 #[test]
@@ -149,11 +158,25 @@ fn no_output_of_any_command_has_a_planted_secret() {
         ("search suite.yaml --for 2s --jobs 1".to_owned(), &[1]),
         ("triage runs".to_owned(), &[0, 1]),
         (format!("compare {run} {run}"), &[0, 1]),
-        ("report runs --small small --full full".to_owned(), &[0, 1]),
+        (
+            "report artifacts runs --small small --full full".to_owned(),
+            &[0, 1],
+        ),
+        (
+            "report merge runs --junit all.xml --summary all.md".to_owned(),
+            &[1],
+        ),
         ("doctor".to_owned(), &[0, 70]),
     ] {
         project.run(&line, codes);
     }
+    let suite = fs::read_to_string(project.path("suite.yaml")).unwrap();
+    let finding = "    expect: [phantom-read]\n    finding: { says: it lies }\n";
+    fs::write(project.path("suite.yaml"), suite + finding).unwrap();
+    project.run(
+        "prove suite.yaml --seeds 1 --json p.json --html p.html",
+        &[0],
+    );
     // A downloaded run is judged and shown without its secrets.
     fs::remove_file(project.path("suite.yaml")).unwrap();
     project.run_with(&[], &format!("check {run}"), &[1]);

@@ -129,7 +129,7 @@ fn whole(
         .symlink_metadata()
         .is_ok_and(|it| !it.is_file() && !it.is_dir())
     {
-        let file = std::fs::File::create(path);
+        let file = File::create(path);
         let file = file.with_context(|| format!("cannot write {}", path.display()));
         let mut output = BufWriter::new(file.map_err(CliError::usage)?);
         write(format, &mut output, exported, path)?;

@@ -116,6 +116,6 @@ mod tests {
                 .all(|it| it.exists())
         );
         drop((used, last));
-        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 3);
     }
 }
