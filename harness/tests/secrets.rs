@@ -157,7 +157,7 @@ fn no_output_of_any_command_has_a_planted_secret() {
         ),
         ("search suite.yaml --for 2s --jobs 1".to_owned(), &[1]),
         ("triage runs".to_owned(), &[0, 1]),
-        (format!("compare {run} {run}"), &[0, 1]),
+        ("compare --save baseline.json runs".to_owned(), &[0, 1, 3]),
         (
             "report artifacts runs --small small --full full".to_owned(),
             &[0, 1],
