@@ -35,6 +35,12 @@ pub(super) fn sources(yaml: &str) -> Vec<PathBuf> {
     files.collect()
 }
 
+/// Whether a stored plan refers to a generated variable that is not set.
+pub(super) fn lacks_literal(yaml: &str) -> bool {
+    let mut names = secrets::references(yaml);
+    names.any(|name| name.starts_with(GENERATED_PREFIX) && secrets::variable(name).is_none())
+}
+
 /// Defines the generated variables of a stored plan that are not set, from the suite in `file`.
 pub(super) fn recover(yaml: &str, file: &Path, suite: Option<Json>) {
     let mut literals = Vec::new();

@@ -123,9 +123,9 @@ fn read(
     let text = source.read()?;
     let mut document = text.parse()?;
     for file in environment::sources(&text.yaml) {
-        let original = file
-            .is_file()
-            .then(|| SuiteSource::File(file.clone()).read());
+        // The deterministic machine would take the lookup for a file that nodes need.
+        let is_needed = environment::lacks_literal(&text.yaml) && file.is_file();
+        let original = is_needed.then(|| SuiteSource::File(file.clone()).read());
         let original = original.and_then(|text| text.ok()?.parse().ok());
         environment::recover(&text.yaml, &file, original.map(|document| document.root));
     }
