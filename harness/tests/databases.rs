@@ -230,7 +230,7 @@ fn what_cannot_be_asked_is_told_in_one_sentence() {
         ("postgres://127.0.0.1:1/x", "Connection refused"),
         (
             "mysql://u:secret@127.0.0.1:1/x",
-            "mysql://u:…@127.0.0.1:1/x",
+            "mysql://u:***@127.0.0.1:1/x",
         ),
         (
             "postgres://127.0.0.1:1/x?password=secret",

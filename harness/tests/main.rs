@@ -54,6 +54,8 @@ mod library;
 mod machine_failures;
 #[cfg(target_os = "linux")]
 mod maelstrom;
+#[cfg(target_os = "linux")]
+mod no_harm;
 mod output;
 mod outside;
 mod own_machine;
@@ -66,6 +68,8 @@ mod reports;
 mod running;
 mod schema;
 mod search;
+#[cfg(all(target_os = "linux", feature = "http", feature = "postgres"))]
+mod secrets;
 #[cfg(feature = "serve")]
 mod serve;
 #[cfg(all(target_os = "linux", feature = "etcd", feature = "redis"))]

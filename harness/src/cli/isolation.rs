@@ -13,6 +13,7 @@ use super::{CliError, CliResult, check, exit, output, stop};
 use crate::isolation::{
     Expectation, IsolationQuestion, IsolationResult, LevelResult, Load, write_page,
 };
+use crate::program::secrets;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -209,21 +210,9 @@ fn named(level: &str) -> String {
     level.trim().to_lowercase().replace([' ', '_'], "-")
 }
 
-/// The address without its password and its parameters, any of which may be a secret.
+/// The address without its credentials.
 fn shown(address: &str) -> String {
-    let Some((scheme, rest)) = address.split_once("://") else {
-        let command = address.split_once('=');
-        return command.map_or_else(|| address.to_owned(), |(start, _)| format!("{start}=…"));
-    };
-    let (credentials, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let place = place.split_once('?').map_or(place, |(place, _)| place);
-    match credentials.split_once(':') {
-        // The `@` may be part of a parameter.
-        _ if credentials.contains('?') => format!("{scheme}://…"),
-        Some((user, _)) => format!("{scheme}://{user}:…@{place}"),
-        None if credentials.is_empty() => format!("{scheme}://{place}"),
-        None => format!("{scheme}://{credentials}@{place}"),
-    }
+    secrets::mask_arguments(&[address.to_owned()]).concat()
 }
 
 fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, CliError> {
@@ -278,7 +267,7 @@ fn ask(
             if remaining.contains(&question.table) {
                 why += &format!("; a table `{}` may remain", question.table);
             }
-            result.stopped = Some(why);
+            result.stopped = Some(secrets::mask(&why));
         }
     });
     (shown.get()..result.levels.len()).for_each(|at| show(result, at));
