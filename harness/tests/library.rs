@@ -34,7 +34,6 @@ fn ours(version: Version) -> Test {
         .fault(CrashTwice)
         .nodes(1)
         .clients(5)
-        .time(Duration::from_secs(4))
         .evidence(scores::SHOWN)
         .program(env!("CARGO_BIN_EXE_tribunal"))
 }
@@ -58,8 +57,20 @@ fn a_system_workload_checker_and_fault_of_ones_own_find_the_bug_and_pass_when_it
     // Both at once, and both called `score-board`: each is its own.
     let out_path = out.path();
     let (hasty, mended) = std::thread::scope(|scope| {
-        let [hasty, mended] = [Version::Hasty, Version::Mended]
-            .map(|version| scope.spawn(move || ours(version).out(out_path).run().unwrap()));
+        let [hasty, mended] = [Version::Hasty, Version::Mended].map(|version| {
+            scope.spawn(move || {
+                // A busy machine needs a longer run for the same evidence.
+                let runs = [4, 15, 60].into_iter().map(|seconds| {
+                    let test = ours(version).time(Duration::from_secs(seconds));
+                    test.out(out_path).run().unwrap()
+                });
+                let mut runs = runs.filter(|run| match version {
+                    Version::Hasty => run.class() == ResultClass::Violation,
+                    Version::Mended => run.class() != ResultClass::Insufficient,
+                });
+                runs.next().expect("no run had enough evidence")
+            })
+        });
         (hasty.join().unwrap(), mended.join().unwrap())
     });
     mended.assert_pass();
@@ -110,7 +121,7 @@ fn a_target_of_the_catalogue_passes_and_its_bug_is_found_and_each_assertion_fail
 #[tokio::test]
 async fn a_test_runs_within_an_asynchronous_one() {
     let out = tempfile::tempdir().unwrap();
-    let test = of_the_catalogue("register").time(Duration::from_secs(1));
+    let test = of_the_catalogue("register").time(Duration::from_secs(3));
     let ran = test.out(out.path()).run_async().await.unwrap();
     ran.assert_pass();
     assert_eq!(

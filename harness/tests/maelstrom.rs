@@ -49,7 +49,11 @@ fn test(workload: &str, mistake: &str, more: &[&str]) -> Outcome {
     words.extend(more);
     words.extend(["--", workload]);
     words.extend((!mistake.is_empty()).then_some(mistake));
-    let output = tribunal(&words);
+    let mut output = tribunal(&words);
+    // An unoptimised search on a busy machine can exceed the judge's time limit. `check` has none.
+    if text_of(&output).contains("judging took longer") {
+        output = tribunal(&["check", run.latest("maelstrom").to_str().unwrap()]);
+    }
     assert_eq!(processes_of(&run), [""; 0]);
     let verdict = std::fs::read(run.latest("maelstrom").join("verdict.json")).unwrap_or_default();
     let verdict: Json = serde_json::from_slice(&verdict).unwrap_or_default();

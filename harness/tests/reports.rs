@@ -105,7 +105,8 @@ fn a_checker_out_of_budget_exits_2_with_its_reports() {
     let run = Run::new();
     let output = ran(
         &run,
-        &format!("{REGISTER}    time: 1s\n    judge: {{ time: 1ms }}\n"),
+        // A short history can be judged before a starved controller looks at its timer.
+        &format!("{REGISTER}    time: 3s\n    rate: 5000\n    judge: {{ time: 1ms }}\n"),
         &[],
     );
     assert_eq!(output.status.code(), Some(2), "{}", text_of(&output));

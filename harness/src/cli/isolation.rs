@@ -210,9 +210,14 @@ fn named(level: &str) -> String {
     level.trim().to_lowercase().replace([' ', '_'], "-")
 }
 
-/// The address without its credentials.
+/// The address without its credentials, and without the parameters of a URL: a misspelled name of a
+/// password would not be recognised.
 fn shown(address: &str) -> String {
-    secrets::mask_arguments(&[address.to_owned()]).concat()
+    let masked = secrets::mask_arguments(&[address.to_owned()]).concat();
+    match masked.split_once('?') {
+        Some((url, _)) if url.contains("://") => url.to_owned(),
+        _ => masked,
+    }
 }
 
 fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, CliError> {

@@ -86,7 +86,8 @@ impl Run {
         let arguments = [&["run", suite, "--out", &out], options].concat();
         let mut output = tribunal(&arguments);
         for time in ["5s", "15s", "45s"] {
-            if output.status.code() != Some(3) || !text_of(&output).contains("not enough evidence") {
+            if output.status.code() != Some(3) || !text_of(&output).contains("not enough evidence")
+            {
                 break;
             }
             std::fs::remove_dir_all(&out).unwrap();

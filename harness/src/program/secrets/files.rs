@@ -38,8 +38,8 @@ fn mask_below(path: &Path, is_data: bool) {
 }
 
 fn mask_file(path: &Path, is_data: bool) -> io::Result<()> {
-    // Masking would damage a binary format.
-    let is_binary = |bytes: Vec<u8>| bytes.contains(&0) || str::from_utf8(&bytes).is_err();
+    // Masking would damage a binary format. Text in another encoding than UTF-8 has no NUL bytes.
+    let is_binary = |bytes: Vec<u8>| bytes.contains(&0);
     if (is_data && is_binary(fs::read(path)?)) || !copy_masked(path, &mut io::sink())? {
         return Ok(());
     }

@@ -103,11 +103,17 @@ impl SecretRegistry {
         // Logs are masked line by line.
         for form in forms.into_iter().chain(secret.lines()) {
             let json = Json::from(form).to_string();
+            let json = &json[1..json.len() - 1];
+            let encoded = utf8_percent_encode(form, RESERVED).to_string();
             self.values.extend([
                 form.to_owned(),
-                json[1..json.len() - 1].to_owned(),
+                json.to_owned(),
+                escape_non_ascii(json),
+                // Python's `repr`.
+                form.replace('\\', r"\\").replace('\'', r"\'"),
                 form.replace('\'', r"'\''"),
-                utf8_percent_encode(form, RESERVED).to_string(),
+                encoded.replace("%20", "+"),
+                encoded,
             ]);
         }
         self.values.remove("");
@@ -203,7 +209,9 @@ impl SecretRegistry {
     pub(super) fn occurrences(&self, text: &str) -> Vec<Range<usize>> {
         let (mut found, mut positions) = (Vec::new(), None);
         for secret in self.values.iter().filter(|it| text.contains(it.as_str())) {
-            if self.is_distinctive(secret) {
+            // A line with nothing else is a password file, or a program that echoes its password.
+            let is_alone = secret.len() >= MIXED_LENGTH_MIN && text.trim() == secret.as_str();
+            if is_alone || self.is_distinctive(secret) {
                 let matches = text.match_indices(secret.as_str());
                 found.extend(matches.map(|(at, _)| at..at + secret.len()));
                 continue;
@@ -217,6 +225,15 @@ impl SecretRegistry {
         }
         found
     }
+}
+
+/// Writes non-ASCII characters as `\uXXXX`, as Python's JSON encoder does.
+fn escape_non_ascii(text: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    text.encode_utf16().map(escape).collect()
 }
 
 /// Whether a text mixes letters with digits or symbols.
@@ -248,6 +265,8 @@ mod tests {
     fn a_distinctive_secret_is_masked_in_every_encoding() {
         let text = r#"a"b@c12 a%22b%40c12 "a\"b@c12""#;
         assert_eq!(masked("a%22b%40c12", text), r#"*** *** "***""#);
+        let text = r#"gr\u00fcn 'a"1 gr%C3%BCn+%27a%221 grün \'a"1"#.replacen('"', "\\\"", 1);
+        assert_eq!(masked("grün 'a\"1", &text), "*** *** ***");
     }
 
     #[test]
@@ -256,6 +275,7 @@ mod tests {
             masked("postgres", "postgres://postgres:postgres@db/postgres"),
             "postgres://postgres:***@db/postgres"
         );
+        assert_eq!(masked("48151623", "48151623\n"), "***\n");
         assert_eq!(
             masked("1", "n1 token=1 --password 1 --id 1"),
             "n1 token=1 --password *** --id 1"

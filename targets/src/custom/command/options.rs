@@ -254,6 +254,37 @@ impl Options {
         words.any(|word| with_version(word, "").is_some())
     }
 
+    /// The error for a system that is not installed, with the remedy.
+    pub(super) fn not_installed(&self, reason: &str) -> String {
+        let install = self.install.as_deref();
+        let install = install.map(|how| format!("; install it: `{how}`"));
+        format!(
+            "it is not installed: {reason}{}",
+            install.unwrap_or_default()
+        )
+    }
+
+    /// Runs the command of `version`, and returns the first line that it prints.
+    pub(super) fn installed_version(&self) -> Result<Option<String>, String> {
+        let version = self.version.as_deref();
+        let version = version.filter(|_| !self.tells_version_of_program());
+        let Some([name, arguments @ ..]) = version else {
+            return Ok(None);
+        };
+        let output = program::find(name).and_then(|path| {
+            let mut command = std::process::Command::new(path);
+            command.args(arguments);
+            program::output_of(command)
+        });
+        let output = output.map_err(|reason| self.not_installed(&reason))?;
+        let mut lines = output.text.lines().filter(|line| !line.trim().is_empty());
+        if output.succeeded {
+            Ok(lines.next().map(str::to_owned))
+        } else {
+            Err(self.not_installed(lines.next_back().unwrap_or("no version")))
+        }
+    }
+
     /// Looks in `PATH` for the programs that `install` provides: those of the node and the adapter.
     pub(super) fn find_installed_programs(&self) -> Result<(), String> {
         if self.install.is_none() || self.image.is_some() {

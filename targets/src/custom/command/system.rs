@@ -23,7 +23,7 @@ use super::template::TemplateVariables;
 use super::test_template::ClientFiles;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
-use crate::target::{Client, ClientSpec, Configured, Facts, Pending, locked, numbered, program};
+use crate::target::{Client, ClientSpec, Configured, Facts, Pending, locked, numbered};
 
 /// The file beside a container's data that has the number of its first process.
 pub const PID_FILE: &str = "pid";
@@ -396,31 +396,11 @@ impl Configured for CommandSystem {
         if !told.is_empty() {
             return Ok(Some(told.join(", ")));
         }
-        let missing = |why: &str| {
-            let install = self.common.install.as_deref();
-            let install = install.map(|how| format!("; install it: `{how}`"));
-            format!("it is not installed: {why}{}", install.unwrap_or_default())
-        };
         for group in &self.groups {
             let found = group.options.find_installed_programs();
-            found.map_err(|reason| missing(&reason))?;
+            found.map_err(|reason| self.common.not_installed(&reason))?;
         }
-        let version = self.common.version.as_deref();
-        let version = version.filter(|_| !self.common.tells_version_of_program());
-        let Some([name, arguments @ ..]) = version else {
-            return Ok(None);
-        };
-        let said = program::find(name).and_then(|path| {
-            let mut command = std::process::Command::new(path);
-            command.args(arguments);
-            program::output_of(command)
-        });
-        let said = said.map_err(|why| missing(&why))?;
-        let mut lines = said.text.lines().filter(|line| !line.trim().is_empty());
-        match said.succeeded {
-            true => Ok(lines.next().map(str::to_owned)),
-            false => Err(missing(lines.next_back().unwrap_or("no version"))),
-        }
+        self.common.installed_version()
     }
 
     /// Without those whose names have variables: versions are filled in before.

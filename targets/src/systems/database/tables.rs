@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tribunal_results::Reason;
 
 use super::SqlDatabase;
-use crate::target::locked;
+use crate::target::{Failure, locked};
 
 /// The limit for creating or dropping one table, including the connection.
 const STATEMENT_WITHIN: Duration = Duration::from_secs(15);
@@ -74,6 +74,8 @@ impl OwnedTables {
 
 async fn run_bounded(database: &SqlDatabase, statement: &str) -> Result<(), Reason> {
     let late = |_| Reason::new("no-connection", "the server does not answer");
-    let answer = timeout(STATEMENT_WITHIN, database.run(statement)).await;
-    answer.map_err(late)?.map(drop)
+    // Connecting has a limit of its own, which the URL can set.
+    let mut session = database.open().await?;
+    let answer = timeout(STATEMENT_WITHIN, session.run(statement)).await;
+    answer.map_err(late)?.map(drop).map_err(Failure::reason)
 }

@@ -99,6 +99,14 @@ impl MySqlParameters {
                         return Err(format!("`{name}` contradicts an earlier TLS parameter"));
                     }
                 }
+                // Connector/J's spelling, which counts milliseconds.
+                ("connecttimeout", _) if name == "connectTimeout" => {
+                    let seconds = value
+                        .parse::<u32>()
+                        .map_err(|_| unsupported())?
+                        .div_ceil(1000);
+                    parameters.values.insert(fold(&name), seconds.to_string());
+                }
                 ("enablecleartextplugin", flag) => {
                     parameters.allows_cleartext = flag.parse().map_err(|_| unsupported())?;
                 }
@@ -197,7 +205,8 @@ fn ssl_options(settings: TlsSettings) -> Result<SslOpts, String> {
 pub(crate) struct MySqlLogin {
     options: OptsBuilder,
     tls: Option<SslOpts>,
-    is_tls_optional: bool,
+    /// Cleared once TLS has worked: a broken connection must not lead to a plain one then.
+    is_tls_optional: AtomicBool,
     /// Set after a fallback. A server logs each aborted handshake, and blocks a host after many.
     skips_tls: AtomicBool,
     timeout: Duration,
@@ -230,7 +239,7 @@ impl MySqlLogin {
         Ok(Self {
             options,
             tls: tls.map(ssl_options).transpose()?,
-            is_tls_optional: mode == MySqlSslMode::Preferred,
+            is_tls_optional: AtomicBool::new(mode == MySqlSslMode::Preferred),
             skips_tls: AtomicBool::new(false),
             timeout: parse_connect_timeout(parameters.get("connecttimeout"))?,
         })
@@ -248,7 +257,10 @@ impl MySqlLogin {
             return attempt(None).await.map_err(|e| describe_error(&e));
         };
         let error = match attempt(Some(tls.clone())).await {
-            Ok(connection) => return Ok(connection),
+            Ok(connection) => {
+                self.is_tls_optional.store(false, Ordering::Relaxed);
+                return Ok(connection);
+            }
             Err(error) => error,
         };
         if tls.skip_domain_validation() && is_name_mismatch(&error) {
@@ -258,7 +270,9 @@ impl MySqlLogin {
             return attempt(Some(tls)).await.map_err(|e| describe_error(&e));
         }
         let lacks_tls = matches!(error, Error::Driver(DriverError::NoClientSslFlagFromServer));
-        if !self.is_tls_optional || !(lacks_tls || matches!(error, Error::Io(_))) {
+        if !self.is_tls_optional.load(Ordering::Relaxed)
+            || !(lacks_tls || matches!(error, Error::Io(_)))
+        {
             return Err(describe_error(&error));
         }
         let handshake_error = rustls_error(&error).map(|it| format!("TLS failed: {it}; "));
@@ -303,7 +317,7 @@ mod tests {
     #[test]
     fn a_url_has_defaults_and_escapes() {
         let login = parse("mysql://h").unwrap();
-        assert!(login.tls.is_some() && login.is_tls_optional);
+        assert!(login.tls.is_some() && login.is_tls_optional.into_inner());
         let options = Opts::from(login.options);
         assert_eq!((options.tcp_port(), options.db_name()), (3306, None));
         assert_eq!(options.pass(), Some("variable"));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio_postgres::Config;
-use tokio_postgres::config::{SslMode, SslNegotiation};
+use tokio_postgres::config::{Host, SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -26,7 +26,7 @@ pub(crate) struct PostgresLogin {
     servers: Vec<PostgresServer>,
     tls: MakeRustlsConnect,
     is_shuffled: bool,
-    /// The limit for each server.
+    /// The limit for each address of each server.
     timeout: Duration,
 }
 
@@ -43,6 +43,8 @@ impl PostgresLogin {
     pub(crate) fn from_url(url: &str, environment: Environment<'_>) -> Result<Self, String> {
         let parameters = ConnectionParameters::parse(url, environment)?;
         let home = environment("HOME").map(PathBuf::from);
+        // Without this, `~/.postgresql/root.crt` would be missed, and the server not verified.
+        let home = home.or_else(std::env::home_dir);
         let (modes, tls) = tls_settings(&parameters, home.as_deref())?;
         let mut config = parameters.driver_config()?;
         let mut tls = tls.client_config()?;
@@ -112,20 +114,42 @@ impl PostgresLogin {
         }
         let mut errors = Vec::new();
         for (_, server) in servers {
-            match connect_within(self.timeout, server.connect(&self.tls)).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => errors.push(error),
+            let configs = connect_within(self.timeout, server.resolve()).await;
+            for config in configs
+                .map_err(|error| errors.push(error))
+                .unwrap_or_default()
+            {
+                match connect_within(self.timeout, server.connect(&config, &self.tls)).await {
+                    Ok(connection) => return Ok(connection),
+                    Err(error) => errors.push(error),
+                }
             }
         }
+        errors.dedup();
         Err(errors.join("; "))
     }
 }
 
 impl PostgresServer {
-    async fn connect(&self, tls: &MakeRustlsConnect) -> Result<PostgresConnection, String> {
+    /// One configuration for each address of the host, so that each has its own time limit.
+    async fn resolve(&self) -> Result<Vec<Config>, String> {
+        let ([Host::Tcp(name)], []) = (self.config.get_hosts(), self.config.get_hostaddrs()) else {
+            return Ok(vec![self.config.clone()]);
+        };
+        let addresses = tokio::net::lookup_host((name.as_str(), 0)).await;
+        let addresses = addresses.map_err(|error| format!("cannot resolve the host: {error}"))?;
+        let configs = addresses.map(|address| self.config.clone().hostaddr(address.ip()).clone());
+        Ok(configs.collect())
+    }
+
+    async fn connect(
+        &self,
+        config: &Config,
+        tls: &MakeRustlsConnect,
+    ) -> Result<PostgresConnection, String> {
         let mut errors = Vec::new();
         for mode in self.modes {
-            let mut config = self.config.clone();
+            let mut config = config.clone();
             let error = match config.ssl_mode(*mode).connect(tls.clone()).await {
                 Ok((client, connection)) => return Ok(PostgresConnection::new(client, connection)),
                 Err(error) => error,
@@ -238,9 +262,23 @@ fn tls_settings(
     }
     let chain = file("sslcert").or_else(|| default_file("postgresql.crt"));
     let key = file("sslkey").or_else(|| chain.as_ref().and(default_file("postgresql.key")));
+    let client = ClientCertificate::from_paths(chain, key);
+    let is_usable = |client: &ClientCertificate| {
+        let (verification, client) = (ServerVerification::None, Some(client.clone()));
+        TlsSettings {
+            verification,
+            client,
+        }
+        .client_config()
+        .is_ok()
+    };
     let client = match mode {
         "disable" => None,
-        _ => ClientCertificate::from_paths(chain, key)?,
+        // A broken certificate in the default place must not stop a login that needs no TLS.
+        "allow" | "prefer" if file("sslcert").is_none() && file("sslkey").is_none() => {
+            client.ok().flatten().filter(is_usable)
+        }
+        _ => client?,
     };
     Ok((
         modes,

@@ -41,6 +41,7 @@ const PARAMETERS: &[(&str, Option<&str>, ParameterSupport)] = &[
     ("keepalives", None, Driver),
     ("keepalives_idle", None, Driver),
     ("keepalives_interval", None, Driver),
+    ("keepalives_count", None, Driver),
     ("keepalives_retries", None, Driver),
     (
         "client_encoding",
@@ -138,10 +139,17 @@ impl ConnectionParameters {
         let for_driver = PARAMETERS.iter().filter(|row| matches!(row.2, Driver));
         let pairs = for_driver.filter_map(|(name, ..)| {
             let value = self.get(name)?.replace('\\', r"\\").replace('\'', r"\'");
+            let name = name.replace("keepalives_count", "keepalives_retries");
             Some(format!("{name}='{value}' "))
         });
         let config = pairs.collect::<String>().parse();
-        config.map_err(|error| super::client::describe_error(&error))
+        let mut config: tokio_postgres::Config =
+            config.map_err(|error| super::client::describe_error(&error))?;
+        // The driver takes this for seconds, and libpq for milliseconds.
+        if let Some(timeout) = config.get_tcp_user_timeout().copied() {
+            config.tcp_user_timeout(timeout / 1000);
+        }
+        Ok(config)
     }
 
     fn set(&mut self, name: &'static str, value: String) {
