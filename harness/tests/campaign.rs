@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 /// A right target, and one whose bug shows at once though nobody expects it.
 const SUITE: &str = "
 suite: again
-defaults: { workload: register, nodes: 3, clients: 6, time: 1s }
+defaults: { workload: register, nodes: 3, clients: 6, time: 3s }
 runs:
   - { name: right, target: quorum-register, nemesis: [kill] }
   - name: wrong

@@ -18,7 +18,7 @@ fn pass(run: &Run, runs: &[String]) {
 /// Reference systems that understand the operations of these workloads, and promise less than they ask.
 const PROMISES_LESS: [(&str, &[&str]); 4] = [
     ("cache", &["register", "causal", "convergence"]),
-    ("eventual-kv", &["register", "counter"]),
+    ("eventual-kv", &["register", "counter", "causal"]),
     ("lock-quorum", &["lock", "fenced-mutex"]),
     ("lock-ring", &["lock"]),
 ];
@@ -27,7 +27,7 @@ const PROMISES_LESS: [(&str, &[&str]); 4] = [
 fn fits(workload: &str, target: &str) -> bool {
     let less = PROMISES_LESS.iter().find(|(name, _)| *name == target);
     match workload {
-        "echo" | "log" => false,
+        "echo" | "log" | "test-template" => false,
         "cache" => target == "cache",
         _ => less.is_none_or(|(_, workloads)| !workloads.contains(&workload)),
     }
@@ -102,7 +102,7 @@ const DATABASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lasting_datab
 
 /// What it understands: its locks have no queue.
 const OPERATIONS: &str = "read, write, cas, add, remove, members, increment, count, generate, transfer, \
-                          balances, txn, custom, try-acquire, release, renew, guarded-write, \
+                          balances, txn, table-txn, custom, try-acquire, release, renew, guarded-write, \
                           acquire-permits, release-permits";
 
 /// Runs workloads twice against one database, whose five nodes do nothing themselves. With `resets`, it

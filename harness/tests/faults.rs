@@ -132,7 +132,9 @@ runs:
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn a_fault_that_no_built_in_suite_has_takes_effect() {
-    for fault in faults_without_suite() {
+    // `command` needs commands of the suite: `running.rs` tests it.
+    let faults = faults_without_suite().into_iter();
+    for fault in faults.filter(|fault| *fault != "command") {
         let run = format!(
             "
 suite: faults

@@ -47,6 +47,15 @@ def step(kind, key, value):
     return [kind, key, value]
 
 
+def table_step(kind, name, row):
+    rows = held("object", name, [])
+    if kind == "insert":
+        rows.append(row)
+    elif kind == "delete" and row in rows:
+        rows.remove(row)
+    return [kind, name, list(rows) if kind == "select" else row]
+
+
 def custom(name, value):
     logs = lambda key: held("log", key, [])
     if name == "echo":
@@ -109,6 +118,8 @@ def perform(f, key, value):
         return done
     if f == "txn":
         return ok([step(*micro) for micro in value])
+    if f == "table-txn":
+        return ok([table_step(*micro) for micro in value])
     if f == "custom":
         return ok(custom(value["name"], value["value"]))
     lock = held("lock", key, {})

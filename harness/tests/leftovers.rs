@@ -6,15 +6,25 @@ use tribunal_nemesis::{ALL, Fault};
 
 use crate::common::{Run, processes_of, text_of, tribunal, wait_until};
 
-/// A lock, because some faults need clients with a critical section.
+/// Most faults get a lock, because some need clients with a critical section.
 fn suite(fault: &str) -> String {
+    let system = match fault {
+        "upgrade" => {
+            "target: { type: quorum-register, options: { format: '{{version}}' } }
+    versions: { old: '1', new: '2' }
+    workload: register
+    nodes: 3"
+        }
+        "add-node" | "remove-node" | "replace-node" => {
+            "target: { type: paxos-kv, options: { members: [n1, n2, n3] } }\n    workload: register\n    nodes: 5"
+        }
+        _ => "target: lock-manager\n    workload: lock\n    nodes: 3",
+    };
     format!(
         "
 suite: killed
 runs:
-  - target: lock-manager
-    workload: lock
-    nodes: 3
+  - {system}
     clients: 6
     rate: 300
     nemesis: {{ faults: [{{ type: {fault} }}], quiet: 1ms..1ms, hold: 60s..60s }}
@@ -27,7 +37,9 @@ runs:
 #[ignore = "long: three quarters of a minute"]
 fn nothing_is_left_of_a_controller_that_is_killed_in_the_middle_of_any_fault() {
     // What only a switch can do leaves what a switch leaves: see `switch.rs`.
-    let proxied = |fault: &&&dyn Fault| fault.works_on(FabricKind::Proxy);
+    // `command` breaks nodes that Tribunal did not start: see `running.rs`.
+    let proxied =
+        |fault: &&&dyn Fault| fault.works_on(FabricKind::Proxy) && fault.name() != "command";
     for fault in ALL.iter().filter(proxied) {
         kill_during(fault.name());
     }

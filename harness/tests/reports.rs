@@ -330,7 +330,11 @@ fn a_run_is_exported_in_every_format_and_judged_from_each_as_before() {
             assert_eq!(judged.status.code(), Some(0), "{file}: {text}");
         }
     }
-    let lines = |path: &Path| std::fs::read_to_string(path).unwrap().lines().count();
+    // Stalls of this machine are not exported.
+    let lines = |path: &Path| {
+        let text = std::fs::read_to_string(path).unwrap();
+        text.lines().count() - text.matches(r#""f":"machine""#).count()
+    };
     assert_eq!(
         lines(&run.folder().join("h.jsonl")),
         lines(&run.latest("ends").join("history.jsonl"))

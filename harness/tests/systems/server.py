@@ -80,13 +80,15 @@ def step(f, old, value, client):
         refuse_unless(old and old["owner"] == client and old["until"] >= now)
         return None, None
     if f == "acquire-permits":
-        holders = old or {}
-        refuse_unless(sum(holders.values()) + value["permits"] <= PERMITS)
-        return None, {**holders, str(client): holders.get(str(client), 0) + value["permits"]}
+        # Without leases, the permits of clients that lost their connection would never come back.
+        holders = {name: hold for name, hold in (old or {}).items() if hold[1] >= now}
+        refuse_unless(sum(count for count, _ in holders.values()) + value["permits"] <= PERMITS)
+        held = holders.get(str(client), [0])[0] + value["permits"]
+        return {"lease_ms": LEASE_MS}, {**holders, str(client): [held, now + LEASE_MS / 1000]}
     if f == "release-permits":
-        held = (old or {}).get(str(client), 0)
-        refuse_unless(held >= value["permits"])
-        return None, {**old, str(client): held - value["permits"]}
+        held, until = (old or {}).get(str(client), [0, 0])
+        refuse_unless(held >= value["permits"] and until >= now)
+        return None, {**old, str(client): [held - value["permits"], until]}
     if f == "balances":
         return sorted([int(k), v] for k, v in (old or {str(k): 100 for k in range(8)}).items()), old
     if f == "transfer":
