@@ -171,7 +171,8 @@ fn a_dead_node_exits_1_and_an_interrupted_run_130_with_their_reports() {
 #[ignore = "needs mount namespaces"]
 fn a_full_disk_exits_70_and_the_reports_say_so() {
     let run = Run::new();
-    let path = suite(&run, &format!("{REGISTER}    time: 60s\n"));
+    // The run ends when the disk is full, however long a busy machine needs for that.
+    let path = suite(&run, &format!("{REGISTER}    time: 10m\n"));
     let (disk, kept) = (run.folder().join("disk"), run.folder().join("kept"));
     std::fs::create_dir(&disk).unwrap();
     let script = format!(

@@ -83,7 +83,12 @@ impl Service {
             .join("suite.yaml")
             .display()
             .to_string();
-        let output = self.folder.until_evidence(&suite, &[]);
+        let mut output = self.folder.until_evidence(&suite, &[]);
+        // The lazy server's bug shows only if it restarts while clients still run.
+        let control = std::fs::read_to_string(self.folder.folder().join("ctl.sh")).unwrap();
+        if control.contains("--lazy") && output.status.success() {
+            output = tribunal(&["run", &suite, "--time", "30s", "--out", &self.folder.out()]);
+        }
         (output.status.code(), text_of(&output))
     }
 }

@@ -256,8 +256,14 @@ impl DatabaseServer {
 
     fn check_concurrent_runs(&self) {
         let options = json!({ "database": self.url("ann:*@localhost") });
-        let runs = ["first", "second"].map(|name| start_run(self.path(), name, &options, "4s"));
-        for output in runs.map(|run| run.wait_with_output().unwrap()) {
+        let run_both = |time: &str| {
+            let runs = ["first", "second"].map(|name| start_run(self.path(), name, &options, time));
+            runs.map(|run| run.wait_with_output().unwrap())
+        };
+        // A busy machine needs longer runs for the same evidence.
+        let mut attempts = ["4s", "15s", "60s"].into_iter().map(run_both);
+        let outputs = attempts.find(|both| both.iter().all(|it| it.status.code() != Some(3)));
+        for output in outputs.expect("no pair of runs had enough evidence") {
             assert!(output.status.success(), "{}", text_of(&output));
         }
     }

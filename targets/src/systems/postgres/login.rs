@@ -260,6 +260,23 @@ fn tls_settings(
             list.display()
         ));
     }
+    let client = client_certificate(parameters, mode, default_file)?;
+    Ok((
+        modes,
+        TlsSettings {
+            verification,
+            client,
+        },
+    ))
+}
+
+/// The client certificate that the parameters name, or else the one in the default place.
+fn client_certificate(
+    parameters: &ConnectionParameters,
+    mode: &str,
+    default_file: impl Fn(&str) -> Option<PathBuf>,
+) -> Result<Option<ClientCertificate>, String> {
+    let file = |name: &str| parameters.get(name).map(PathBuf::from);
     let chain = file("sslcert").or_else(|| default_file("postgresql.crt"));
     let key = file("sslkey").or_else(|| chain.as_ref().and(default_file("postgresql.key")));
     let client = ClientCertificate::from_paths(chain, key);
@@ -272,21 +289,14 @@ fn tls_settings(
         .client_config()
         .is_ok()
     };
-    let client = match mode {
+    Ok(match mode {
         "disable" => None,
         // A broken certificate in the default place must not stop a login that needs no TLS.
         "allow" | "prefer" if file("sslcert").is_none() && file("sslkey").is_none() => {
             client.ok().flatten().filter(is_usable)
         }
         _ => client?,
-    };
-    Ok((
-        modes,
-        TlsSettings {
-            verification,
-            client,
-        },
-    ))
+    })
 }
 
 #[cfg(test)]
