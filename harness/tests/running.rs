@@ -137,7 +137,8 @@ struct Machine {
 
 impl Machine {
     fn start(folder: &Path) -> Self {
-        let id = std::process::id() % 60_000;
+        // The second octet of the network must stay below 256.
+        let id = std::process::id() % 16_000;
         let (name, net) = (
             format!("tribunal-{id}"),
             format!("10.{}.{}", 192 + id / 250, id % 250),

@@ -239,7 +239,7 @@ mod external {
     use super::*;
 
     #[test]
-    #[ignore = "needs QEMU"]
+    #[ignore = "long: needs QEMU"]
     fn a_deterministic_run_gets_its_secrets_and_replays_identically() {
         let project = Project::new(SUITE);
         project.run("run suite.yaml --deterministic", &[1]);

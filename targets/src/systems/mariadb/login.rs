@@ -209,6 +209,7 @@ pub(crate) struct MySqlLogin {
     is_tls_optional: AtomicBool,
     /// Set after a fallback. A server logs each aborted handshake, and blocks a host after many.
     skips_tls: AtomicBool,
+    has_connected: AtomicBool,
     timeout: Duration,
 }
 
@@ -241,12 +242,25 @@ impl MySqlLogin {
             tls: tls.map(ssl_options).transpose()?,
             is_tls_optional: AtomicBool::new(mode == MySqlSslMode::Preferred),
             skips_tls: AtomicBool::new(false),
+            has_connected: AtomicBool::new(false),
             timeout: parse_connect_timeout(parameters.get("connecttimeout"))?,
         })
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbConnection, String> {
-        connect_within(self.timeout, self.negotiate()).await
+        let mut result = connect_within(self.timeout, self.negotiate()).await;
+        // `mysql_async` drops a final zero byte of the server's random challenge, so one ed25519 login
+        // in 256 is denied. Only credentials that have worked are retried, to avoid account lockouts.
+        if result
+            .as_ref()
+            .is_err_and(|error| error.contains("Access denied"))
+            && self.has_connected.load(Ordering::Relaxed)
+        {
+            result = connect_within(self.timeout, self.negotiate()).await;
+        }
+        self.has_connected
+            .fetch_or(result.is_ok(), Ordering::Relaxed);
+        result
     }
 
     async fn negotiate(&self) -> Result<MariaDbConnection, String> {
