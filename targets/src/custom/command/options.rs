@@ -661,8 +661,9 @@ mod tests {
         let others = ["advertises", "groups"].map(str::to_owned);
         for option in options.iter().filter(|option| !others.contains(option)) {
             for variable in &variables {
-                // The suite's reader has filled in the first; the others need a group.
-                if variable == "{{suite.dir}}" || variable.starts_with("{{store") {
+                // The suite's reader has filled in the first two; the others need a group.
+                let is_filled = variable == "{{suite.dir}}" || variable == "{{env.NAME}}";
+                if is_filled || variable.starts_with("{{store") {
                     continue;
                 }
                 let is_member = variable.starts_with("{{member.");
