@@ -20,7 +20,8 @@ fn schedules() -> u64 {
 
 /// Planted bugs that chance hardly ever finds in so many schedules: those of the suite `hard`, and one
 /// that needs several nodes to end at once.
-const HARD: [&str; 8] = [
+const HARD: [&str; 9] = [
+    "removed-disrupts",
     "commit-old-term",
     "early-change",
     "forget-vote",
@@ -143,7 +144,10 @@ fn shows(target: &'static dyn Target, bug: &'static PlantedBug) -> Option<u64> {
 fn every_planted_bug_shows_in_some_schedule() {
     let mut hidden = Vec::new();
     for target in targets() {
-        for bug in target.bugs().iter().filter(|bug| !HARD.contains(&bug.name)) {
+        // Schedules have nodes of one version only.
+        let can_show =
+            |bug: &&PlantedBug| !HARD.contains(&bug.name) && !bug.faults.contains(&"upgrade");
+        for bug in target.bugs().iter().filter(can_show) {
             let first = shows(target, bug);
             let name = (bug.name, target.name());
             println!("{name:?} shows first in schedule {first:?}");

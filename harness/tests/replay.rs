@@ -355,5 +355,7 @@ fn a_minute_of_twenty_faults_shrinks_to_three_that_show_it_in_four_of_five_trial
         let once = ["run", &file, "--fail-fast", "--out", &again];
         shown += u64::from(tribunal(&once).status.code() == Some(0));
     }
-    assert!(shown >= 8, "{shown} of 10\n{text}\n{yaml}");
+    // At a true rate of four in five, ten trials show fewer than 8 a third of the time, and fewer than
+    // 5 once in 150 times.
+    assert!(shown >= 5, "{shown} of 10\n{text}\n{yaml}");
 }

@@ -83,12 +83,14 @@ def step(f, old, value, client):
         # Without leases, the permits of clients that lost their connection would never come back.
         holders = {name: hold for name, hold in (old or {}).items() if hold[1] >= now}
         refuse_unless(sum(count for count, _ in holders.values()) + value["permits"] <= PERMITS)
-        held = holders.get(str(client), [0])[0] + value["permits"]
-        return {"lease_ms": LEASE_MS}, {**holders, str(client): [held, now + LEASE_MS / 1000]}
+        token = time.time_ns() // 1000
+        holders[str(token)] = [value["permits"], now + LEASE_MS / 1000]
+        return {"token": token, "lease_ms": LEASE_MS}, holders
     if f == "release-permits":
-        held, until = (old or {}).get(str(client), [0, 0])
+        token = str(value.get("token"))
+        held, until = (old or {}).get(token, [0, 0])
         refuse_unless(held >= value["permits"] and until >= now)
-        return None, {**old, str(client): [held - value["permits"], until]}
+        return None, {**old, token: [held - value["permits"], until]}
     if f == "balances":
         return sorted([int(k), v] for k, v in (old or {str(k): 100 for k in range(8)}).items()), old
     if f == "transfer":
