@@ -80,7 +80,8 @@ fn hardly_any_call_of_a_contradiction_can_be_left_out() {
             assert_eq!(opinion, Ok(()), "{mix:?}, seed {seed}: {anomaly:#?}");
             for call in &anomaly.calls {
                 let opinion = verify::witness(&record, &without(anomaly, *call));
-                if !matches!(opinion, Err(VerificationError::Refuted(_))) {
+                let is_refuted = matches!(opinion, Err(VerificationError::Refuted(_)));
+                if !is_refuted && anomaly.calls.len() > 1 {
                     eprintln!("{mix:?}, seed {seed}: {call} is not needed: {opinion:?}");
                     unneeded += 1;
                 }

@@ -96,6 +96,27 @@ fn nobody_is_accused_of_what_a_second_check_refutes() {
     // What only this checker knows is told as it says.
     let verdict = told(&[("sour-milk", &wrong)]);
     assert_eq!(verdict.validity, Validity::Invalid, "{verdict:#?}");
+    assert!(verdict.anomalies[0].is_unconfirmed());
+    assert!(!told(&[("stale-read", &right)]).anomalies[0].is_unconfirmed());
+
+    // A direct observation is neither refuted nor labelled, whatever its name.
+    let verdict = told(&[("stale-read", &Vec::new())]);
+    assert_eq!(verdict.validity, Validity::Invalid, "{verdict:#?}");
+    assert!(!verdict.anomalies[0].is_unconfirmed());
+}
+
+#[test]
+fn a_refuted_anomaly_is_not_reported_with_initial_values() {
+    let mut record = stale();
+    record.assume.initial = Some(InitialState::All(InitialContent::Value(0.into())));
+    for (calls, expected) in [
+        (vec![2, 4], Validity::Unknown),
+        (vec![0, 2, 6], Validity::Invalid),
+    ] {
+        let claims = vec![("stale-read", calls)];
+        let verdict = judge(&Liar { claims }, &record, Budget::default());
+        assert_eq!(verdict.validity, expected, "{verdict:#?}");
+    }
 }
 
 /// Checkers that go by what registers or lists held.
@@ -200,6 +221,9 @@ fn what_was_there_at_first_changes_no_verdict() {
                 "{}/{}: {:?}, not {:?}: {}",
                 case.checker, case.name, verdict.validity, usual.validity, verdict.summary
             ));
+        }
+        if verdict.anomalies.iter().any(Anomaly::is_unconfirmed) {
+            wrong.push(format!("{}/{}: {verdict:?}", case.checker, case.name));
         }
         for index in verdict.anomalies.iter().flat_map(|anomaly| &anomaly.calls) {
             assert!(assuming.history.call_at(*index).is_some(), "{}", case.name);

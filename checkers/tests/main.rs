@@ -58,5 +58,7 @@ mod staleness;
 mod threads;
 mod transactions;
 mod types;
+mod undecided;
+mod verifier;
 mod wakeup;
 mod witnesses;

@@ -239,3 +239,60 @@ fn a_proof_does_not_hold_if_the_history_is_changed() {
         assert!(!is_success);
     }
 }
+
+#[test]
+fn a_true_fact_that_shows_no_anomaly_proves_nothing() {
+    let read = json!([["r", "a", [10, 20, 20]], ["r", "a", [10, 20, 20]]]);
+    let calls = [
+        (
+            "txn",
+            json!(null),
+            json!([["append", "a", 10], ["append", "a", 20]]),
+        ),
+        ("txn", json!(null), read),
+        ("generate", json!("g"), json!(1)),
+        ("generate", json!("g"), json!(2)),
+    ];
+    let mut history = json!({ "format": "tribunal-history", "version": 1 }).to_string();
+    for (at, (f, key, value)) in calls.iter().enumerate() {
+        for (index, kind) in [(2 * at, "invoke"), (2 * at + 1, "ok")] {
+            let event = json!({
+                "index": index, "time": index, "process": at, "type": kind,
+                "f": f, "key": key, "value": value,
+            });
+            history = format!("{history}\n{event}");
+        }
+    }
+    let cases = [
+        (
+            json!([{ "fact": "repeated", "calls": [2], "key": "a", "values": [20] }]),
+            true,
+        ),
+        (
+            json!([{ "fact": "repeated", "calls": [2], "key": "a", "values": [10] }]),
+            false,
+        ),
+        (
+            json!([{ "fact": "repeated", "calls": [4, 6], "key": "g" }]),
+            false,
+        ),
+        (
+            json!([{ "fact": "unwritten", "calls": [4], "key": "g", "values": [1] }]),
+            false,
+        ),
+        (
+            json!([{ "fact": "differ", "calls": [4, 6], "key": "g" }]),
+            false,
+        ),
+        (json!([]), false),
+    ];
+    let folder = folder("no-anomaly");
+    for (facts, is_proof) in cases {
+        let proof = json!({ "contradiction": "impossible", "facts": facts });
+        let anomaly = json!({ "name": "claim", "sentence": "", "proof": proof });
+        let verdict = json!({ "verdicts": [{ "anomalies": [anomaly] }] });
+        if let Some((results, _)) = verify(&[write_run(&folder, "run", &history, &verdict)]) {
+            assert_eq!(results[0].0 == "proved", is_proof, "{proof}");
+        }
+    }
+}

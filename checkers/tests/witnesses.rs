@@ -7,7 +7,9 @@ use tribunal_checkers::{ALL, Budget, find, verify};
 use tribunal_results::{Anomaly, RunRecord, Validity};
 
 /// Checkers whose anomalies name no calls: they count, or read logs and fault spans.
-const NO_CALLS: [&str; 6] = [
+const NO_CALLS: [&str; 8] = [
+    "read-back",
+    "durability",
     "stats",
     "evidence",
     "crash-log",

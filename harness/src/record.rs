@@ -29,7 +29,7 @@ const A_CLIENT: &str = "a client";
 /// The file with what the assertions of a node or of all clients said.
 pub(crate) const ASSERTIONS: &str = "assertions.jsonl";
 /// How much of the end of a node's output is read, in bytes.
-const LOG_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const LOG_BYTES_MAX: u64 = 1 << 20;
 /// Log lines of each node in the report.
 const LOG_LINES_MAX: usize = 4_000;
 /// The largest history that is read for one line on the terminal, in bytes.
@@ -102,21 +102,46 @@ pub(crate) fn assertion_files(dir: &RunDir) -> Vec<(String, PathBuf)> {
 pub(crate) fn assertion_logs(dir: &RunDir) -> Vec<NodeLog> {
     let files = assertion_files(dir).into_iter();
     files
-        .filter_map(|(name, file)| assertion_log(name, &file))
+        .map(|(name, file)| assertion_log(name, &file))
         .collect()
 }
 
 /// What the assertions of the clients said, if they have any.
 pub(crate) fn client_log(dir: &RunDir) -> Option<NodeLog> {
-    assertion_log(A_CLIENT.into(), &clients(dir).join(ASSERTIONS))
+    let log = assertion_log(A_CLIENT.into(), &clients(dir).join(ASSERTIONS));
+    (!log.lines.is_empty()).then_some(log)
 }
 
-fn assertion_log(name: String, file: &Path) -> Option<NodeLog> {
-    let text = std::fs::read_to_string(file).ok()?;
-    Some(NodeLog {
+fn assertion_log(name: String, file: &Path) -> NodeLog {
+    NodeLog {
         node: name.into(),
-        lines: text.lines().map(str::to_owned).collect(),
-    })
+        lines: assertion_lines(file),
+    }
+}
+
+/// Reads a whole file of collected assertions, whose size the collector limits. If the file is
+/// unreadable or damaged, a line with a `problem` says so.
+pub(crate) fn assertion_lines(file: &Path) -> Vec<String> {
+    let problem = |text: String| {
+        let text = serde_json::Value::from(text);
+        format!(r#"{{"time":0,"start":0,"problem":{text}}}"#)
+    };
+    let bytes = match std::fs::read(file) {
+        Ok(bytes) => bytes,
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
+        Err(e) => return vec![problem(format!("has an unreadable {ASSERTIONS}: {e}"))],
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    let (mut lines, damaged): (Vec<String>, Vec<String>) = text
+        .lines()
+        .map(str::to_owned)
+        .partition(|line| AssertionLine::of(line).is_some());
+    if let count @ 1.. = damaged.len() {
+        lines.push(problem(format!(
+            "has unparsable lines in {ASSERTIONS} ({count})"
+        )));
+    }
+    lines
 }
 
 /// Adds what all assertions of a run said to the tally.

@@ -108,6 +108,10 @@ runs:
 
 /// A run whose clients are the project's own tests.
 fn own_tests(commands: &[(&str, &str)]) -> (Option<i32>, String, String) {
+    own_tests_under("none", commands)
+}
+
+fn own_tests_under(nemesis: &str, commands: &[(&str, &str)]) -> (Option<i32>, String, String) {
     let folder = Run::new();
     let tests = folder.folder().join("tests");
     std::fs::create_dir(&tests).unwrap();
@@ -130,7 +134,7 @@ runs:
     nodes: 1
     clients: 2
     time: 1s
-    nemesis: none
+    nemesis: {nemesis}
 "#,
         tests = tests.display()
     );
@@ -167,4 +171,39 @@ fn the_commands_of_a_test_template_run_in_their_order_and_must_succeed() {
     let (code, said, _) = own_tests(&[("write.sh", "true")]);
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("begins with `parallel_driver_`"), "{said}");
+}
+
+#[test]
+fn a_torn_assertion_makes_the_run_inconclusive() {
+    let lines = format!(
+        "{}\n\n{{\"antithesis_setup\":{{}}}}\n\n{}",
+        assertion("always", true),
+        &assertion("always", false)[..60]
+    );
+    let (code, text) = run(&Run::new(), &suite(&lines, ""), &[]);
+    assert_eq!(code, Some(2), "{text}");
+    assert!(text.contains("could be failed assertions (1)"), "{text}");
+}
+
+#[test]
+fn finally_does_not_run_after_a_command_was_killed() {
+    let hang_once = r#"mkdir "$(dirname "$0")/../hung-$PPID" && sleep 60; true"#;
+    let commands = [
+        ("parallel_driver_a", hang_once),
+        ("finally_check", "exit 1"),
+    ];
+    let (code, text, _) = own_tests(&commands);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("rules out `finally_` commands"), "{text}");
+}
+
+#[test]
+fn a_driver_stops_faults_and_a_template_needs_no_last_command() {
+    // Without the request, the fault would outlast the driver.
+    let driver = r#"sleep 0.5; "$ANTITHESIS_STOP_FAULTS" 30 || exit 3
+history=${ANTITHESIS_SDK_LOCAL_OUTPUT%/clients/*}/history.jsonl
+until grep -q healed "$history"; do sleep 0.1; done"#;
+    let nemesis = "{ budget: any, schedule: [{ at: 1ms, hold: 60s, type: pause }] }";
+    let (code, text, _) = own_tests_under(nemesis, &[("singleton_driver_a", driver)]);
+    assert_eq!(code, Some(0), "{text}");
 }

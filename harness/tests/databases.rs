@@ -2,6 +2,7 @@
 //! tests with servers.
 
 mod external;
+mod overlap;
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};

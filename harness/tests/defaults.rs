@@ -98,10 +98,10 @@ impl Drop for Database {
     }
 }
 
-const DATABASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lasting_database.py");
+pub(crate) const DATABASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lasting_database.py");
 
-/// What it understands: its locks have no queue.
-const OPERATIONS: &str = "read, write, cas, add, remove, members, increment, count, generate, transfer, \
+/// What it understands, besides the queue of a lock.
+pub(crate) const OPERATIONS: &str = "read, write, cas, add, remove, members, increment, count, generate, transfer, \
                           balances, txn, table-txn, custom, try-acquire, release, renew, guarded-write, \
                           acquire-permits, release-permits";
 

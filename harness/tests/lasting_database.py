@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """A small correct database that outlives runs, and an adapter for it.
 
-`serve FILE` writes its port to FILE, `reset PORT` empties it. `DATABASE=PORT` and no argument is the
-adapter.
+`serve FILE` writes its port to FILE, `reset PORT` empties it. Without an argument it is the adapter,
+for the port in `DATABASE`, or else for the node that the client is bound to.
 """
 import json
 import os
@@ -14,10 +14,10 @@ import time
 
 LEASE_MS = 500
 REFUSED = {"type": "fail", "error": "precondition-failed"}
+WAIT = {"type": "wait"}
 
-guard = threading.Lock()
+guard = threading.Condition()
 objects = {}  # by family and key
-tokens = 0
 
 
 def held(family, key, first):
@@ -25,8 +25,7 @@ def held(family, key, first):
 
 
 def grant(lock):
-    global tokens
-    tokens += 1
+    tokens = objects["tokens"] = objects.get("tokens", 0) + 1
     lock.update(token=tokens, until=time.monotonic() + LEASE_MS / 1000)
     return {"type": "ok", "value": {"token": tokens, "lease_ms": LEASE_MS}}
 
@@ -60,6 +59,11 @@ def custom(name, value):
     logs = lambda key: held("log", key, [])
     if name == "echo":
         return value
+    if name == "delete":
+        objects.pop(f"object {value['key']}", None)
+        return None
+    if name == "inspect":
+        return {}
     if name == "send":
         logs(value["key"]).append(value["msg"])
         return {"offset": len(logs(value["key"])) - 1}
@@ -123,8 +127,22 @@ def perform(f, key, value):
     if f == "custom":
         return ok(custom(value["name"], value["value"]))
     lock = held("lock", key, {})
+    now = time.monotonic()
+    # A ticket lapses if its client does not come back.
+    queue = lock["queue"] = {ticket: end for ticket, end in lock.get("queue", {}).items() if end > now}
+    if f == "request":
+        ticket = objects["tickets"] = objects.get("tickets", 0) + 1
+        queue[ticket] = now + LEASE_MS / 1000
+        return ok({"ticket": ticket})
+    if f == "acquire":
+        if value["ticket"] not in queue:
+            return REFUSED
+        if value["ticket"] != min(queue) or now < lock.get("until", 0):
+            return WAIT
+        del queue[value["ticket"]]
+        return grant(lock)
     if f in ("try-acquire", "acquire-permits"):
-        is_free = time.monotonic() >= lock.get("until", 0)
+        is_free = now >= lock.get("until", 0) and not queue
         # There is one permit.
         return grant(lock) if is_free and (value or {}).get("permits", 1) == 1 else REFUSED
     if f in ("release", "release-permits"):
@@ -146,10 +164,13 @@ def perform(f, key, value):
 
 
 class Connection(socketserver.StreamRequestHandler):
+    perform = staticmethod(perform)
+
     def handle(self):
         for line in self.rfile:
             with guard:
-                answer = perform(*json.loads(line))
+                while (answer := self.perform(*json.loads(line))) is WAIT:
+                    guard.wait(0.02)  # Leases and tickets expire without a request.
             self.wfile.write(json.dumps(answer).encode() + b"\n")
 
 
@@ -177,8 +198,9 @@ def adapt():
         answer = {"type": "ok"}
         try:
             if request["type"] == "open":
-                database = socket.create_connection(("127.0.0.1", int(os.environ["DATABASE"])))
-                lines = database.makefile("rw")
+                port = os.environ.get("DATABASE")
+                address = ("127.0.0.1", int(port)) if port else (request["host"], request["port"])
+                lines = socket.create_connection(address).makefile("rw")
             elif request["type"] == "invoke":
                 asked = [request["f"], request["key"], request["value"]]
                 lines.write(json.dumps(asked) + "\n")
@@ -189,4 +211,5 @@ def adapt():
         print(json.dumps({"id": request["id"], **answer}), flush=True)
 
 
-{"serve": serve, "reset": reset}[sys.argv[1]](sys.argv[2]) if sys.argv[1:] else adapt()
+if __name__ == "__main__":
+    {"serve": serve, "reset": reset}[sys.argv[1]](sys.argv[2]) if sys.argv[1:] else adapt()

@@ -30,6 +30,8 @@ mod correct_systems;
 mod databases;
 #[cfg(target_os = "linux")]
 mod defaults;
+#[cfg(target_os = "linux")]
+mod defects;
 #[cfg(feature = "serve")]
 #[path = "../../results/tests/devtools/mod.rs"]
 mod devtools;

@@ -5,13 +5,14 @@ import json
 import sys
 from collections import Counter, defaultdict
 from contextlib import suppress
-from itertools import accumulate, zip_longest
+from itertools import accumulate, takewhile, zip_longest
 from pathlib import Path
 
 RESULTS = {True: "proved", False: "not proved", None: "not covered"}
 NEVER = float("inf")
 UNKNOWN = {"type": "info", "index": NEVER, "time": NEVER}
-READS = {"read", "elements", "members", "count", "dequeue", "drain", "pop", "generate"}
+TAKES = {"dequeue", "drain", "pop", "generate"}  # each value is handed out once
+READS = {"read", "elements", "members", "count", *TAKES}
 WRITES = {"write", "append", "add", "remove", "enqueue", "push", "increment"}
 
 
@@ -41,8 +42,9 @@ class Call:  # an operation, from its invocation to its completion
         return [("r", self.key, self.answer)] if self.f in READS else []
 
     def reads(self, key):
-        """What it returned of an object, each time as a list."""
-        return [as_list(value) for kind, of, value in self.steps if kind == "r" and of == key]
+        """What it returned of an object, each time as a list; of a register, until it wrote there."""
+        steps = takewhile(lambda step: (step[0], step[1]) != ("w", key), self.steps)
+        return [as_list(value) for kind, of, value in steps if kind == "r" and of == key]
 
     def wrote(self, key):
         return [value for kind, of, value in self.steps if kind != "r" and of == key]
@@ -72,6 +74,14 @@ class History:
                 if kind != "r":
                     self.written[key, value].append(call)
 
+    def sources(self, key, value):
+        """The writers of a value. One that overwrote it itself counts only if no other left it there."""
+        writers = self.written[key, value]
+        if any(step[0] == "append" for call in writers for step in call.steps):
+            return writers
+        writers = list(dict.fromkeys(writers))
+        return [call for call in writers if call.wrote(key)[-1] == value] or writers
+
     def precedes(self, first, then):
         """Whether the facts so far say that one call precedes another."""
         reached = [first]
@@ -82,14 +92,18 @@ class History:
     def is_order(self, kind, key, value, _, first, then, *others):
         """Whether a fact holds by which the first call precedes the second."""
         writers, is_shown = self.written[key, value], any(value in seen for seen in then.reads(key))
+        if first is then or (kind in ("missed", "older") and first.f in TAKES):
+            return False
         if kind in ("real-time", "same-client"):
             return first.end < then.event and (kind == "real-time" or first.client == then.client)
         if kind == "read-from":
-            return is_shown and writers == [first]
+            return is_shown and self.sources(key, value) == [first]
         if kind == "overwritten":
-            is_newest = [value] in [seen[-1:] for seen in others[0].reads(key)]
+            is_ordered = others[0].f not in ("members", "count", *TAKES)
+            is_newest = is_ordered and [value] in [seen[-1:] for seen in others[0].reads(key)]
             changes = first.wrote(key) != [] or first.asked == {"name": "delete", "value": {"key": key}}
-            return is_newest and writers == [then] and changes and self.precedes(first, others[0])
+            is_source = self.sources(key, value) == [then]
+            return is_newest and is_source and changes and self.precedes(first, others[0])
         if kind == "older" and value is None:
             return first.ok and then.ok and first.token < then.token
         if kind in ("missed", "older") and first.f not in ("count", "rows"):
@@ -108,10 +122,11 @@ class History:
         kinds = {kind for call in self.written[key, value] for kind, _, new in call.steps if new == value}
         if seen == [] or kinds & {"append", "add"}:
             return value not in seen and "remove" not in kinds
-        sources = self.written[key, seen[0]]
+        sources = self.sources(key, seen[0])
         if len(sources) != 1 or value not in then.wrote(key) or seen == [value]:
             return False
-        return seen in then.reads(key) or seen[0] in then.wrote(key)[:-1] or self.precedes(sources[0], then)
+        is_own = sources == [then] and seen[0] in takewhile(lambda new: new != value, then.wrote(key))
+        return seen in then.reads(key) or is_own or self.precedes(sources[0], then)
 
     def is_held(self, _, key, time, __, grant, *prolonged):
         """Whether a client still held what it was granted at that time, and had given nothing back."""
@@ -124,17 +139,23 @@ class History:
         """Whether a call returned what it cannot have returned."""
         near, writers = self.on[call.key], self.written[key, value]
         if kind == "unwritten":
-            return value in sum(call.reads(key), []) and all(writer.event > call.end for writer in writers)
+            is_read = call.f not in ("count", "generate") and value in sum(call.reads(key), [])
+            return is_read and all(writer.event > call.end for writer in writers)
         if kind == "repeated" and value is None:  # a token, and not because its client entered again
             is_new = call.client != others[0].client or not self.is_held("", key, others[0].until, 0, call)
-            return call is not others[0] and call.ok and call.token == others[0].token and is_new
+            are_grants = all(one.ok and one.takes > 0 and one.token is not None for one in (call, others[0]))
+            return call is not others[0] and are_grants and call.token == others[0].token and is_new
         if kind == "repeated" and call.reads(key):
-            shown = sum(seen.count(value) for one in {call, *others} for seen in one.reads(key))
+            times = [(one.f in TAKES, seen.count(value)) for one in {call, *others} for seen in one.reads(key)]
+            # Values that are handed out add up. Any number of reads may return a value that stays.
+            shown = max(sum(count for is_taken, count in times if is_taken), *(count for _, count in times))
             return shown > (1 if call.f == "members" else max(1, len(writers)))
         if kind == "differ" and call.f == "txn" and not others:  # a read and the step before it
             steps = [(kind, as_list(seen)[-1:]) for kind, of, seen in call.steps if of == key]
             return any(now[0] == "r" and now[1] != last[1] for last, now in zip(steps, steps[1:])) or None
-        if kind == "differ" and call.f in READS and others:  # replicas, and not because of a late update
+        if kind == "differ" and call.f in READS - TAKES and others:  # replicas, and not because of a late update
+            if not (call.ok and others[0].ok and call.f == others[0].f):
+                return False
             late = {new for it in near if it.end > min(call.event, others[0].event) for new in it.wrote(key)}
             odd = set(*call.reads(key)) ^ set(*others[0].reads(key))
             return True if odd and not odd & late and not (late and call.f == "count") else None
@@ -142,10 +163,11 @@ class History:
             adds = [add for add in near if add.wrote(call.key) and add.event < call.end]
             least = sum(add.asked for add in adds if add.end < call.event or add.asked < 0)
             most = sum(add.asked for add in adds if add.end < call.event or add.asked > 0)
-            return call.answer == value and (value < limit <= least or value > limit >= most)
+            return call.f == "count" and call.answer == value and (value < limit <= least or value > limit >= most)
         if kind == "total":
             totals = [sum(balance or 0 for _, balance in read.answer or []) for read in (call, *others)]
-            return [value, limit] == [*totals, self.assume.get("bank_total")][:2]
+            are_read = all(read.ok for read in (call, *others))
+            return are_read and [value, limit] == [*totals, self.assume.get("bank_total")][:2]
         if kind == "reported":  # a number, or how many different things
             shown = [len(set(map(str, it))) if isinstance(it, list) else it for it in call.answer.values()]
             return value in shown and limit in shown
@@ -187,7 +209,7 @@ class History:
             held = {call if "permits" in call.f else call.owner: call.takes for call, *_ in self.order}
             moments = {(fact["key"], fact["values"][0]) for fact in facts}
             return len(moments) == 1 and sum(held.values()) > self.assume.get("permits", 1)
-        return True
+        return way == "impossible" and len(facts) == 1
 
 
 results = []

@@ -12,6 +12,8 @@ use crate::Nanos;
 
 /// The environment variable that names the file to which an SDK writes.
 pub const OUTPUT_VARIABLE: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
+/// The field of a collected line that says what was left out, if that cannot hide a violation.
+pub const OMISSION: &str = "omission";
 /// How every collected line begins.
 const BEGINNING: &str = r#"{"time":"#;
 
@@ -26,7 +28,7 @@ pub struct AssertionLine {
     /// An assertion that was evaluated, or exists.
     #[serde(rename = "antithesis_assert", skip_serializing_if = "Option::is_none")]
     pub assertion: Option<Assertion>,
-    /// What is wrong with the file, if anything.
+    /// What was lost or unparsable, if that could hide a violation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// Everything else, such as `antithesis_setup`.
@@ -69,8 +71,16 @@ pub struct SourceLocation {
 impl AssertionLine {
     /// Reads a collected line; `None` if it is something else, such as a line of a log.
     pub fn of(line: &str) -> Option<Self> {
-        let line = line.strip_prefix(BEGINNING).map(|_| line)?;
+        // Structured logs may begin with a time, too.
+        let time = line.strip_prefix(BEGINNING)?;
+        let rest = time.trim_start_matches(|c: char| c.is_ascii_digit());
+        rest.strip_prefix(r#","start":"#)?;
         serde_json::from_str(line).ok()
+    }
+
+    /// What the collector left out, if this line reports that.
+    pub fn omission(&self) -> Option<&str> {
+        self.others.get(OMISSION)?.as_str()
     }
 }
 

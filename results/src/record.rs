@@ -1,5 +1,7 @@
 //! The input of the checkers.
 
+use std::fmt;
+
 use crate::verdict::EvidenceFloor;
 use crate::{Anomaly, Assumptions, History, MessageJournal, Nanos, NodeId, RunVerdict};
 
@@ -17,7 +19,41 @@ impl RunVerdict {
     }
 }
 
-/// The last lines of a node's log.
+/// The figure of a verdict that the claim of a pass repeats: something that the user should know.
+pub const CAVEAT: &str = "caveat";
+
+/// A line of a [`NodeLog`] that stands for lines that are not in it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogGap {
+    /// This many lines were examined, and report no crash.
+    Uneventful(usize),
+    /// Output was not checked, for this reason.
+    Unchecked(String),
+}
+
+impl LogGap {
+    const UNEVENTFUL: &str = "[tribunal] uneventful lines: ";
+    const UNCHECKED: &str = "[tribunal] not checked: ";
+
+    /// Parses a line; `None` if it is an ordinary one.
+    pub fn parse(line: &str) -> Option<Self> {
+        match line.strip_prefix(Self::UNEVENTFUL) {
+            Some(count) => count.parse().ok().map(Self::Uneventful),
+            None => Some(Self::Unchecked(line.strip_prefix(Self::UNCHECKED)?.into())),
+        }
+    }
+}
+
+impl fmt::Display for LogGap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Uneventful(count) => write!(f, "{}{count}", Self::UNEVENTFUL),
+            Self::Unchecked(reason) => write!(f, "{}{reason}", Self::UNCHECKED),
+        }
+    }
+}
+
+/// A node's log: its last lines, and for the checkers also earlier lines that report a failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLog {
     /// The name of the node.

@@ -149,6 +149,51 @@ async fn what_too_few_replicas_confirm_is_not_known_to_stay() {
     assert!(failed(&read, "not-replicated"), "{read:?}");
 }
 
+#[tokio::test]
+async fn a_refused_compare_and_set_is_a_read_only_if_replicas_confirm_it() {
+    let cas = Operation::Cas {
+        key: "k".into(),
+        from: 1.into(),
+        to: 2.into(),
+    };
+    let perform = async |answer, replicas| {
+        // The server hangs up unless the script has a write for `WAIT` to confirm.
+        let script = vec![("barrier", Some(answer)), ("WAIT", Some(replicas))];
+        outcome(json!({ "wait": 2 }), script, &cas).await
+    };
+    let confirmed = perform(":0\r\n", ":2\r\n").await;
+    assert!(failed(&confirmed, "precondition-failed"), "{confirmed:?}");
+    for replicas in [":1\r\n", "-ERR unknown\r\n", ":"] {
+        let refused = perform(":0\r\n", replicas).await;
+        assert!(failed(&refused, "not-replicated"), "{refused:?}");
+        let swapped = perform(":1\r\n", replicas).await;
+        assert!(matches!(swapped, Outcome::Info(_)), "{swapped:?}");
+    }
+    assert_eq!(perform(":1\r\n", ":2\r\n").await, Outcome::Ok(Answer::Done));
+}
+
+#[tokio::test]
+async fn a_renewal_reports_a_lost_lock_only_if_a_majority_denies_it() {
+    let renew = Operation::Renew {
+        lock: "a".into(),
+        token: 1,
+    };
+    let (yes, no) = (Some(":1\r\n"), Some(":0\r\n"));
+    for (votes, code) in [
+        ([yes, no, no], "precondition-failed"),
+        ([yes, no, None], "temporarily-unavailable"),
+        ([None, None, None], "temporarily-unavailable"),
+    ] {
+        let mut nodes = Vec::new();
+        for vote in votes {
+            nodes.push(server((Ipv4Addr::LOCALHOST, 0), vec![("EVAL", vote)]).await);
+        }
+        let options = json!({ "mode": "redlock", "lock_ttl": "60s" });
+        let outcome = session(&nodes, &options).perform(&renew).await;
+        assert!(failed(&outcome, code), "{votes:?}: {outcome:?}");
+    }
+}
+
 /// A Sentinel beside a Redis, at an address that no other test has.
 async fn watched(last: u8, sentinel: Script, redis: Script) -> Outcome {
     let ip = Ipv4Addr::new(127, 90, std::process::id().to_be_bytes()[3], last);

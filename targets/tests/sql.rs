@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{MicroOp, Operation, Outcome};
 use tribunal_targets::client::Session;
+use tribunal_targets::systems::database::{self, SqlDatabase};
 use tribunal_targets::{ClientSpec, System, Target, mariadb, postgres};
 
 /// What a server does with statements that begin so; it does all others.
@@ -93,9 +94,24 @@ mod maria {
         packet(0, &hello)
     }
 
+    /// A result set with one cell.
+    fn one_cell(text: &str) -> Vec<u8> {
+        let column = b"\x03def\0\0\0\x01v\0\x0c\x21\0\x10\0\0\0\xfd\0\0\0\0\0";
+        let (end, row) = (
+            [0xfe, 0, 0, 2, 0],
+            [&[text.len() as u8], text.as_bytes()].concat(),
+        );
+        let bodies: [&[u8]; 5] = [&[1], column, &end, &row, &end];
+        (1..)
+            .zip(bodies)
+            .flat_map(|(number, body)| packet(number, body))
+            .collect()
+    }
+
     pub(super) async fn serve(
         stream: &mut TcpStream,
         (begins, does): Script,
+        wsrep_on: Option<&str>,
     ) -> std::io::Result<()> {
         stream.write_all(&greeting()).await?;
         let login = read(stream).await?;
@@ -105,6 +121,10 @@ mod maria {
             let Some((3, statement)) = body.split_first() else {
                 return Ok(());
             };
+            if let Some(value) = wsrep_on.filter(|_| statement.ends_with(b"'wsrep_on'")) {
+                stream.write_all(&one_cell(value)).await?;
+                continue;
+            }
             let said = match (statement.starts_with(begins.as_bytes()), does) {
                 (true, Does::Close) => return Ok(()),
                 (true, Does::Hang) => continue,
@@ -151,7 +171,7 @@ async fn sessions(script: Script) -> [Session; 2] {
     }));
     let (listener, of_mariadb) = bound().await;
     tokio::spawn(at(listener, async move |stream| {
-        maria::serve(stream, script).await
+        maria::serve(stream, script, None).await
     }));
     [
         session(&postgres::TARGET, of_postgres),
@@ -268,4 +288,38 @@ async fn a_client_names_its_isolation_level_before_it_asks_for_anything() {
     let says = "set session transaction isolation level repeatable read";
     let [_, mut mariadb] = sessions((says, Does::Refuse("1064"))).await;
     assert_eq!(word(&mariadb.perform(&write()).await), "fail no-connection");
+}
+
+#[tokio::test]
+async fn the_target_sql_does_not_trust_a_deadlock_at_commit_on_galera() {
+    for (wsrep_on, expected) in [
+        (Some("ON"), "info 1213"),
+        (Some("OFF"), "fail 1213"),
+        (None, "fail 1213"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(at(listener, async move |stream| {
+            maria::serve(stream, ("commit", Does::Refuse("1213")), wsrep_on).await
+        }));
+        let options = json!({ "database": format!("mysql://u@{address}/d?ssl-mode=DISABLED") });
+        let system = System::new(&database::TARGET, &options).unwrap();
+        let spec = ClientSpec {
+            timeout: Duration::from_secs(30),
+            ..spec(address)
+        };
+        let outcome = Session::new(system, spec).perform(&write()).await;
+        assert_eq!(word(&outcome), expected, "{wsrep_on:?}");
+    }
+}
+
+#[tokio::test]
+async fn sqlite_trusts_no_failed_commit_except_a_lock_conflict() {
+    let database = SqlDatabase::at("sqlite::memory:").unwrap();
+    let mut session = database.open().await.unwrap();
+    let outcome = session.run("commit").await.unwrap_err().outcome(&write());
+    assert_eq!(word(&outcome), "info unknown");
+    // Its transaction may still be open, so the session must be replaced.
+    session.spoil();
+    assert!(!session.is_usable());
 }

@@ -7,8 +7,9 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tribunal_results::{Operation, OperationKind};
+use tribunal_results::{Assumptions, Operation, OperationKind};
 
+use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Seed, Stagger};
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions, until_ok};
 
@@ -54,6 +55,10 @@ impl TypedWorkload for EchoWorkload {
     const NEEDS: &'static [OperationKind] = &[OperationKind::Custom];
     const CHECKERS: &'static [&'static str] = &["echo"];
     const CROSS_OBSERVATIONS: u64 = 0;
+
+    fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        None
+    }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
         let Options { anything } = options;

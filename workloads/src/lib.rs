@@ -5,6 +5,7 @@
 //! | [`workload`] | what a workload is |
 //! | [`choice`] | which workload fits a system |
 //! | [`generator`] | operations as pure values, and how to combine them |
+//! | [`read_back`] | the reads of all written objects, with which a run ends |
 //! | the others | workloads, grouped as their checkers are |
 //!
 //! A [`Workload`] does no I/O: it is a [`Generator`] of operations and a list of checkers. A new one
@@ -17,6 +18,7 @@ pub mod consistency;
 pub mod echo;
 pub mod generator;
 pub mod locks;
+pub mod read_back;
 pub mod register;
 pub mod test_template;
 pub mod transactions;
@@ -34,6 +36,7 @@ pub use generator::{
 pub use locks::{fenced_mutex, lock, mutex, semaphore};
 #[doc(hidden)]
 pub use transactions::{bank, list_append, rw_register};
+pub use tribunal_checkers::run::read_back::ReadBackGoal;
 pub use workload::{
     ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators, node_of,
 };

@@ -3,14 +3,19 @@
 //! The names of the files say when each may run ([`TestCommandKind`]). One command that prepares comes
 //! before all others and before the first fault, and one that concludes after them. In between, the seed
 //! chooses: either a single driver for the whole run, or many, beside each other where they allow it.
+//! A `finally_` command concludes only a run in which every command completed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde::Deserialize;
 use tribunal_results::operation::test_command::{TestCommand, TestCommandKind};
 use tribunal_results::options::HumanDuration;
-use tribunal_results::{Nanos, Operation, OperationKind};
+use tribunal_results::{Assumptions, Nanos, Operation, OperationKind, Outcome};
 
+use crate::ReadBackGoal;
 use crate::generator::{
     Completion, FromFn, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng,
 };
@@ -57,18 +62,33 @@ impl TypedWorkload for TestTemplateWorkload {
     const OK_OPERATIONS: Option<u64> = Some(1);
 
     fn preparation(options: &Options, setting: &LoadSetting<'_>) -> Option<Box<dyn Generator>> {
-        one_of(TestCommandKind::First, options, setting)
+        let first = choose(TestCommandKind::First, setting, |_| true)?;
+        Some(Box::new(FromFn::list(vec![run(first, options.limit())])))
     }
 
     fn extra_finale_time(options: &Options) -> Nanos {
         options.limit()
     }
 
+    fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        None
+    }
+
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let finale = one_of(TestCommandKind::Last, &options, setting);
+        let main = TestCommandGenerator::new(&options, setting);
+        let last = |is_allowed: fn(&str) -> bool| {
+            let command = choose(TestCommandKind::Last, setting, is_allowed);
+            command.map(|command| run(command, options.limit()))
+        };
+        let finale = LastCommandGenerator {
+            after_completion: last(|_| true),
+            after_interruption: last(|name| !name.starts_with("finally_")),
+            has_load_completed: Arc::clone(&main.has_completed),
+            is_taken: false,
+        };
         WorkloadGenerators {
-            main: Box::new(TestCommandGenerator::new(&options, setting)),
-            finale: finale.unwrap_or_else(|| Box::new(FromFn::list(Vec::new()))),
+            main: Box::new(main),
+            finale: Box::new(finale),
         }
     }
 }
@@ -85,19 +105,47 @@ fn run(command: &str, within: Nanos) -> Operation {
     command.operation()
 }
 
-/// Runs one command of a kind, if there is one.
-fn one_of(
+/// Chooses one allowed command of a kind, if there is one.
+fn choose<'a>(
     kind: TestCommandKind,
-    options: &Options,
-    setting: &LoadSetting<'_>,
-) -> Option<Box<dyn Generator>> {
-    let all = setting.system.test_commands.iter();
-    let all: Vec<&String> = all
-        .filter(|it| TestCommandKind::of(it) == Some(kind))
+    setting: &'a LoadSetting<'_>,
+    is_allowed: fn(&str) -> bool,
+) -> Option<&'a str> {
+    let all = setting.system.test_commands.iter().map(String::as_str);
+    let all: Vec<&str> = all
+        .filter(|it| TestCommandKind::of(it) == Some(kind) && is_allowed(it))
         .collect();
-    let mut draws = seed_of(setting).named("one").draws();
-    let chosen = run(all.choose(&mut draws)?, options.limit());
-    Some(Box::new(FromFn::list(vec![chosen])))
+    all.choose(&mut seed_of(setting).named("one").draws())
+        .copied()
+}
+
+/// Runs one `eventually_` or `finally_` command. The latter may assume that no driver was killed
+/// halfway.
+struct LastCommandGenerator {
+    after_completion: Option<Operation>,
+    after_interruption: Option<Operation>,
+    has_load_completed: Arc<AtomicBool>,
+    is_taken: bool,
+}
+
+impl Generator for LastCommandGenerator {
+    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+        let command = if self.has_load_completed.load(Ordering::Relaxed) {
+            &self.after_completion
+        } else {
+            &self.after_interruption
+        };
+        match command {
+            Some(command) if !self.is_taken => view.propose(view.time, |_| command.clone()),
+            _ => Offer::Exhausted,
+        }
+    }
+
+    fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {
+        self.is_taken = true;
+    }
+
+    fn completed(&mut self, _: &GeneratorContext<'_>, _: &Completion<'_>, _: &[u32]) {}
 }
 
 /// Runs drivers, and what may run at any time.
@@ -106,6 +154,10 @@ struct TestCommandGenerator {
     commands: Vec<(TestCommandKind, String)>,
     running: Vec<(usize, TestCommandKind)>,
     is_singleton_over: bool,
+    is_interrupted: bool,
+    /// Whether commands ran, and all of them to their end. A finale that is created again, without
+    /// its load, finds this false.
+    has_completed: Arc<AtomicBool>,
     chance: TurnRng,
     limit: Nanos,
     time_limit: Nanos,
@@ -142,6 +194,8 @@ impl TestCommandGenerator {
             commands,
             running: Vec::new(),
             is_singleton_over: false,
+            is_interrupted: false,
+            has_completed: Arc::default(),
             chance: TurnRng::new(seed_of(setting)),
             limit: options.limit(),
             time_limit: setting.time_limit,
@@ -193,6 +247,9 @@ impl Generator for TestCommandGenerator {
         self.is_singleton_over |=
             (self.running.iter_mut().find(is_this)).is_some_and(|(_, kind)| *kind == singleton);
         self.running.retain(|(thread, _)| *thread != ended.thread);
+        self.is_interrupted |= !matches!(ended.outcome, Outcome::Ok(_));
+        self.has_completed
+            .store(!self.is_interrupted, Ordering::Relaxed);
     }
 }
 
@@ -201,7 +258,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use serde_json::json;
-    use tribunal_results::Outcome;
     use tribunal_results::operation::test_command::TestCommandEnd;
 
     use super::*;

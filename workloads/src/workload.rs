@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{Assumptions, Nanos, Operation, OperationKind, Scalar};
 
+use crate::ReadBackGoal;
 use crate::generator::{FromFn, Generator, Seed, Stagger, TimeLimit, UntilOk};
 
 // Names of earlier releases.
@@ -230,6 +231,12 @@ pub trait Workload: Send + Sync {
         0
     }
 
+    /// What reading back all written objects has to show, after the workload's own final operations
+    /// on a system of `nodes` nodes. By default nothing is read back.
+    fn read_back(&self, _assume: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
+        None
+    }
+
     /// What comes before all other operations, and before the first fault; by default nothing.
     fn preparation(
         &self,
@@ -301,6 +308,10 @@ pub(crate) trait TypedWorkload: Send + Sync {
         0
     }
 
+    fn read_back(_assume: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
+        Some(ReadBackGoal::Readable)
+    }
+
     fn program(options: Self::Options, setting: &LoadSetting<'_>) -> WorkloadGenerators;
 }
 
@@ -350,6 +361,10 @@ impl<L: TypedWorkload> Workload for L {
         if let Ok(options) = decode::<L::Options>(options) {
             options.assume(assume);
         }
+    }
+
+    fn read_back(&self, assume: &Assumptions, nodes: usize) -> Option<ReadBackGoal> {
+        L::read_back(assume, nodes)
     }
 
     fn moves_after(&self, options: &Json) -> Option<u64> {

@@ -14,6 +14,7 @@ mod documented;
 mod generators;
 mod lock;
 mod plain_lock;
+mod read_back;
 mod register;
 mod semaphore;
 mod transactions;

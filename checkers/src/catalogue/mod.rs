@@ -70,6 +70,8 @@ pub static ALL: &[&dyn Checker] = &[
     &collections::log::LogChecker,
     &run::protocol::ProtocolChecker,
     &run::recovery::RecoveryChecker,
+    &run::read_back::ReadBackChecker,
+    &run::durability::DurabilityChecker,
     &run::crash_log::CrashLogChecker,
     &run::assertions::AssertionsChecker,
     &run::stats::StatsChecker,

@@ -190,6 +190,10 @@ fn sweep<'a>(calls: &[&'a Call]) -> (Vec<CounterRead<'a>>, IncrementSums) {
 struct CounterTally {
     /// Counters that were both incremented and read.
     judged: usize,
+    /// Counters with an acknowledged increment that were never read.
+    unread_counters: usize,
+    /// Acknowledged increments after which their counter was not read.
+    unread_increments: usize,
     increments: usize,
     reads_total: usize,
     errors_total: usize,
@@ -206,6 +210,14 @@ impl CounterTally {
         self.increments += increments;
         self.judged += usize::from(increments > 0 && !reads.is_empty());
         self.reads_total += reads.len();
+        let last_read = reads.iter().map(|read| read.call.invoked.index).max();
+        let is_unread = |call: &&&Call| {
+            let is_increment = call.operation.kind() == OperationKind::Increment;
+            is_increment && call.is_ok() && call.is_recorded() && Some(tally::end(call)) > last_read
+        };
+        let unread = calls.iter().filter(is_unread).count();
+        self.unread_increments += unread;
+        self.unread_counters += usize::from(unread > 0 && reads.is_empty());
         for read in &reads {
             if self.reads.len() < LISTED_MAX {
                 self.reads.push(entry(read));
@@ -233,11 +245,25 @@ impl CounterTally {
                 let text = "no counter was both incremented and read, so there is nothing to judge";
                 return Verdict::unknown(NAME, "vacuous", text);
             }
+            if self.unread_counters > 0 {
+                let counters = explain::count(self.unread_counters, "counter");
+                let text =
+                    format!("{counters} incremented but never read, so a loss would go unnoticed");
+                return Verdict::unknown(NAME, "vacuous", text);
+            }
             let reads = explain::count(self.reads_total, "read");
-            Verdict::valid(NAME, format!("{reads}, all within their bounds"))
+            let unread = match self.unread_increments {
+                0 => String::new(),
+                unread => format!(
+                    "; {} after the last read",
+                    explain::count(unread, "increment")
+                ),
+            };
+            Verdict::valid(NAME, format!("{reads}, all within their bounds{unread}"))
         });
         verdict
             .figure("increment-count", self.increments)
+            .figure("unread-increment-count", self.unread_increments)
             .figure("read-count", self.reads_total)
             .figure("reads", tally::bounded(self.reads, self.reads_total))
             .figure("error-count", self.errors_total)

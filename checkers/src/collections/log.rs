@@ -15,15 +15,14 @@ use crate::findings::explain;
 use crate::findings::tally::RankedFindings;
 
 use self::speech::is_unread;
-pub(crate) use self::speech::{cross_polls, polled, sent};
+pub(crate) use self::speech::{LogOperation, cross_polls, polled, sent};
 
 define_checker! {
     LogChecker as Log, "log";
     about: "each acknowledged message stays in its log at one offset, and no poll skips it \
         (Maelstrom's `kafka`)",
     anomalies: &ANOMALIES,
-    blind_to: "messages after the last polled offset of a log; commits that were overwritten by older \
-        ones",
+    blind_to: "commits that were overwritten by older ones",
     check: check_record,
 }
 
@@ -48,15 +47,16 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         _ if strange().next().is_some() => unreadable(strange()),
         (0, _) => Verdict::unknown(NAME, "vacuous", "no message was acknowledged"),
         (_, 0) => Verdict::unknown(NAME, "vacuous", "no message was polled"),
-        _ => {
-            let (sent, unread) = (
-                explain::count(sent, "message"),
-                explain::count(unread, "message"),
+        _ if unread > 0 => {
+            let text = format!(
+                "{} at the end of logs never polled, so a loss would go unnoticed",
+                explain::count(unread, "acknowledged message")
             );
-            Verdict::valid(
-                NAME,
-                format!("{sent} acknowledged, none lost; {unread} at the end of logs never polled"),
-            )
+            Verdict::unknown(NAME, "vacuous", text)
+        }
+        _ => {
+            let sent = explain::count(sent, "message");
+            Verdict::valid(NAME, format!("{sent} acknowledged, none lost"))
         }
     });
     verdict

@@ -1,5 +1,6 @@
 //! `set`: the last read of a set returns all that was acknowledged before, and nothing else.
 
+use rustc_hash::FxHashSet;
 use serde_json::json;
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{Call, RunRecord, Scalar, Verdict};
@@ -34,7 +35,9 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 struct SetTally<'a> {
     attempted: usize,
     acknowledged: usize,
-    unread: Option<&'a Scalar>,
+    unread_set: Option<&'a Scalar>,
+    /// Elements that were acknowledged too late for the last read, and are not in it.
+    unread: ElementListing<'a>,
     ok: ElementListing<'a>,
     lost: ElementListing<'a>,
     unexpected: ElementListing<'a>,
@@ -51,7 +54,7 @@ impl<'a> SetTally<'a> {
         let last = set.reads.iter().max_by_key(|(call, _)| tally::end(call));
         let Some(&(read, seen)) = last else {
             if acknowledged > 0 {
-                self.unread = self.unread.or(Some(set.key));
+                self.unread_set = self.unread_set.or(Some(set.key));
             }
             return;
         };
@@ -62,7 +65,15 @@ impl<'a> SetTally<'a> {
                 None => self.unexpected(set.key, element, read, None, findings),
             }
         }
+        // A slow read may return last, although another one was invoked later.
+        let newest = set.reads.last().map_or(&[][..], |(_, seen)| *seen);
+        let newest: FxHashSet<&Scalar> = newest.iter().collect();
         for (added, present) in set.elements.iter().zip(present) {
+            let is_late = |add: &Call| tally::end(add) > read.invoked.index;
+            let is_seen = present || newest.contains(added.element);
+            if !is_seen && !added.removed && added.acknowledged.is_some_and(is_late) {
+                self.unread.add(set.key, added.element);
+            }
             self.judge(set.key, added, read, present, findings);
         }
     }
@@ -108,11 +119,12 @@ impl<'a> SetTally<'a> {
 
     fn verdict(self, findings: RankedFindings) -> Verdict {
         let (ok, lost) = (self.ok.len(), self.lost.len());
-        let verdict = findings.verdict(NAME, || match self.unread {
+        let verdict = findings.verdict(NAME, || match self.unread_set {
             Some(key) => {
                 let text = format!("set {key} was never read, so its content is unknown");
                 Verdict::unknown(NAME, "vacuous", text)
             }
+            None if self.unread.len() > 0 => unread(NAME, self.unread.len()),
             None if ok == 0 => {
                 let text =
                     "no read returned an element that was added, so there is nothing to judge";
@@ -131,6 +143,8 @@ impl<'a> SetTally<'a> {
             .figure("lost-count", lost)
             .figure("unexpected-count", self.unexpected.len())
             .figure("recovered-count", self.recovered.len())
+            .figure("unread-count", self.unread.len())
+            .figure("unread", self.unread.json())
             .figure("ok-fraction", share(ok))
             .figure("lost-fraction", share(lost))
             .figure("unexpected-fraction", share(self.unexpected.len()))
@@ -140,6 +154,15 @@ impl<'a> SetTally<'a> {
             .figure("unexpected", self.unexpected.json())
             .figure("recovered", self.recovered.json())
     }
+}
+
+/// The verdict if no read followed some acknowledged adds.
+pub(super) fn unread(checker: &str, elements: usize) -> Verdict {
+    let text = format!(
+        "{} never read back, so a loss would go unnoticed; end the history with a read of each set",
+        explain::count(elements, "acknowledged element")
+    );
+    Verdict::unknown(checker, "vacuous", text)
 }
 
 fn lost<'a>(key: &'a Scalar, element: &Scalar, add: &'a Call, read: &'a Call) -> ProvenFinding<'a> {

@@ -4,8 +4,11 @@
 //! An element is *known* as soon as its add was acknowledged or a read returned it. It is *stable*
 //! if the last read with it was invoked after the last one without it; *lost* if the last read
 //! without it was invoked after it was known and after the last read with it; otherwise *never
-//! read*. If reads may lag by `staleness_ms`, an element that was missing for no longer than that
-//! is undecided.
+//! read*. These are Jepsen's definitions, with two additions that never pass:
+//!
+//! - An element is *undecided* if the last reads lack it, but may only lag: by `staleness_ms`, or,
+//!   without that bound, while an overlapping read has it.
+//! - An element that is known, but was never read, may be lost without a trace.
 
 use serde_json::{Value as Json, json};
 use tribunal_results::verdict::proof::Proof;
@@ -14,7 +17,7 @@ use tribunal_results::{
 };
 
 use crate::checker::{Budget, define_checker};
-use crate::collections::set::unexpected;
+use crate::collections::set::{unexpected, unread};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
@@ -146,8 +149,10 @@ fn absences(returned: &[Vec<u32>], seen: &mut [ElementReads]) {
 struct SetFullTally<'a> {
     attempted: usize,
     stable: usize,
-    /// Missing in the last reads, but for no longer than a read may lag.
+    /// Missing in one of the last reads, which may only lag.
     undecided: ElementListing<'a>,
+    /// Those of `never_read` that were acknowledged, and that no read returned.
+    unread: ElementListing<'a>,
     lost: ElementListing<'a>,
     never_read: ElementListing<'a>,
     stale: ElementListing<'a>,
@@ -201,22 +206,32 @@ impl<'a> SetFullTally<'a> {
     ) {
         self.attempted += 1;
         let bound = assume.staleness_ms.map(|ms| ms.saturating_mul(1_000_000));
-        // Missing for no longer than a read may lag, so it may still be there.
-        let stale_by = |known: (&Call, EventStamp), absent: &Call| {
-            let latency = (absent.invoked.time + 1).saturating_sub(known.1.time);
-            bound.is_some_and(|bound| latency <= bound)
-        };
         let life = ElementLifetime::of(set, added, seen);
+        // Whether a read that lacks the element may only lag. If an overlapping read has it, the
+        // replicas disagree, which they may for `settle_ms`.
+        let may_lag = |known: (&Call, EventStamp), absent: &Call| {
+            let latency = (absent.invoked.time + 1).saturating_sub(known.1.time);
+            let overlaps = |read: &Call| tally::end(read) > absent.invoked.index;
+            let settle = assume.settle_ms.saturating_mul(1_000_000);
+            let limit = bound.or(life.latest.is_some_and(overlaps).then_some(settle));
+            limit.is_some_and(|limit| latency <= limit)
+        };
         let element = added.element;
         match life.fate() {
-            ElementOutcome::NeverRead => self.never_read.add(set.key, element),
-            // A read that returned later has the element, and may have taken effect later.
-            ElementOutcome::Lost { known, absent }
-                if stale_by(known, absent)
-                    || life
-                        .latest
-                        .is_some_and(|read| tally::end(read) > absent.invoked.index) =>
-            {
+            ElementOutcome::NeverRead => {
+                self.never_read.add(set.key, element);
+                if life.known.is_some_and(|(call, _)| call.is_recorded()) && life.present.is_none()
+                {
+                    self.unread.add(set.key, element);
+                }
+            }
+            ElementOutcome::Lost { known, absent } if may_lag(known, absent) => {
+                self.undecided.add(set.key, element);
+            }
+            // The last reads overlap and disagree. Their order of invocation says nothing.
+            ElementOutcome::Stable {
+                late: Some((_, absent, present)),
+            } if bound.is_none() && present.invoked.index < tally::end(absent) => {
                 self.undecided.add(set.key, element);
             }
             ElementOutcome::Lost { known, absent } => {
@@ -251,6 +266,17 @@ impl<'a> SetFullTally<'a> {
         let (stable, lost) = (self.stable, self.lost.len());
         let never_read = self.never_read.len();
         let verdict = findings.verdict(NAME, || {
+            if self.undecided.len() > 0 {
+                let text = format!(
+                    "{} undecided: missing in one of the last reads, which may only lag; read again \
+                     after the replicas have settled",
+                    explain::count(self.undecided.len(), "element")
+                );
+                return Verdict::unknown(NAME, "unsettled", text);
+            }
+            if self.unread.len() > 0 {
+                return unread(NAME, self.unread.len());
+            }
             if stable == 0 {
                 let text = "no element became stable, so there is nothing to judge";
                 return Verdict::unknown(NAME, "vacuous", text);
@@ -269,7 +295,10 @@ impl<'a> SetFullTally<'a> {
             .figure("lost", self.lost.json())
             .figure("never-read-count", never_read)
             .figure("never-read", self.never_read.json())
+            .figure("unread-count", self.unread.len())
+            .figure("unread", self.unread.json())
             .figure("undecided-count", self.undecided.len())
+            .figure("undecided", self.undecided.json())
             .figure("stale-count", self.stale.len())
             .figure("stale", self.stale.json())
             .figure("worst-stale", worst(&mut self.stale_for))
@@ -306,7 +335,7 @@ enum ElementOutcome<'a> {
         known: (&'a Call, EventStamp),
         absent: &'a Call,
     },
-    /// Undecided.
+    /// No read shows its fate.
     NeverRead,
 }
 

@@ -169,7 +169,10 @@ struct TotalQueueTally<'a> {
     acknowledged: usize,
     ok: usize,
     remaining: usize,
+    /// Missing elements that are matched with an indeterminate dequeue.
     possibly_taken: usize,
+    /// Missing elements after an indeterminate drain, which would excuse any number of them.
+    possibly_drained: usize,
     lost: ElementListing<'a>,
     unexpected: ElementListing<'a>,
     duplicated: ElementListing<'a>,
@@ -236,7 +239,7 @@ impl<'a> TotalQueueTally<'a> {
                 match empty {
                     None => self.remaining += 1,
                     Some(empty) if queue.unknown_drain.is_some_and(|d| d < tally::end(empty)) => {
-                        self.possibly_taken += 1;
+                        self.possibly_drained += 1;
                     }
                     Some(empty) => missing.push(MissingElement {
                         value,
@@ -281,9 +284,19 @@ impl<'a> TotalQueueTally<'a> {
                 let text =
                     format!("{left} not taken out, and no client saw the queue empty after that");
                 Verdict::unknown(NAME, "undrained", text)
+            } else if self.possibly_drained > 0 {
+                let missing = explain::count(self.possibly_drained, "element");
+                let text = format!("{missing} either lost or taken by an indeterminate drain");
+                Verdict::unknown(NAME, "undrained", text)
             } else {
                 let out = explain::count(self.ok, "element");
-                Verdict::valid(NAME, format!("{out} taken out, none lost"))
+                let text = match self.possibly_taken {
+                    0 => format!("{out} taken out, none lost"),
+                    taken => {
+                        format!("{out} taken out, and {taken} attributed to indeterminate dequeues")
+                    }
+                };
+                Verdict::valid(NAME, text)
             }
         });
         verdict
@@ -295,7 +308,10 @@ impl<'a> TotalQueueTally<'a> {
             .figure("lost-count", self.lost.len())
             .figure("recovered-count", self.recovered.len())
             .figure("remaining-count", self.remaining)
-            .figure("possibly-taken-count", self.possibly_taken)
+            .figure(
+                "possibly-taken-count",
+                self.possibly_taken + self.possibly_drained,
+            )
             .figure("lost", self.lost.json())
             .figure("unexpected", self.unexpected.json())
             .figure("duplicated", self.duplicated.json())

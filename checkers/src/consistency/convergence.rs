@@ -2,6 +2,8 @@
 //!
 //! When an object counts as settled, and which reads are final, is defined in `replicas/settle.rs`.
 
+use std::collections::BTreeSet;
+
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{History, Nanos, RunRecord, Verdict};
 
@@ -48,9 +50,19 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     tally.verdict(cured.err())
 }
 
-/// Whether there is only one node: nobody with whom it could agree.
+/// Whether clients can ask only one node, so that there are no answers to compare. Of a system with
+/// groups of nodes (`api.n1`, `store.n1`), only the groups that clients use count.
 fn is_alone(history: &History) -> bool {
-    let mut nodes = history.node_events().iter().map(|(_, event)| &event.node);
+    fn group(node: &str) -> Option<&str> {
+        node.rsplit_once('.').map(|(group, _)| group)
+    }
+    let used = history
+        .calls()
+        .iter()
+        .filter_map(|call| call.node.as_deref());
+    let used: BTreeSet<Option<&str>> = used.map(group).collect();
+    let nodes = history.node_events().iter().map(|(_, event)| &event.node);
+    let mut nodes = nodes.filter(|node| used.contains(&group(node)));
     let first = nodes.next();
     first.is_some() && nodes.all(|node| Some(node) == first)
 }

@@ -76,9 +76,12 @@ impl<'a> ProvenFinding<'a> {
             facts: facts.chain(self.remarks).collect(),
             span,
         };
-        // Nobody can look up what was there before the history began.
-        let is_known = self.calls.iter().all(|call| call.is_recorded());
-        let proof = self.proof.filter(|_| is_known);
+        // A fact cannot name a call that creates the initial state, since it has no event.
+        let initial = self.calls.iter().find(|call| !call.is_recorded());
+        let proof = self.proof.filter(|proof| {
+            let mut events = proof.facts.iter().flat_map(|fact| &fact.calls);
+            initial.is_none_or(|call| events.all(|event| *event != call.event()))
+        });
         ProvenAnomaly { anomaly, proof }
     }
 }

@@ -15,6 +15,8 @@ const NAMES: [&str; 2] = ["names", "anomaly-types"];
 /// The verdict without the anomalies that `verify` refutes. If none is left, the verdict is
 /// unknown and states both opinions, since one of them is wrong.
 ///
+/// An anomaly that `verify` can neither confirm nor refute stays, and is labelled as unconfirmed.
+///
 /// The figure `unconfirmed` lists the refuted anomalies with the reasons; `not-verified` counts
 /// those that are not listed, or cannot be decided.
 pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
@@ -22,23 +24,24 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
         return verdict;
     }
     let opinions = verify::confirmed_proofs(record, &verdict);
-    // Calls on what was there before the history began don't name who put it there.
-    let first = record.history.calls().first();
-    let has_begun = first.is_some_and(|call| call.process == Call::BEFORE);
     let (mut confirmed, mut kept, mut refuted) = (0, Vec::new(), Vec::new());
     for (mut anomaly, opinion) in std::mem::take(&mut verdict.anomalies)
         .into_iter()
         .zip(opinions)
     {
         match opinion {
-            Err(VerificationError::Refuted(why)) if !has_begun => refuted.push((anomaly, why)),
-            opinion => {
-                let proof = opinion.ok();
-                confirmed += u64::from(proof.is_some());
-                if let Some(proof) = &proof {
-                    describe_anomaly(record, &mut anomaly, proof);
-                }
+            Ok(proof) => {
+                confirmed += 1;
+                describe_anomaly(record, &mut anomaly, &proof);
+                let proof = Some(proof);
                 kept.push(ProvenAnomaly { anomaly, proof });
+            }
+            Err(VerificationError::Refuted(reason)) => refuted.push((anomaly, reason)),
+            Err(VerificationError::Unable(reason)) => {
+                if !verify::is_observation(&anomaly) {
+                    anomaly.mark_unconfirmed(&reason);
+                }
+                kept.push(anomaly.into());
             }
         }
     }

@@ -36,7 +36,10 @@ pub(super) fn noted(record: &RunRecord, mut verdict: Verdict) -> Verdict {
                 if verdict.summary == anomaly.sentence {
                     verdict.summary.clone_from(&sentence);
                 }
-                (anomaly.sentence, anomaly.facts) = (sentence, facts);
+                let label_lines = usize::from(anomaly.is_unconfirmed());
+                anomaly.facts.truncate(label_lines);
+                anomaly.facts.extend(facts);
+                anomaly.sentence = sentence;
             } else {
                 anomaly.facts.push(format!("{sentence}."));
                 anomaly.facts.push(ADVICE.to_owned());

@@ -1,6 +1,8 @@
 //! `assertions`: what the system asserts about itself was never violated.
 
 use tribunal_results::assertion::{Assertion, AssertionLine, AssertionTally};
+use tribunal_results::reasons::LOST_EVIDENCE;
+use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, Nanos, NodeLog, NodeState, RunRecord, Scalar, Verdict};
 
@@ -23,31 +25,33 @@ const QUOTED_MAX: usize = 300;
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let mut tally = AssertionTally::default();
-    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    let (mut found, mut problems, mut omissions) = (Vec::new(), Vec::new(), Vec::new());
     for log in &record.logs {
         for line in log.lines.iter().filter_map(|line| AssertionLine::of(line)) {
             tally.add(&line);
             found.extend(violation(record, log, &line));
-            problems.extend(
-                line.problem
-                    .map(|problem| format!("{} {problem}", log.node)),
-            );
+            let of_node = |text: &str| format!("{} {text}", log.node);
+            problems.extend(line.problem.as_deref().map(of_node));
+            omissions.extend(line.omission().map(of_node));
         }
     }
     found.sort_by_key(|anomaly: &Anomaly| anomaly.span);
     let total = found.len() as u64;
-    let verdict = if found.is_empty() && tally.is_empty() {
-        let text = problems.first().cloned();
-        let text = text.unwrap_or_else(|| "no node has assertions".into());
-        Verdict::unknown(NAME, "vacuous", text)
-    } else if found.is_empty() {
-        let (all, problems) = (explain::count(tally.len(), "assertion"), problems.iter());
-        let problems: String = problems.map(|problem| format!("; {problem}")).collect();
-        Verdict::valid(NAME, format!("{all}, none violated{problems}"))
-    } else {
+    let mut verdict = if !found.is_empty() {
         found.truncate(ANOMALIES_LISTED_MAX);
         Verdict::invalid(NAME, found, total)
+    } else if !problems.is_empty() {
+        Verdict::unknown(NAME, LOST_EVIDENCE, problems.join("; "))
+    } else if tally.is_empty() {
+        Verdict::unknown(NAME, "vacuous", "no node has assertions")
+    } else {
+        let all = explain::count(tally.len(), "assertion");
+        Verdict::valid(NAME, format!("{all}, none violated"))
     };
+    problems.extend(omissions);
+    if !problems.is_empty() {
+        verdict = verdict.figure(CAVEAT, problems.join("; "));
+    }
     verdict.figure("assertions", tally.len())
 }
 

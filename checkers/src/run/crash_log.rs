@@ -1,6 +1,8 @@
 //! `crash-log`: no node logged a crash or ended by itself.
 
 use tribunal_results::assertion::AssertionLine;
+use tribunal_results::reasons::LOST_EVIDENCE;
+use tribunal_results::record::{CAVEAT, LogGap};
 use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
@@ -12,7 +14,7 @@ define_checker! {
     CrashLogChecker as CrashLog, "crash-log";
     about: "no node logged a crash or ended by itself",
     anomalies: &["crash", "unexpected-exit"],
-    blind_to: "crashes that leave no message, or a message outside the log lines that were kept",
+    blind_to: "crashes that leave no message, or one that matches no pattern",
     check: check_record,
 }
 
@@ -60,6 +62,51 @@ const PATTERNS: [&str; 24] = [
     "double free or corruption",
 ];
 
+/// PostgreSQL logs these with the severity `FATAL`, which ends one session and not the server.
+const SESSION_ERRORS: [&str; 22] = [
+    "the database system is ",
+    "terminating connection ",
+    "terminating walreceiver ",
+    "terminating autovacuum process ",
+    "terminating background worker ",
+    "terminating logical replication worker ",
+    "connection to client lost",
+    "could not connect to the primary server",
+    "could not receive data from ",
+    "could not send data to ",
+    "could not send end-of-streaming message",
+    "canceling authentication due to timeout",
+    "sorry, too many clients already",
+    "too many connections for ",
+    "remaining connection slots are reserved",
+    "authentication failed for user",
+    "no pg_hba.conf entry",
+    "no PostgreSQL user name specified",
+    "unsupported frontend protocol",
+    "is not currently accepting connections",
+    "FATAL:  role \"",
+    "FATAL:  database \"",
+];
+
+/// The first lines of stack traces, which a program may survive.
+const TRACEBACKS: [&str; 5] = [
+    "Traceback (most recent call last)",
+    "Exception in thread \"",
+    "stack backtrace:",
+    "Unhandled exception",
+    "http: panic serving",
+];
+
+/// Whether a log line reports a crash.
+pub fn is_crash(line: &str, assume: &Assumptions) -> bool {
+    pattern_in(line, assume).is_some()
+}
+
+/// Whether a log line begins a stack trace.
+pub fn is_traceback(line: &str, assume: &Assumptions) -> bool {
+    holds(line, TRACEBACKS).is_some() && !is_exempt(line, assume)
+}
+
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let assume = &record.assume;
     let logs = record
@@ -76,7 +123,12 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         .map(exit)
         .partition(|exit| is_for_want_of_space(exit, record));
     let anomalies: Vec<Anomaly> = crashes.chain(exits).collect();
-    let lines: usize = record.logs.iter().map(|log| log.lines.len()).sum();
+    let lines: usize = record
+        .logs
+        .iter()
+        .flat_map(|log| &log.lines)
+        .map(|line| lines_in(line))
+        .fold(0, usize::saturating_add);
     let verdict = if !anomalies.is_empty() {
         let total = anomalies.len() as u64;
         Verdict::invalid(NAME, anomalies, total)
@@ -89,6 +141,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     } else if let Some(first) = unserved.first() {
         let text = format!("no node was ever ready: {}", exit(first).sentence);
         Verdict::unknown(NAME, "never-served", text)
+    } else if let Some(text) = unchecked_output(record) {
+        Verdict::unknown(NAME, LOST_EVIDENCE, text)
     } else if !record.is_run && record.logs.is_empty() {
         Verdict::valid(NAME, "nothing to check: only a history was given")
     } else {
@@ -99,7 +153,49 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             format!("no crash in {lines} of {nodes}, no unexpected exit"),
         )
     };
-    verdict.figure("lines", lines)
+    let verdict = verdict.figure("lines", lines);
+    match describe_tracebacks(record) {
+        Some(text) => verdict.figure(CAVEAT, text),
+        None => verdict,
+    }
+}
+
+/// How many lines of the node's output a line of the record stands for.
+fn lines_in(line: &str) -> usize {
+    match LogGap::parse(line) {
+        Some(LogGap::Uneventful(count)) => count,
+        Some(LogGap::Unchecked(_)) => 0,
+        None => 1,
+    }
+}
+
+fn unchecked_output(record: &RunRecord) -> Option<String> {
+    let mut gaps = Vec::new();
+    for log in &record.logs {
+        for line in &log.lines {
+            if let Some(LogGap::Unchecked(reason)) = LogGap::parse(line) {
+                gaps.push(format!("{}: {reason}", log.node));
+            }
+        }
+    }
+    (!gaps.is_empty()).then(|| gaps.join("; "))
+}
+
+fn describe_tracebacks(record: &RunRecord) -> Option<String> {
+    let (mut total, mut nodes) = (0, Vec::new());
+    for log in &record.logs {
+        let lines = log.lines.iter();
+        let count = lines
+            .filter(|line| is_traceback(line, &record.assume))
+            .count();
+        if count > 0 {
+            total += count;
+            nodes.push(&*log.node);
+        }
+    }
+    let logs = if nodes.len() == 1 { "log" } else { "logs" };
+    let tracebacks = explain::count(total, "traceback");
+    (total > 0).then(|| format!("{tracebacks} in the {logs} of {}", nodes.join(", ")))
 }
 
 fn crashes<'a>(
@@ -109,12 +205,14 @@ fn crashes<'a>(
 ) -> impl Iterator<Item = Anomaly> + use<'a> {
     // The last crash that a disk fault caused, if no other crash followed.
     let mut broken = None;
+    let mut number = 0_usize;
     let crash = move |(at, line): (usize, &String)| {
+        number = number.saturating_add(lines_in(line));
         let pattern = pattern_in(line, assume)?;
         let aborts = ABORTS.iter().any(|word| line.contains(word));
-        let is_told = broken.is_some_and(|before| at - before <= ABORT_WITHIN);
+        let is_told = broken.is_some_and(|before| number - before <= ABORT_WITHIN);
         if names_broken_disk(&log.lines, at, faults) {
-            broken = Some(at);
+            broken = Some(number);
             return None;
         }
         if aborts && is_told {
@@ -128,8 +226,7 @@ fn crashes<'a>(
             key: None,
             calls: Vec::new(),
             facts: vec![format!(
-                "Line {} of the kept output of {} contains {pattern:?}.",
-                at + 1,
+                "Line {number} of the output of {} contains {pattern:?}.",
                 log.node
             )],
             span: (0, 0),
@@ -156,23 +253,30 @@ fn names_broken_disk(lines: &[String], at: usize, faults: &[String]) -> bool {
 
 /// The pattern that marks this line as a crash, if there is one.
 fn pattern_in<'a>(line: &str, assume: &'a Assumptions) -> Option<&'a str> {
-    if AssertionLine::of(line).is_some() {
-        return None;
-    }
-    let given = |patterns: &'a [String]| patterns.iter().map(String::as_str);
-    if holds(line, given(&assume.harmless_patterns)).is_some() {
-        return None;
-    }
-    holds(line, given(&assume.crash_patterns).chain(PATTERNS))
+    let given = assume.crash_patterns.iter().map(String::as_str);
+    let is_session_error = || SESSION_ERRORS.iter().any(|text| line.contains(text));
+    let built_in = PATTERNS
+        .into_iter()
+        .filter(|pattern| *pattern != "FATAL" || !(line.contains("FATAL") && is_session_error()));
+    let pattern = holds(line, given).or_else(|| holds(line, built_in))?;
+    (!is_exempt(line, assume)).then_some(pattern)
+}
+
+/// Whether the suite declares the line harmless, or it is the record of an assertion.
+fn is_exempt(line: &str, assume: &Assumptions) -> bool {
+    let harmless = assume.harmless_patterns.iter().map(String::as_str);
+    holds(line, harmless).is_some() || AssertionLine::of(line).is_some()
 }
 
 /// The first of the patterns that is in the line at the beginning of a word.
 fn holds<'a>(line: &str, patterns: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     patterns.into_iter().find(|pattern| {
-        line.match_indices(*pattern).any(|(at, _)| {
-            let before = line.get(..at).and_then(|text| text.chars().next_back());
-            before.is_none_or(|c| !c.is_alphanumeric() && c != '-' && c != '_')
-        })
+        // `contains` is much faster, and nearly all lines end here.
+        line.contains(*pattern)
+            && line.match_indices(*pattern).any(|(at, _)| {
+                let before = line.get(..at).and_then(|text| text.chars().next_back());
+                before.is_none_or(|c| !c.is_alphanumeric() && c != '-' && c != '_')
+            })
     })
 }
 
@@ -328,7 +432,7 @@ mod tests {
                 }],
                 assume: Assumptions {
                     crash_patterns: vec!["INVARIANT".into()],
-                    harmless_patterns: vec!["FATAL:  the database system is".into()],
+                    harmless_patterns: vec!["FATAL:  no quorum".into()],
                     ..Assumptions::default()
                 },
                 ..RunRecord::default()
@@ -339,8 +443,24 @@ mod tests {
         };
         assert_eq!(judge("12:00 INVARIANT broken: x > y"), 1);
         assert_eq!(judge("12:00 SUBINVARIANT checked"), 0);
-        assert_eq!(judge("FATAL:  the database system is starting up"), 0);
+        assert_eq!(judge("FATAL:  no quorum yet"), 0);
         assert_eq!(judge("FATAL:  could not open file"), 1);
+    }
+
+    #[test]
+    fn postgres_ending_a_session_is_no_crash() {
+        let normal = [
+            "[7] FATAL:  the database system is starting up",
+            "[7] FATAL:  57P03: the database system is in recovery mode",
+            "FATAL: terminating connection due to administrator command (SQLSTATE 57P01)",
+        ];
+        assert_eq!(verdict(&normal).anomalies, []);
+        let crashes = [
+            "panic: FATAL: the database system is shutting down",
+            "[7] FATAL:  could not locate a valid checkpoint record",
+            r#"{"time":17,"message":"panic: a structured log is no assertion"}"#,
+        ];
+        assert_eq!(verdict(&crashes).anomalies_total, 3);
     }
 
     #[test]

@@ -2,9 +2,11 @@
 
 pub mod assertions;
 pub mod crash_log;
+pub mod durability;
 pub mod echo;
 pub mod evidence;
 pub mod protocol;
+pub mod read_back;
 pub mod recovery;
 pub mod stats;
 pub mod test_commands;

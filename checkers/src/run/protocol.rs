@@ -13,7 +13,7 @@ define_checker! {
     about: "nodes print nothing but messages to known receivers; anything else is a violation only \
         if the run says so",
     anomalies: &["protocol-violation"],
-    blind_to: "lines outside the log lines that were kept; valid messages of the wrong type",
+    blind_to: "valid messages of the wrong type",
     check: check_record,
 }
 
@@ -42,9 +42,20 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     verdict.figure("violations", total)
 }
 
+/// Whether a log line reports a violation of the protocol.
+pub fn is_violation(line: &str) -> bool {
+    description(line).is_some()
+}
+
+fn description(line: &str) -> Option<&str> {
+    let (before, text) = line.rsplit_once(VIOLATION)?;
+    // The report follows the node's own output if that did not end with a newline.
+    (before.is_empty() || text.starts_with(" line ")).then(|| text.trim())
+}
+
 fn violations(log: &NodeLog) -> impl Iterator<Item = Anomaly> {
     let told = |line: &String| {
-        let what = line.strip_prefix(VIOLATION)?.trim();
+        let what = description(line)?;
         Some(Anomaly {
             name: "protocol-violation".into(),
             sentence: format!("{} broke the protocol: {what}", log.node),

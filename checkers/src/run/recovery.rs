@@ -114,7 +114,7 @@ fn late(history: &History, bound: Option<Nanos>) -> Vec<LateRecovery> {
 }
 
 /// When the last fault was healed, if there were any; `None` if one was never healed.
-fn healed(history: &History) -> Option<Option<Nanos>> {
+pub(super) fn healed(history: &History) -> Option<Option<Nanos>> {
     let spans = history.fault_spans();
     let installed = spans.iter().filter(|span| span.skipped.is_none());
     let healed: Option<Vec<Nanos>> = installed.map(|span| span.to).collect();
@@ -122,7 +122,7 @@ fn healed(history: &History) -> Option<Option<Nanos>> {
 }
 
 /// From when on all faults were healed and all nodes ready; `None` without faults, or if never.
-fn whole(history: &History) -> Option<Nanos> {
+pub(super) fn whole(history: &History) -> Option<Nanos> {
     let healed = healed(history)??;
     let ready = history
         .node_events()

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::reasons::LOST_EVIDENCE;
+use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::OutcomeCounts;
-use tribunal_results::{History, OperationKind, Outcome, Reason, RunRecord, Verdict};
+use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -21,6 +23,8 @@ const REASONS_TOLD_MAX: usize = 3;
 const REASON_LENGTH_MAX: usize = 200;
 /// The error code for answers in an unknown format.
 const REFUSED: &str = "bad-answer";
+/// The error code for output of an adapter that is not an answer.
+const ADAPTER_PROTOCOL: &str = "adapter-protocol";
 /// The error code for operations that the client does not know.
 const UNSUPPORTED: &str = "not-supported";
 
@@ -64,6 +68,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         let example = errors.example(REFUSED).unwrap_or_default();
         let text = format!("{refused} had an invalid format: {example}");
         Verdict::unknown(NAME, "insufficient", text)
+    } else if let Some(text) = unexplained_answers(record) {
+        Verdict::unknown(NAME, LOST_EVIDENCE, text)
     } else {
         let operations = explain::count(total as usize, "operation");
         let kinds = explain::count(counts.len(), "kind");
@@ -77,6 +83,13 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if let Some(example) = errors.example(REFUSED) {
         verdict = verdict.figure("bad-answers", example);
     }
+    if let count @ 1.. = errors.count(REFUSED) + errors.count(ADAPTER_PROTOCOL) {
+        verdict = verdict.figure(CAVEAT, explain::count(count as usize, "unparsable answer"));
+    }
+    with_counts(verdict, counts).figure("operations", total)
+}
+
+fn with_counts(mut verdict: Verdict, counts: BTreeMap<OperationKind, OutcomeCounts>) -> Verdict {
     for (kind, counts) in counts {
         for (outcome, count) in [
             ("ok", counts.ok),
@@ -86,7 +99,33 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             verdict = verdict.figure(&format!("{kind}-{outcome}"), count);
         }
     }
-    verdict.figure("operations", total)
+    verdict
+}
+
+/// Describes the unparsable answers that arrived while no fault was in force. A fault can cut an
+/// answer off or corrupt it; without one, the answer may be the wrong value that we look for.
+fn unexplained_answers(record: &RunRecord) -> Option<String> {
+    let faults = record.history.fault_spans();
+    let overlaps_fault = |call: &Call| {
+        let end = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
+        let mut injected = faults.iter().filter(|span| span.skipped.is_none());
+        injected.any(|span| span.from <= end && span.to.is_none_or(|to| call.invoked.time <= to))
+    };
+    let mut unexplained = record.history.calls().iter().filter_map(|call| {
+        let (Outcome::Fail(reason) | Outcome::Info(reason)) = &call.outcome else {
+            return None;
+        };
+        let is_unparsable = [REFUSED, ADAPTER_PROTOCOL].contains(&&*reason.code);
+        (is_unparsable && !overlaps_fault(call)).then_some((call, reason))
+    });
+    let (call, reason) = unexplained.next()?;
+    let answers = explain::count(1 + unexplained.count(), "unparsable answer");
+    let text: String = reason.to_string().chars().take(REASON_LENGTH_MAX).collect();
+    Some(format!(
+        "{answers} while no fault was in force, first to {} at {}: {text}",
+        call.operation,
+        explain::seconds(call.invoked.time)
+    ))
 }
 
 /// Why operations did not succeed: the count of each error code, with its first message.

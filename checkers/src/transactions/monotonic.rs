@@ -89,6 +89,8 @@ struct MonotonicTally {
     read: usize,
     recovered: usize,
     unread: Option<String>,
+    /// Rows that were acknowledged too late for the last read, and are not in it.
+    unread_rows: usize,
 }
 
 impl MonotonicTally {
@@ -110,6 +112,10 @@ impl MonotonicTally {
         }
         let mut values: Vec<i64> = rows.iter().map(|row| row.value).collect();
         values.sort();
+        let unread = table.acknowledged.iter().filter(|(row, insert)| {
+            tally::end(insert) > read.invoked.index && values.binary_search(&row.value).is_err()
+        });
+        self.unread_rows += unread.count();
         lost(key, table, read, &values, findings);
         gaps(key, read, &values, findings);
         self.recovered += strangers(key, table, read, &values, &inserts, findings);
@@ -122,6 +128,11 @@ impl MonotonicTally {
         let verdict = findings.verdict(NAME, || match &self.unread {
             Some(key) => {
                 let text = format!("table {key} was never read, so nobody knows what it kept");
+                Verdict::unknown(NAME, "vacuous", text)
+            }
+            None if self.unread_rows > 0 => {
+                let rows = explain::count(self.unread_rows, "acknowledged row");
+                let text = format!("{rows} never read back, so a loss would go unnoticed");
                 Verdict::unknown(NAME, "vacuous", text)
             }
             None if self.read == 0 || self.acknowledged == 0 => {

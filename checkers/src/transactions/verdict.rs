@@ -108,7 +108,10 @@ pub(crate) fn judge<V: VersionOrder>(
     let left = dependencies::models_left(types.iter().map(String::as_str));
     anomalies.retain(|anomaly| !inferred.permits(&anomaly.name));
     let transactions = happened(txns).count();
-    let verdict = if anomalies.is_empty() {
+    let verdict = if anomalies.is_empty() && found.exhausted {
+        // The graph has cycles that were not classified, and the level may forbid one of them.
+        exhausted(inferred.checker, transactions)
+    } else if anomalies.is_empty() {
         clean(&inferred, transactions)
     } else {
         let total = anomalies.len() as u64 + dropped;

@@ -129,8 +129,7 @@ pub(crate) fn set_full(ops: &[Timed]) -> Said {
         let missed = known.is_some() && absent > known;
         counts[0] += u64::from(stable);
         let gone = !stable && missed && absent > present;
-        let again = reads.iter().filter(has).any(|read| Some(read.ret) > absent);
-        counts[1] += u64::from(gone && !again);
+        counts[1] += u64::from(gone);
         counts[2] += u64::from(!(stable || gone));
         counts[3] += u64::from(stable && missed);
     }

@@ -33,8 +33,8 @@ TLS: add ?sslmode=verify-full&sslrootcert=CA.pem (PostgreSQL)
 or ?ssl-mode=VERIFY_IDENTITY&ssl-ca=CA.pem (MySQL). PG*, ~/.pgpass and MYSQL_PWD apply.
 The database gets tables of its own, which are dropped at the end.
 
-Exit codes: 0 done, and the expected level holds · 1 it does not · 2 not all could be tried
-64 the address or a level is wrong · 70 the database stopped answering · 130 interrupted")]
+Exit codes: 0 done, and the expected level holds · 1 it does not · 2 undecided
+64 the address or a level is wrong · 70 the database or the load failed · 130 interrupted")]
 pub(super) struct IsolationArgs {
     /// postgres://USER@HOST/DATABASE, mysql://…, a SQLite file, or a command that runs statements
     database: String,
@@ -118,7 +118,23 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
             false => exit::HARNESS_ERROR,
         });
     }
-    Ok(expected.map_or(exit::PASS, |expected| judge(args, &result, &expected)))
+    Ok(match expected {
+        Some(expected) => judge(args, &result, &expected),
+        None => judge_completeness(&result),
+    })
+}
+
+/// The exit code if no level is expected: every cell must be decided.
+fn judge_completeness(result: &IsolationResult) -> u8 {
+    if !result.levels.iter().any(LevelResult::is_undecided) {
+        return exit::PASS;
+    }
+    let (style, class) = (output::UNSURE, ResultClass::Inconclusive);
+    note!(
+        "{style}{}: {style:#}some results are undecided",
+        class.name()
+    );
+    class.exit_code()
 }
 
 /// The level of the checkers that is expected.
@@ -170,7 +186,7 @@ fn judge(args: &IsolationArgs, result: &IsolationResult, expected: &str) -> u8 {
     let mut classes = Vec::new();
     for row in meant(result, expected, !args.level.is_empty()) {
         let place = format!("{} at {:?}", result.database, row.level);
-        let (style, class, said) = match row.stands_to(expected) {
+        let (style, class, said) = match row.compare_with_level(expected) {
             Expectation::Holds => (
                 output::GOOD,
                 ResultClass::Pass,
@@ -184,7 +200,7 @@ fn judge(args: &IsolationArgs, result: &IsolationResult, expected: &str) -> u8 {
             Expectation::Open => (
                 output::UNSURE,
                 ResultClass::Inconclusive,
-                format!("not all that {expected} forbids could be tried with {place}"),
+                format!("it is undecided whether {place} prevents what {expected} forbids"),
             ),
         };
         note!("{style}{}: {style:#}{said}", class.name());

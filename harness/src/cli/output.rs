@@ -263,8 +263,9 @@ enum MeasuredConsistency {
 }
 
 /// Checkers that say nothing of the consistency of answers.
-const OF_THE_RUN: [&str; 5] = [
+const OF_THE_RUN: [&str; 6] = [
     "recovery",
+    "read-back",
     "crash-log",
     "assertions",
     "test-commands",

@@ -3,7 +3,7 @@
 //! They are those of Hermitage (Kleppmann, 2014), whose names the columns have. Every case begins with
 //! the rows (1, 10) and (2, 20) in a table `t (id, v)`.
 
-use super::script::Trace;
+use super::trace::Trace;
 
 /// What the transactions of a case do, since some levels keep readers apart from writers only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,8 @@ pub(super) enum CaseKind {
     Reads,
     /// The anomaly needs a write by a condition.
     Writes,
+    /// The anomaly needs a new row that matches a read by a condition, which repeatable read permits.
+    Phantom,
 }
 
 pub(super) struct Case {
@@ -215,6 +217,22 @@ pub(super) static CASES: &[Case] = &[
             (1, "commit"),
         ],
         shows: |t| t.committed(&[1, 2]) && t.reads(1).all(|rows| !rows.is_empty()),
+    },
+    Case {
+        anomaly: "G-single",
+        title: "a transaction overlooks a new row by one condition, and finds it by another",
+        kind: CaseKind::Phantom,
+        steps: &[
+            (1, "select id, v from {t} where v >= 10 order by id"),
+            (2, "insert into {t} (id, v) values (3, 30)"),
+            (2, "commit"),
+            (1, BIG),
+            (1, "commit"),
+        ],
+        shows: |t| {
+            let found: Vec<bool> = t.reads(1).map(|rows| rows.contains(&(3, 30))).collect();
+            t.committed(&[1, 2]) && found == [false, true]
+        },
     },
     Case {
         anomaly: "G-single",

@@ -1,12 +1,13 @@
 //! The anomalies under load: random transactions of many clients, judged by the checkers.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::json;
 use tribunal_checkers::{Budget, find};
-use tribunal_results::{Reason, RunRecord, Validity, Verdict, journal};
+use tribunal_results::{Reason, ResultClass, RunRecord, Validity, Verdict, journal};
 use tribunal_targets::systems::database::SqlLevel;
 
 use super::cases::ANOMALIES;
@@ -31,10 +32,13 @@ pub(crate) struct Load {
 }
 
 /// What a workload found.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct LoadRun {
     pub(super) workload: &'static str,
     pub(super) found: Vec<&'static str>,
+    /// Anomalies that have no column in the table.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) other_anomalies: BTreeSet<String>,
     pub(super) transactions: u64,
     /// Its page, as seen from the report of all levels.
     pub(super) report: PathBuf,
@@ -44,9 +48,12 @@ pub(super) struct LoadRun {
 }
 
 impl Load {
-    /// Runs each workload at a level.
-    pub(super) async fn run(&self, level: &SqlLevel) -> Result<Vec<LoadRun>, Reason> {
-        let mut runs = Vec::new();
+    /// Runs each workload at a level, and adds its result to `runs`.
+    pub(super) async fn run(
+        &self,
+        level: &SqlLevel,
+        runs: &mut Vec<LoadRun>,
+    ) -> Result<(), Reason> {
         for workload in WORKLOADS {
             let failed = |e: anyhow::Error| Reason::new("harness-error", format!("{e:#}"));
             let outcome = self
@@ -54,9 +61,13 @@ impl Load {
                 .run_async()
                 .await
                 .map_err(failed)?;
-            runs.push(self.told(workload, &outcome));
+            if outcome.class() == ResultClass::HarnessError {
+                let text = format!("{} under {workload}: {}", level.name, outcome.verdict.claim);
+                return Err(Reason::new("harness-error", text));
+            }
+            runs.push(self.summarize(workload, &outcome));
         }
-        Ok(runs)
+        Ok(())
     }
 
     fn test(&self, level: &SqlLevel, workload: &'static str) -> Test {
@@ -97,24 +108,38 @@ impl Load {
         inner.unwrap_or(report)
     }
 
-    fn told(&self, workload: &'static str, outcome: &TestOutcome) -> LoadRun {
+    fn summarize(&self, workload: &'static str, outcome: &TestOutcome) -> LoadRun {
         let verdicts = &outcome.verdict.verdicts;
         let own = verdicts.iter().find(|verdict| verdict.checker == workload);
         let mut types = own.map(anomaly_types).unwrap_or_default();
-        if workload == "phantoms" && !types.is_empty() && violates_snapshots(outcome) {
-            types.push("phantom".to_owned());
+        // Any result but a pass or an anomaly of the workload means that the run proves less.
+        let is_decided = outcome.class() == ResultClass::Pass || !types.is_empty();
+        let mut unclear = own
+            .and_then(|verdict| Some(verdict.unknown.as_ref()?.text.clone()))
+            .or_else(|| (!is_decided).then(|| outcome.verdict.claim.clone()));
+        if workload == "phantoms" && !types.is_empty() {
+            match check_snapshots(outcome) {
+                Some(Validity::Valid) => {}
+                Some(Validity::Invalid) => types.push("phantom".to_owned()),
+                _ => unclear = Some("the history could not be checked for phantoms".to_owned()),
+            }
         }
-        let found = ANOMALIES.iter().filter(|(anomaly, name)| {
-            let is_it = |found: &String| found == name || found == anomaly;
-            types.iter().any(is_it)
-        });
-        let undecided = own.and_then(|verdict| verdict.unknown.as_ref());
+        let (mut found, mut other_anomalies) = (Vec::new(), BTreeSet::from_iter(types));
+        for (anomaly, name) in ANOMALIES {
+            if [anomaly, name]
+                .map(|it| other_anomalies.remove(it))
+                .contains(&true)
+            {
+                found.push(anomaly);
+            }
+        }
         LoadRun {
             workload,
-            found: found.map(|(anomaly, _)| *anomaly).collect(),
+            found,
+            other_anomalies,
             transactions: outcome.evidence().total.ok,
             report: self.beside(outcome.report()),
-            unclear: undecided.map(|reason| reason.text.clone()),
+            unclear,
         }
     }
 }
@@ -136,16 +161,11 @@ fn anomaly_types(verdict: &Verdict) -> Vec<String> {
     listed.chain(named).map(str::to_owned).collect()
 }
 
-/// Whether the rows that selects found come from no snapshots.
-fn violates_snapshots(outcome: &TestOutcome) -> bool {
-    let file = std::fs::File::open(outcome.directory.history());
-    let history = file
-        .ok()
-        .and_then(|file| journal::read(std::io::BufReader::new(file)).ok());
-    let Some((checker, history)) = find("phantoms").zip(history) else {
-        return false;
-    };
+/// Checks that the rows that selects found come from snapshots; `None` if the history is unreadable.
+fn check_snapshots(outcome: &TestOutcome) -> Option<Validity> {
+    let file = std::fs::File::open(outcome.directory.history()).ok()?;
+    let history = journal::read(std::io::BufReader::new(file)).ok()?;
     let mut record = RunRecord::from(history.history);
     record.assume.isolation = Some("snapshot-isolation".to_owned());
-    checker.check(&record, Budget::default()).validity == Validity::Invalid
+    Some(find("phantoms")?.check(&record, Budget::default()).validity)
 }

@@ -3,7 +3,8 @@
 //! | module | what it does |
 //! |---|---|
 //! | `cases` | the anomalies, each with the statements of two or three sessions |
-//! | `script` | plays a case, and tells who waited for whom |
+//! | `script` | plays a case, and tells lock waits from delays |
+//! | `trace` | the record of one play |
 //! | `load` | looks for the same anomalies with random transactions of many clients |
 //! | `table` | the result as a table in a terminal |
 //! | `page` | the same as a page, with every statement |
@@ -13,6 +14,7 @@ mod load;
 mod page;
 mod script;
 mod table;
+mod trace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +28,8 @@ use tribunal_targets::systems::database::{OwnedTables, RunningDatabase, SqlDatab
 use cases::{ANOMALIES, CASES, Case, CaseKind};
 pub(crate) use load::Load;
 pub(crate) use page::write as write_page;
-use script::{Stage, Trace};
+use script::Stage;
+use trace::Trace;
 
 /// The limit for finding out whether a SQLite file is empty.
 const INSPECT_WITHIN: Duration = Duration::from_secs(3);
@@ -46,7 +49,7 @@ pub(crate) enum Protection {
     Partly,
     /// Prevented in every scripted case, and found under load.
     FoundUnderLoad,
-    /// No case could be played.
+    /// A case is undecided, and no other showed the anomaly.
     Unknown,
 }
 
@@ -57,9 +60,9 @@ struct PlayedCase {
     title: &'static str,
     #[serde(skip)]
     kind: CaseKind,
-    /// Whether the anomaly occurred; `None` if that could not be tried.
+    /// Whether the anomaly occurred; `None` if that is undecided.
     occurred: Option<bool>,
-    /// Why it could not be tried.
+    /// Why it is undecided.
     #[serde(skip_serializing_if = "Option::is_none")]
     unclear: Option<String>,
     #[serde(flatten)]
@@ -83,7 +86,7 @@ pub(crate) enum Expectation {
     Holds,
     /// It allows this anomaly.
     Broken(String),
-    /// Something could not be tried.
+    /// Something is undecided.
     Open,
 }
 
@@ -124,12 +127,7 @@ impl IsolationQuestion {
         result: &mut IsolationResult,
         show: impl Fn(&IsolationResult, usize),
     ) -> Result<(), Reason> {
-        let own = self.database.open().await?;
-        let mut stage = Stage {
-            database: &self.database,
-            own,
-            table: self.table.clone(),
-        };
+        let mut stage = Stage::open(&self.database, &self.table).await?;
         let version = stage.run(self.database.version_query()).await;
         let version = version
             .ok()
@@ -168,10 +166,11 @@ impl IsolationQuestion {
             return Ok(());
         };
         for (at, level) in self.levels.iter().enumerate() {
-            let runs = load.run(level).await?;
             if let Some(row) = result.levels.get_mut(at) {
-                row.load = runs;
+                let outcome = load.run(level, &mut row.load).await;
                 row.conclude();
+                // A run drops the tables that it created. Any other belongs to somebody else.
+                outcome.inspect_err(|_| self.created.release())?;
             }
             show(result, at);
         }
@@ -235,15 +234,8 @@ async fn played(
     level: &SqlLevel,
     case: &'static Case,
 ) -> Result<PlayedCase, Reason> {
-    let trace = stage.play(level, case).await?;
+    let (trace, unclear) = stage.play(level, case).await?;
     let occurred = (case.shows)(&trace);
-    let unclear = match (trace.silence(), trace.refusal()) {
-        _ if occurred => None,
-        (Some(why), _) => Some(why),
-        // A refusal prevents an anomaly only if the database knows the statements.
-        (None, Some(_)) => stage.rehearse(level, case).await?,
-        (None, None) => None,
-    };
     Ok(PlayedCase {
         anomaly: case.anomaly,
         title: case.title,
@@ -261,6 +253,27 @@ impl PlayedCase {
     }
 }
 
+impl Protection {
+    /// Sums up the cases of one anomaly. It is prevented only if every case was decided.
+    fn from_cases<'a>(cases: impl Iterator<Item = &'a PlayedCase>, is_under_load: bool) -> Self {
+        let (writes, reads): (Vec<_>, Vec<_>) = cases.partition(|it| it.kind == CaseKind::Writes);
+        let has = |cases: &[&PlayedCase], outcome| cases.iter().any(|it| it.occurred == outcome);
+        if has(&reads, Some(true)) || has(&writes, Some(true)) {
+            return match has(&reads, Some(false)) {
+                false => Self::Possible,
+                true if has(&reads, Some(true)) || has(&reads, None) => Self::Partly,
+                true => Self::ForReads,
+            };
+        }
+        match (has(&reads, None) || has(&writes, None), is_under_load) {
+            (false, false) => Self::Prevented,
+            (false, true) => Self::FoundUnderLoad,
+            (true, false) => Self::Unknown,
+            (true, true) => Self::Possible,
+        }
+    }
+}
+
 impl LevelResult {
     /// Sums the cases up for each anomaly.
     fn conclude(&mut self) {
@@ -270,30 +283,19 @@ impl LevelResult {
             if those.clone().count() < all.count() {
                 continue;
             }
-            let is_silent = |case: &PlayedCase| case.silence().is_some();
-            let of = |kind| {
-                let cases = those.clone().filter(move |case| case.kind == kind);
-                cases
-                    .filter_map(|case| case.occurred)
-                    .collect::<Vec<bool>>()
-            };
-            let (reads, writes) = (of(CaseKind::Reads), of(CaseKind::Writes));
-            let any = |cases: &[bool]| cases.contains(&true);
-            let all = |cases: &[bool]| !cases.contains(&false);
             let is_under_load = self.load.iter().any(|run| run.found.contains(&anomaly));
-            let protection = match (any(&reads), any(&writes)) {
-                _ if reads.is_empty() || those.clone().any(is_silent) => Protection::Unknown,
-                (false, true) => Protection::ForReads,
-                (false, false) if is_under_load => Protection::FoundUnderLoad,
-                (false, false) => Protection::Prevented,
-                (true, _) if all(&reads) => Protection::Possible,
-                _ => Protection::Partly,
-            };
+            let protection = Protection::from_cases(those, is_under_load);
             self.anomalies.insert(anomaly, protection);
         }
     }
 
-    /// What could not be tried, and what its runs under load leave open.
+    /// Whether a cell or a run under load is undecided.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.anomalies.values().any(|it| *it == Protection::Unknown)
+            || self.load.iter().any(|run| run.unclear.is_some())
+    }
+
+    /// Why cases or runs under load are undecided, and findings that the table does not show.
     pub(crate) fn doubts(&self) -> Vec<String> {
         let mut untried: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for case in &self.cases {
@@ -309,26 +311,111 @@ impl LevelResult {
             let why = run.unclear.as_ref()?;
             Some(format!("{} under {}: {why}", self.level, run.workload))
         });
-        untried.chain(open).collect()
+        let unlisted = self.load.iter().filter(|run| run.found.is_empty());
+        let unlisted = unlisted.flat_map(|run| {
+            let place = format!("{} under {}", self.level, run.workload);
+            (run.other_anomalies.iter()).map(move |name| format!("{place}: found {name}"))
+        });
+        untried.chain(open).chain(unlisted).collect()
     }
 
     /// Whether it prevents what a level of the checkers forbids.
-    pub(crate) fn stands_to(&self, level: &str) -> Expectation {
-        let forbidden = ANOMALIES
-            .iter()
-            .filter(|(_, name)| stance(tabled(level), name) == Some(LevelStance::Forbids));
-        let forbidden: Vec<&str> = forbidden.map(|(anomaly, _)| *anomaly).collect();
-        let is = |anomaly: &str, wanted: &[Option<Protection>]| {
-            wanted.contains(&self.anomalies.get(anomaly).copied())
+    pub(crate) fn compare_with_level(&self, level: &str) -> Expectation {
+        let forbids = |name: &str| stance(tabled(level), name) == Some(LevelStance::Forbids);
+        // Adya's PL-2.99 forbids G-single only on items.
+        let permits_phantoms = tabled(level) == "repeatable-read";
+        let mut is_open = self.cases.iter().all(|case| case.occurred.is_none());
+        // Each session of a case has one transaction, so the order of sessions adds nothing.
+        let with_sessions = format!("strong-session-{level}");
+        let forbids_case = |name: &str| {
+            forbids(name) || stance(&with_sessions, name) == Some(LevelStance::Forbids)
         };
-        let fine = [Some(Protection::Prevented), Some(Protection::Unknown), None];
-        if let Some(anomaly) = forbidden.iter().find(|it| !is(it, &fine)) {
-            return Expectation::Broken((*anomaly).to_owned());
+        for (anomaly, _) in ANOMALIES.iter().filter(|(_, name)| forbids_case(name)) {
+            let cases = self.cases.iter().filter(|case| {
+                case.anomaly == *anomaly && !(permits_phantoms && case.kind == CaseKind::Phantom)
+            });
+            let is_under_load = self.load.iter().any(|run| run.found.contains(anomaly));
+            match Protection::from_cases(cases, is_under_load) {
+                Protection::Prevented => {}
+                Protection::Unknown => is_open = true,
+                _ => return Expectation::Broken((*anomaly).to_owned()),
+            }
         }
-        let is_open = forbidden.iter().any(|it| is(it, &fine[1..]));
+        // The load is judged for serializability, so that level forbids all that it finds.
+        let mut others = self.load.iter().flat_map(|run| &run.other_anomalies);
+        if let Some(anomaly) = others.find(|name| level == "serializable" || forbids(name)) {
+            return Expectation::Broken(anomaly.clone());
+        }
         match is_open || self.load.iter().any(|run| run.unclear.is_some()) {
             true => Expectation::Open,
             false => Expectation::Holds,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A level at which each case has the given outcome.
+    fn level_with(outcome: impl Fn(&Case) -> Option<bool>) -> LevelResult {
+        let cases = CASES.iter().map(|case| PlayedCase {
+            anomaly: case.anomaly,
+            title: case.title,
+            kind: case.kind,
+            occurred: outcome(case),
+            unclear: None,
+            trace: Trace::default(),
+        });
+        let mut level = LevelResult {
+            cases: cases.collect(),
+            ..LevelResult::default()
+        };
+        level.conclude();
+        level
+    }
+
+    #[test]
+    fn one_undecided_case_leaves_its_cell_undecided() {
+        for undecided in CASES {
+            let level = level_with(|case| (case.title != undecided.title).then_some(false));
+            assert_eq!(level.anomalies[undecided.anomaly], Protection::Unknown);
+            assert_eq!(level.compare_with_level("serializable"), Expectation::Open);
+        }
+    }
+
+    #[test]
+    fn an_undecided_case_hides_no_anomaly_and_matters_only_if_it_is_forbidden() {
+        let level = level_with(|case| (case.kind == CaseKind::Writes).then_some(true));
+        let broken = Expectation::Broken("PMP".into());
+        assert_eq!(level.compare_with_level("serializable"), broken);
+        let level = level_with(|case| (case.anomaly != "G2").then_some(false));
+        assert_eq!(
+            level.compare_with_level("read-committed"),
+            Expectation::Holds
+        );
+    }
+
+    #[test]
+    fn repeatable_read_permits_read_skew_on_a_new_row() {
+        let level = level_with(|case| Some(case.kind == CaseKind::Phantom));
+        assert_eq!(level.anomalies["G-single"], Protection::Partly);
+        assert_eq!(
+            level.compare_with_level("repeatable-read"),
+            Expectation::Holds
+        );
+        let broken = Expectation::Broken("G-single".into());
+        assert_eq!(level.compare_with_level("snapshot-isolation"), broken);
+    }
+
+    #[test]
+    fn an_anomaly_without_a_column_violates_serializability() {
+        let mut level = level_with(|_| Some(false));
+        level.load.push(load::LoadRun {
+            other_anomalies: ["incompatible-order".to_owned()].into(),
+            ..load::LoadRun::default()
+        });
+        let broken = Expectation::Broken("incompatible-order".into());
+        assert_eq!(level.compare_with_level("serializable"), broken);
     }
 }

@@ -7,7 +7,7 @@ use askama::Template;
 use tribunal_results::report::html::STYLE;
 
 use super::cases::ANOMALIES;
-use super::script::{StepEnd, StepTrace};
+use super::trace::{StepEnd, StepTrace};
 use super::{IsolationResult, LevelResult, PlayedCase, Protection, table};
 
 #[derive(Template)]
@@ -72,7 +72,7 @@ impl Protection {
 impl<'a> StepBox<'a> {
     fn of((at, step): (usize, &'a StepTrace), steps: &[StepTrace]) -> Self {
         let (class, answer) = match &step.end {
-            StepEnd::Refused(why) => ("refused", why.clone()),
+            StepEnd::Refused(reason) | StepEnd::Failed(reason) => ("refused", reason.clone()),
             StepEnd::Skipped => ("skipped", "not sent: its transaction had ended".to_owned()),
             StepEnd::Unanswered => ("refused", "waited until the case was given up".to_owned()),
             StepEnd::Rows(rows) if step.sql.starts_with("select") => {
@@ -127,7 +127,7 @@ impl<'a> CaseDrawing<'a> {
             verdict: match case.occurred {
                 Some(true) => "It occurred",
                 Some(false) => "It did not occur",
-                None => "It could not be tried",
+                None => "It is undecided",
             },
             sessions: (1..=count).collect(),
             steps: all

@@ -24,7 +24,7 @@ impl Protection {
             Self::ForReads => "prevented, unless a transaction writes by a condition",
             Self::Partly => "prevented in some cases",
             Self::FoundUnderLoad => "prevented with two careful sessions, possible under load",
-            Self::Unknown => "could not be tried",
+            Self::Unknown => "undecided",
         }
     }
 }

@@ -11,9 +11,13 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tribunal_checkers::{Budget, Checker, FaultsAndLeaders, evidence};
 use tribunal_results::assertion::AssertionLine;
+use tribunal_results::journal::Journal;
+use tribunal_results::reasons::LOST_EVIDENCE;
 use tribunal_results::run::RunDir;
-use tribunal_results::{Evidence, NodeLog, RunRecord, Verdict};
+use tribunal_results::{Evidence, NodeLog, RunRecord, Validity, Verdict};
+use tribunal_workloads::ReadBackGoal;
 
+use super::logs::read_node_log;
 use crate::program::child::die_with_parent;
 use crate::record::client_log;
 use crate::suite::catalogue::ALWAYS;
@@ -86,10 +90,13 @@ pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
         .into_iter()
         .filter(|_| plan.messages && !has_protocol);
     let of_workload = of_workload.iter().copied().filter(applies);
+    let goal = plan.read_back_goal();
     of_workload
+        .chain((goal == Some(ReadBackGoal::Visible)).then_some("durability"))
         .chain(of_messages)
         .chain(has_protocol.then_some("protocol"))
         .chain(ALWAYS)
+        .chain(goal.map(|_| "read-back"))
         .collect()
 }
 
@@ -138,8 +145,11 @@ pub async fn in_child(dir: &RunDir, plan: &Plan) -> Judgement {
     if judgement.error.is_none() {
         let is_counted = judgement.evidence != Evidence::default();
         // What was done is known even if nobody could judge it.
-        if let (Some(_), false, Ok(record)) = (&cause, is_counted, read_record(dir, plan)) {
-            judgement.evidence = evidence::gather(&record);
+        if cause.is_some()
+            && !is_counted
+            && let Ok(journal) = history(&dir.history())
+        {
+            judgement.evidence = evidence::gather(&record_of(journal, plan));
         }
         let again = |(code, text): (&'static str, String)| {
             let dir = dir.path().display();
@@ -263,8 +273,8 @@ pub(super) fn judge_with(
     plan: &Plan,
     mut report: impl FnMut(JudgeMessage) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let record = match read_record(dir, plan) {
-        Ok(record) => record,
+    let (record, is_torn) = match read_record(dir, plan) {
+        Ok(read) => read,
         Err(e) => return report(JudgeMessage::Error(format!("{e:#}"))),
     };
     report(JudgeMessage::Evidence(Box::new(evidence::gather(&record))))?;
@@ -282,6 +292,10 @@ pub(super) fn judge_with(
             None => JudgeMessage::Error(format!("unknown checker {name}")),
         };
         if let JudgeMessage::Verdict(verdict) = &mut message {
+            if is_torn && name == "evidence" && verdict.validity == Validity::Valid {
+                let text = "the last line of the history is incomplete";
+                **verdict = Verdict::unknown(name, LOST_EVIDENCE, text);
+            }
             circumstances.tell(verdict);
         }
         report(message)?;
@@ -322,20 +336,30 @@ pub(crate) fn with_options(mut verdict: Verdict, options: &str) -> Verdict {
     verdict
 }
 
-fn read_record(dir: &RunDir, plan: &Plan) -> anyhow::Result<RunRecord> {
+/// Returns the record, and whether the last line of its history is torn.
+fn read_record(dir: &RunDir, plan: &Plan) -> anyhow::Result<(RunRecord, bool)> {
     let journal = history(&dir.history())?;
+    let is_torn = journal.truncated;
     let nodes = journal.header.nodes.iter();
-    Ok(RunRecord {
+    let logs = nodes.map(|node| read_node_log(dir, node, &journal.header.assume));
+    let logs = logs.chain(client_log(dir)).collect();
+    let record = RunRecord {
+        logs,
+        messages: messages_of(dir)?,
+        ..record_of(journal, plan)
+    };
+    Ok((record, is_torn))
+}
+
+/// The record without logs and messages.
+fn record_of(journal: Journal, plan: &Plan) -> RunRecord {
+    RunRecord {
         history: journal.history,
         assume: journal.header.assume,
-        logs: nodes
-            .map(|node| log(dir, node))
-            .chain(client_log(dir))
-            .collect(),
-        messages: messages_of(dir)?,
         floor: plan.evidence.clone(),
         faults: plan.faults().kinds().map(str::to_owned).collect(),
         recovery: u64::try_from(plan.recovery.0.as_nanos()).ok(),
         is_run: true,
-    })
+        ..RunRecord::default()
+    }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tribunal_results::gates::{self, GateOutcome};
 use tribunal_results::reasons::TOO_LITTLE;
+use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::LIVENESS;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
 
@@ -41,7 +42,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, ending: &ExecutionOutcome) -
     let mut verdict = RunVerdict {
         class: conclusion.class,
         reason: conclusion.reason,
-        claim: conclusion.claim,
+        claim: with_caveats(&conclusion.claim, conclusion.class, judgement),
         expected: plan.expect.clone(),
         verdicts: judgement.verdicts.clone(),
         evidence: judgement.evidence.clone(),
@@ -52,6 +53,27 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, ending: &ExecutionOutcome) -
     let signatures = Signature::of(&verdict, workload, target, plan.target.bug.as_deref());
     verdict.signatures = signatures.iter().map(Signature::to_string).collect();
     verdict
+}
+
+/// Appends to the first line of a claim what limits its value.
+fn with_caveats(claim: &str, class: ResultClass, judgement: &Judgement) -> String {
+    let (first, rest) = claim.split_at(claim.find('\n').unwrap_or(claim.len()));
+    let mut parts = vec![first.to_owned()];
+    let (info, total) = (
+        judgement.evidence.total.info,
+        judgement.evidence.total.total(),
+    );
+    if info > total / 2 {
+        parts.push(format!(
+            "most operations are indeterminate ({info} of {total})"
+        ));
+    }
+    if class == ResultClass::Pass {
+        let verdicts = judgement.verdicts.iter();
+        let caveats = verdicts.filter_map(|verdict| verdict.figures.get(CAVEAT)?.as_str());
+        parts.extend(caveats.map(str::to_owned));
+    }
+    parts.join("; ") + rest
 }
 
 /// The conclusion if a gate was missed, or could not be judged, which may hide anything.
@@ -283,6 +305,23 @@ mod tests {
                 assert_eq!(class(&plan(name), verdicts, ending), ResultClass::Violation);
             }
         }
+    }
+
+    #[test]
+    fn a_pass_names_indeterminate_operations_and_caveats() {
+        let mut judgement = Judgement {
+            verdicts: vec![Verdict::valid("crash-log", "").figure(CAVEAT, "1 traceback")],
+            ..Judgement::default()
+        };
+        judgement.evidence.total.ok = 51;
+        let mut claim = |info| {
+            judgement.evidence.total.info = info;
+            conclude(&plan("lock-manager-holds"), &judgement, &endings()[0]).claim
+        };
+        assert!(claim(51).ends_with("with no fault; 1 traceback"));
+        assert!(
+            claim(52).ends_with("; most operations are indeterminate (52 of 103); 1 traceback")
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`child`] | the judging process, and the controller's side of it |
 //! | `conclude` | derives the result of the run from the verdicts |
+//! | `logs` | reads the logs of nodes for the checkers |
 //! | [`streaming`] | checks a history while it is written |
 
 // Parts of the command line: tests in Rust use `tribunal::Test`.
@@ -15,6 +16,7 @@
 
 pub mod child;
 mod conclude;
+mod logs;
 pub mod streaming;
 
 pub use self::child::{Judgement, MEMORY_VARIABLE, checkers_of, in_child};

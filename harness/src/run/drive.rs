@@ -20,6 +20,7 @@ use tribunal_targets::client::Session;
 use tribunal_workloads::generator::{
     ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
 };
+use tribunal_workloads::read_back::ReadBackTracker;
 
 use crate::program::clock::nanos;
 use crate::run::critical_sections::CriticalSections;
@@ -67,6 +68,8 @@ pub struct ClientDriver {
     /// The reasons of clients that failed to connect. Closed once all clients have tried.
     connecting: mpsc::Receiver<Reason>,
     recorder: Arc<Recorder>,
+    /// Observes all completions, if the run reads back what it wrote.
+    pub(super) tracker: Option<ReadBackTracker>,
 }
 
 impl ClientDriver {
@@ -95,6 +98,7 @@ impl ClientDriver {
             open,
             connecting,
             recorder,
+            tracker: None,
         };
         for thread in 0..count {
             let requests = clients.spawn(thread, Some(connects.clone()));
@@ -164,6 +168,12 @@ impl ClientDriver {
                 Offer::Invoke(proposal) => self.invoke(proposal, generator).await,
             }
         }
+    }
+
+    /// Binds thread `t` to node `t % nodes` from now on. Returns how many nodes then have a thread.
+    pub(super) fn pin_to_nodes(&mut self) -> usize {
+        self.moves_after = None;
+        self.nodes.len().min(self.workers.len())
     }
 
     fn view(&self, time: u64) -> GeneratorContext<'_> {
@@ -268,6 +278,7 @@ impl ClientDriver {
         let Some((proposal, node, process)) = worker.and_then(|it| it.outstanding.take()) else {
             return;
         };
+        let node_index = self.nodes.iter().position(|it| Some(it) == node.as_ref());
         self.busy -= 1;
         let has_worker = outcome.is_ok();
         let (Ok(outcome) | Err(outcome)) = outcome;
@@ -283,6 +294,9 @@ impl ClientDriver {
             operation,
             outcome: &outcome,
         };
+        if let Some(tracker) = &mut self.tracker {
+            tracker.observe(node_index.unwrap_or_default(), &completion);
+        }
         generator.completed(&self.view(now), &completion, &proposal.route);
         self.threads
             .give_back(thread, matches!(outcome, Outcome::Info(_)));

@@ -1,8 +1,6 @@
 //! One run, from its plan to its report: [`execute`] lists the steps above what does them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::{mpsc, watch};
@@ -12,7 +10,6 @@ use tribunal_nemesis::schedule::{NemesisChange, StepTriggers};
 use tribunal_nemesis::{FaultContext, schedule};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{FaultEvent, ResultClass, RunVerdict};
-use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
 
 use super::cluster::ClusterError;
@@ -20,10 +17,10 @@ use super::context::{ActiveRun, PhaseTimer, RunContext, RunHooks, RunOutcome};
 use super::critical_sections::CriticalSections;
 use super::directory::{self, DiskReserve};
 use super::drive::ClientDriver;
+use super::finale::finale;
 use super::leftovers::LeftoverRegister;
 use super::load::{facts, generators_for, open_clients, preparation_for};
 use super::monitor::{self, FailFastMonitor, NodeMonitors};
-use super::recorder::{OperationTotals, Recorder};
 use super::stage::{RunningSystem, Stage, unless_stopped, wait_ready};
 use super::status::StatusDisplay;
 use super::{debts, deterministic, logging, redact};
@@ -33,11 +30,6 @@ use crate::record;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
 
-/// How long the final operations may take, besides the time that replicas have to agree.
-const FINALE_WITHIN: Duration = Duration::from_secs(5);
-/// The pause before the final operations are tried again, if none of them succeeded.
-const FINALE_PAUSE: Duration = Duration::from_millis(100);
-
 /// Runs a plan:
 ///
 /// 1. **plan**: `directory::create` writes what will be run into a new run directory;
@@ -45,7 +37,7 @@ const FINALE_PAUSE: Duration = Duration::from_millis(100);
 /// 3. **drive**: `drive` has clients invoke the operations of the workload;
 /// 4. **inject**: `inject` meanwhile injects and heals faults;
 /// 5. **settle**: `settle` heals everything and waits for the nodes, `finale` invokes the final
-///    operations, and `Stage::take_down` stops everything;
+///    operations and reads back what was written, and `Stage::take_down` stops everything;
 /// 6. **judge**: `judge::in_child` runs the checkers on the record, in a child process;
 /// 7. **report**: `report` writes the verdict and draws the reports.
 ///
@@ -186,7 +178,10 @@ async fn play(
 
     status.phase("settling");
     let settled = settle(plan, &system, &field, &mut stop);
-    phases.during("settle", settled).await?;
+    if !phases.during("settle", settled).await? {
+        // A cluster with a missing node owes no answers.
+        clients.tracker = None;
+    }
     let generator = (generators.finale, &facts);
     let finale = finale(plan, &system, &mut clients, generator, &mut stop);
     phases.during("finale", finale).await
@@ -271,13 +266,13 @@ fn inject(
 /// if the user stops the run, it is skipped.
 ///
 /// A node that died or does not become ready is a failure of the system, and recorded; one that
-/// cannot be started or asked is a harness error.
+/// cannot be started or asked is a harness error. Returns whether no node is missing.
 async fn settle(
     plan: &Plan,
     system: &RunningSystem<'_>,
     field: &FaultContext,
     stop: &mut watch::Receiver<bool>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let mut problems = schedule::heal_all(field).await;
     for problem in &problems {
         tracing::warn!("while healing: {problem}");
@@ -288,7 +283,7 @@ async fn settle(
     let since = system.stalls.now();
     let ready = wait_ready(system.cluster, system.stalls, plan.recovery.0);
     let Some(Err(e)) = unless_stopped(stop, ready).await else {
-        return Ok(());
+        return Ok(true);
     };
     tracing::warn!("after healing: {e}");
     match e {
@@ -297,49 +292,14 @@ async fn settle(
             for unready in nodes {
                 system.cluster.mark_unresponsive(&unready.node, had);
             }
-            Ok(())
+            Ok(false)
         }
-        ClusterError::Died { .. } => Ok(()),
+        ClusterError::Died { .. } => Ok(false),
         ours => {
             problems.push("after healing".into());
             Err(anyhow::Error::new(ours).context(problems.join("; ")))
         }
     }
-}
-
-/// Invokes the final operations. If none of them succeeds, they are tried again for as long as the
-/// system may take to recover: only then does a failure mean anything.
-async fn finale(
-    plan: &Plan,
-    system: &RunningSystem<'_>,
-    clients: &mut ClientDriver,
-    (mut generator, facts): (Box<dyn Generator>, &SystemFacts),
-    stop: &mut watch::Receiver<bool>,
-) -> anyhow::Result<()> {
-    let since = system.stalls.now();
-    let (ok, all) = completed(system.recorder);
-    let workload = plan.parts.workload(&plan.workload.workload);
-    let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.options));
-    let settle = Duration::from_millis(plan.assume().settle_ms);
-    let within = FINALE_WITHIN + settle + Duration::from_nanos(extra);
-    loop {
-        clients.run_for(within, &mut *generator, stop).await;
-        let (now_ok, now_all) = completed(system.recorder);
-        let is_done = now_ok > ok || now_all == all;
-        let left = system.stalls.left(since, plan.recovery.0);
-        if is_done || *stop.borrow() || left.is_zero() {
-            return Ok(());
-        }
-        unless_stopped(stop, tokio::time::sleep(FINALE_PAUSE)).await;
-        generator = generators_for(plan, facts)?.finale;
-    }
-}
-
-/// How many operations have succeeded, and how many have ended.
-fn completed(recorder: &Recorder) -> (u64, u64) {
-    let OperationTotals { ok, fail, info } = recorder.totals();
-    let [ok, fail, info] = [ok, fail, info].map(|total| total.load(Ordering::Relaxed));
-    (ok, ok + fail + info)
 }
 
 /// Step 7: completes `info` and `verdict`, and writes all that is drawn from the record.

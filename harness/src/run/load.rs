@@ -7,6 +7,7 @@ use tribunal_nemesis::FaultContext;
 use tribunal_results::{InitialState, NodeId};
 use tribunal_targets::client::Session;
 use tribunal_targets::{ClientSpec, Router as _, System};
+use tribunal_workloads::read_back::ReadBackTracker;
 use tribunal_workloads::{
     Generator, ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators,
 };
@@ -59,14 +60,16 @@ pub(super) fn open_clients(
     };
     let workload = plan.parts.workload(&plan.workload.workload);
     let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.options));
-    Ok(ClientDriver::start(
+    let mut clients = ClientDriver::start(
         plan.clients,
         nodes,
         moves_after,
         Arc::clone(system.recorder),
         Arc::new(open),
         sections,
-    ))
+    );
+    clients.tracker = plan.read_back_goal().map(ReadBackTracker::new);
+    Ok(clients)
 }
 
 /// What the workload is told about the system, whose nodes are ready.

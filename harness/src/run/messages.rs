@@ -93,6 +93,8 @@ struct ObservedMessages {
     /// Messages that the fabric changed, with the time and how.
     alterations: Vec<(u64, Nanos, &'static str)>,
     descriptions: NameInterner,
+    /// How many messages came after the limit.
+    untimed: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -121,6 +123,12 @@ impl FabricJournal {
     /// Writes the file, when the nodes have stopped.
     pub fn write(&self, dir: &RunDir) -> io::Result<()> {
         let seen = lock(&self.seen);
+        if seen.untimed > 0 {
+            tracing::warn!(
+                "the journal has no times for the last {} messages",
+                seen.untimed
+            );
+        }
         let mut file = JournalFile::create(&dir.messages(), &self.nodes)?;
         let mut nodes = Vec::new();
         for (own, id) in self.nodes.iter().enumerate() {
@@ -229,6 +237,7 @@ impl Tap for FabricJournal {
         let now = self.clock.now();
         let mut seen = lock(&self.seen);
         if seen.messages.len() == FABRIC_MESSAGES_MAX {
+            seen.untimed += 1;
             return None;
         }
         let message = ObservedMessage {
@@ -324,6 +333,8 @@ struct LineJournalWriter {
     /// The receiver of each message. Messages are numbered from 0.
     receivers: Vec<u32>,
     steps: Vec<u64>,
+    /// How many messages came after the limit.
+    omitted: u64,
     error: Option<io::Error>,
 }
 
@@ -341,6 +352,7 @@ impl LineJournal {
             file: JournalFile::create(path, endpoints)?,
             receivers: Vec::new(),
             steps: vec![0; endpoints.len()],
+            omitted: 0,
             error: None,
         };
         Ok(Self {
@@ -356,6 +368,9 @@ impl LineJournal {
     /// If anything could not be written, now or before.
     pub fn finish(&self) -> io::Result<()> {
         let mut writer = lock(&self.writer);
+        if writer.omitted > 0 {
+            tracing::warn!("the journal omits the last {} messages", writer.omitted);
+        }
         writer.file.finish()?;
         writer.error.take().map_or(Ok(()), Err)
     }
@@ -402,6 +417,7 @@ impl Tap for LineJournal {
         let mut writer = lock(&self.writer);
         let message = writer.receivers.len() as u64;
         if message == LINE_MESSAGES_MAX {
+            writer.omitted += 1;
             return None;
         }
         writer.receivers.push(receiver);

@@ -17,10 +17,12 @@
 //! | `network` | links between nodes and clients, and their addresses |
 //! | [`cluster`] | node processes: addresses, spawning, guarding, readiness |
 //! | `load`, [`drive`] | clients and generators; invokes operations and records how they end |
+//! | `finale` | the operations after all faults are healed |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
 //! | [`recorder`] | timestamps events and writes the history |
 //! | `redact` | removes secrets from events, and from the output of nodes and clients |
 //! | [`messages`] | the journal of messages between nodes |
+//! | `assertions` | collects what assertions inside nodes and clients write |
 //! | `monitor` | status and logs of nodes; pauses them at the first anomaly |
 //! | [`stalls`] | notices when this machine, not the system, is slow |
 //! | `debts` | notes which nodes a command of the suite has to heal |
@@ -40,6 +42,7 @@ pub mod deterministic;
 pub(crate) mod directory;
 pub mod drive;
 mod execute;
+mod finale;
 pub(crate) mod guest;
 pub mod leftovers;
 mod load;

@@ -21,10 +21,12 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, LeaderEvent, NodeId, NodeState, Process, Verdict};
 use tribunal_targets::{Status, System};
 
+use super::assertions::stop_faults;
 use super::recorder::Recorder;
 use super::stage::RunningSystem;
 use crate::judge::streaming::FileGrowthWatcher;
 use crate::judge::{FrozenRun, LiveCheckProcess};
+use crate::record;
 
 /// How often nodes are asked for their status, if only the record needs it.
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -72,6 +74,11 @@ impl NodeMonitors {
                 let growth = FileGrowthWatcher::of(&path)?;
                 tasks.spawn(read_log(path, growth, node.clone(), Arc::clone(triggers)));
             }
+        }
+        if !system.target.test_commands()?.is_empty() {
+            let nodes = field.nodes.iter().map(|node| dir.node(node));
+            let directories = nodes.chain([record::clients(dir)]).collect();
+            tasks.spawn(stop_faults::serve(directories, Arc::clone(triggers)));
         }
         Ok(Self { _tasks: tasks })
     }

@@ -115,7 +115,7 @@ impl Stage {
             problems.extend(cluster.stop().await);
         }
         if let Some(assertions) = self.assertions {
-            assertions.end();
+            problems.extend(assertions.end());
         }
         if let Some(network) = self.network {
             problems.extend(network.close(dir).await);

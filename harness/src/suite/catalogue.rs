@@ -189,7 +189,7 @@ impl TargetEntry {
 
 /// The anomalies that can be found in the runs of a workload.
 fn anomalies(own: &[&str], parts: &PlanParts) -> Vec<&'static str> {
-    let always = ALWAYS.iter();
+    let always = ALWAYS.iter().chain(&["read-back", "durability"]);
     let judges = own
         .iter()
         .chain(always)

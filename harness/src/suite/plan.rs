@@ -18,6 +18,7 @@ use tribunal_results::options::forms::{
 use tribunal_results::verdict::EvidenceFloor;
 use tribunal_results::{Assumptions, InitialState, NodeId};
 use tribunal_targets::{MemberChange, System, Target};
+use tribunal_workloads::ReadBackGoal;
 
 use super::catalogue::PlanParts;
 use super::size::MemoryFormat;
@@ -453,6 +454,18 @@ impl Plan {
         // With stamped messages, every event of a node is recorded.
         assume.clocks_exact |= self.messages;
         assume
+    }
+
+    /// What reading back all written objects has to show; `None` if the run does not end with that.
+    pub fn read_back_goal(&self) -> Option<ReadBackGoal> {
+        let workload = self.parts.workload(&self.workload.workload)?;
+        let assume = self.assume();
+        let goal = workload.read_back(&assume, node_names(self).len());
+        let goal = goal.filter(|_| self.evidence.final_reads > 0)?;
+        Some(match assume.may_lose_ms {
+            Some(_) => ReadBackGoal::Readable,
+            None => goal,
+        })
     }
 }
 

@@ -307,8 +307,14 @@ impl<'a> Resolver<'a> {
         if let Some(enough) = enough.filter(|_| !is_given("ok_operations")) {
             evidence.ok_operations = enough;
         }
+        // A test template may have a single driver, and no command for the end of the run.
+        let is_template = own.is_some_and(|it| it.checkers().contains(&"test-commands"));
         if !is_given("concurrency") {
-            evidence.concurrency = evidence.concurrency.min(plan.clients as u64);
+            let clients = if is_template { 1 } else { plan.clients as u64 };
+            evidence.concurrency = evidence.concurrency.min(clients);
+        }
+        if is_template && !is_given("final_reads") {
+            evidence.final_reads = 0;
         }
     }
 

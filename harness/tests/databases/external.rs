@@ -1,5 +1,7 @@
 //! `tribunal isolation` and the target `sql` on PostgreSQL and MariaDB servers that require TLS.
 
+mod middlemen;
+
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -234,7 +236,7 @@ impl DatabaseServer {
             let text = text_of(&output);
             let (code, expected) = match (cells[2], self.scheme) {
                 ("ok", "postgres") => (64, "in a read-only transaction"),
-                ("ok", _) => (0, "report"),
+                ("ok", _) => (2, "report"),
                 (error, _) => (64, error),
             };
             assert!(

@@ -14,7 +14,7 @@ use tribunal_results::{FaultEvent, FaultPhase};
 
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
 use super::draw::FaultMix;
-use super::step::{NemesisChange, StepAction, StepStart, StepTriggers};
+use super::step::{FaultPermit, NemesisChange, StepAction, StepStart, StepTriggers};
 use super::{NemesisPlan, heal_all};
 use crate::chance::stream;
 use crate::fault::{Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, LIMIT};
@@ -221,7 +221,7 @@ impl NemesisRunner {
         id: Option<u64>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<bool> {
-        let (resolved, id) = self.admit(fault, choice, id, stop).await?;
+        let (resolved, id, permit) = self.admit(fault, choice, id, stop).await?;
         let injection = resolved.as_ref().ok();
         let event = first_event(fault, id, injection);
         self.send(event.clone()).await;
@@ -236,6 +236,7 @@ impl NemesisRunner {
                 tokio::select! {
                     () = sleep(hold) => {}
                     () = self.book.told_to_end(id) => {}
+                    () = self.cues.suspended() => {}
                 }
             };
             unless_stopped(stop, held).await;
@@ -255,6 +256,7 @@ impl NemesisRunner {
             self.recovering.add(&hit, &self.field);
         }
         self.book.leave(id);
+        drop(permit);
         self.send(FaultEvent {
             phase: FaultPhase::Healed,
             bit: Some(healed.bit && !is_skipped),
@@ -270,14 +272,14 @@ impl NemesisRunner {
         Some(healed.bit)
     }
 
-    /// Chooses what the fault hits, and waits for the budget; `None` if stopped before.
+    /// Chooses what the fault hits, and waits for the budget and the end of a suspension; `None` if stopped before.
     async fn admit(
         &self,
         fault: &'static dyn Fault,
         choice: InjectionSource,
         id: Option<u64>,
         stop: &mut watch::Receiver<bool>,
-    ) -> Option<(Result<Injection, String>, u64)> {
+    ) -> Option<(Result<Injection, String>, u64, Option<FaultPermit<'_>>)> {
         let id = id.unwrap_or_else(|| self.next_id.fetch_add(1, Ordering::Relaxed));
         loop {
             let injection = match &choice {
@@ -287,7 +289,7 @@ impl NemesisRunner {
                 }
             };
             let Ok(injection) = injection else {
-                return Some((injection, id));
+                return Some((injection, id, None));
             };
             let claim = FaultClaim::of(fault, &injection, &self.field);
             let mut answer = AdmissionOutcome::Later;
@@ -296,8 +298,16 @@ impl NemesisRunner {
                 return None;
             }
             match answer {
-                AdmissionOutcome::Admitted => return Some((Ok(injection), id)),
-                AdmissionOutcome::Refused(reason) => return Some((Err(reason), id)),
+                AdmissionOutcome::Admitted => {
+                    if let Some(permit) = self.cues.permit_fault() {
+                        return Some((Ok(injection), id, Some(permit)));
+                    }
+                    self.book.leave(id);
+                    if !unless_stopped(stop, self.cues.resumed()).await {
+                        return None;
+                    }
+                }
+                AdmissionOutcome::Refused(reason) => return Some((Err(reason), id, None)),
                 AdmissionOutcome::Later => {}
             }
         }

@@ -2,11 +2,13 @@
 //! begins at a time, or when a [`StepTrigger`] fires: an operation, a leader, a status, a line in a log.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tribunal_results::OperationKind;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
@@ -242,6 +244,30 @@ fn matches(pattern: &str, text: &str) -> bool {
 pub struct StepTriggers {
     armed: Vec<Option<ArmedTrigger>>,
     change: watch::Sender<Option<NemesisChange>>,
+    quiet: watch::Sender<QuietPeriod>,
+}
+
+/// A time without faults that a test command requested.
+#[derive(Debug, Default)]
+struct QuietPeriod {
+    until: Option<Instant>,
+    /// Faults that have begun and are not healed yet.
+    active_faults: usize,
+}
+
+impl QuietPeriod {
+    fn is_on(&self) -> bool {
+        self.until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
+/// Counts a fault as active until it is dropped.
+pub(super) struct FaultPermit<'a>(&'a watch::Sender<QuietPeriod>);
+
+impl Drop for FaultPermit<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|quiet| quiet.active_faults -= 1);
+    }
 }
 
 /// A change of the nemesis during a run. Faults in force stay as they are.
@@ -274,12 +300,51 @@ impl StepTriggers {
         Self {
             armed: plan.schedule.iter().map(|step| arm(&step.start)).collect(),
             change: watch::Sender::default(),
+            quiet: watch::Sender::default(),
         }
     }
 
     /// Changes the nemesis from now on.
     pub fn change(&self, change: NemesisChange) {
         self.change.send_replace(Some(change));
+    }
+
+    /// Ends the faults in force, and returns when they are healed. No fault begins for `duration`
+    /// after that.
+    pub async fn suspend_faults(&self, duration: Duration) {
+        let extend = || {
+            let until = Instant::now().checked_add(duration);
+            self.quiet
+                .send_modify(|quiet| quiet.until = quiet.until.max(until));
+        };
+        extend();
+        let is_healed = |quiet: &QuietPeriod| quiet.active_faults == 0 || !quiet.is_on();
+        // Cannot fail: `self` owns the sender.
+        let _ = self.quiet.subscribe().wait_for(is_healed).await;
+        extend();
+    }
+
+    /// Lets a fault begin, unless faults are suspended.
+    pub(super) fn permit_fault(&self) -> Option<FaultPermit<'_>> {
+        let is_permitted = self.quiet.send_if_modified(|quiet| {
+            let is_permitted = !quiet.is_on();
+            quiet.active_faults += usize::from(is_permitted);
+            is_permitted
+        });
+        is_permitted.then(|| FaultPermit(&self.quiet))
+    }
+
+    /// Returns when faults are suspended.
+    pub(super) async fn suspended(&self) {
+        let _ = self.quiet.subscribe().wait_for(QuietPeriod::is_on).await;
+    }
+
+    /// Returns when the current suspension is over; it may have been extended meanwhile.
+    pub(super) async fn resumed(&self) {
+        let until = self.quiet.borrow().until;
+        if let Some(until) = until {
+            sleep_until(until).await;
+        }
     }
 
     pub(super) fn changes(&self) -> watch::Receiver<Option<NemesisChange>> {
@@ -341,7 +406,7 @@ mod tests {
         assert!(matches("ready?", "is it ready? yes"));
         assert!(!matches("ready?", "ready!"));
     }
-    use tokio::time::{Duration, timeout};
+    use tokio::time::timeout;
 
     #[test]
     fn a_step_is_written_as_it_is_read() {

@@ -42,6 +42,23 @@ async fn steps_begin_at_their_times_overlap_and_end_by_themselves() {
     run.end().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_suspension_heals_faults_and_delays_the_next() {
+    let (field, fake) = field(3).await;
+    let plan = schedule(json!([
+        {"at": "1s", "hold": "60s", "type": "pause", "nodes": ["n2"]},
+        {"at": "2s", "hold": "1s", "type": "pause", "nodes": ["n1"]},
+    ]));
+    let start = Instant::now();
+    let mut run = Run::start(&plan, &field, 1);
+    run.first(2).await;
+    run.cues.suspend_faults(Duration::from_secs(5)).await;
+    assert_ne!(fake.state("n2"), NodeState::Paused);
+    assert_eq!(run.first(4).await[3].id, 1);
+    assert_eq!(ms(start), 6000);
+    run.stop().await;
+}
+
 #[test]
 fn what_a_step_needs_is_made_ready_as_for_a_fault_that_is_drawn() {
     let injection = json!({"fault": "clock-jump", "nodes": ["n2"]});

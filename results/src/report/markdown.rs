@@ -132,7 +132,12 @@ impl fmt::Display for FailedRunSection<'_> {
         writeln!(f, "{}\n", cell(&verdict.claim))?;
         if let Some(anomaly) = verdict.headline() {
             let (name, sentence) = (cell(&anomaly.name), cell(&anomaly.sentence));
-            writeln!(f, "- **{name}**: {sentence}")?;
+            let label = if anomaly.is_unconfirmed() {
+                " (unconfirmed)"
+            } else {
+                ""
+            };
+            writeln!(f, "- **{name}**{label}: {sentence}")?;
         }
         let found = verdict
             .verdicts

@@ -31,6 +31,8 @@ pub use self::{
 pub const ANOMALIES_LISTED_MAX: usize = 16;
 /// The figure with the names of all anomalies, where more were found than are listed.
 const NAMES: &str = "names";
+/// How the first fact of an unconfirmed anomaly begins. Stored verdicts depend on it.
+const UNCONFIRMED: &str = "Unconfirmed:";
 
 /// A checker's answer. Worse is larger, so the whole is the maximum of its parts.
 #[derive(
@@ -75,6 +77,24 @@ pub struct Anomaly {
     /// The stretch of time to look at, in nanoseconds since the run's origin.
     #[serde(default)]
     pub span: (Nanos, Nanos),
+}
+
+impl Anomaly {
+    /// Labels it as neither confirmed nor refuted by the verifier. The label is its first fact, so
+    /// every output that lists facts shows it.
+    pub fn mark_unconfirmed(&mut self, reason: &str) {
+        if !self.is_unconfirmed() {
+            let label =
+                format!("{UNCONFIRMED} the verifier could not check this anomaly ({reason}).");
+            self.facts.insert(0, label);
+        }
+    }
+
+    /// Whether the verifier could neither confirm nor refute it.
+    pub fn is_unconfirmed(&self) -> bool {
+        let first = self.facts.first();
+        first.is_some_and(|fact| fact.starts_with(UNCONFIRMED))
+    }
 }
 
 /// What one checker concluded.
@@ -457,7 +477,7 @@ pub struct RunVerdict {
 }
 
 /// The checkers that say whether the system came back; all others say whether it was right.
-pub const LIVENESS: [&str; 1] = ["recovery"];
+pub const LIVENESS: [&str; 2] = ["recovery", "read-back"];
 
 impl RunVerdict {
     /// Whether what was answered was right.

@@ -33,9 +33,12 @@ const fn of(code: &'static str, of: ReasonScope, meaning: &'static str) -> Reaso
     ReasonCode { code, of, meaning }
 }
 
+/// The code for evidence that was truncated, skipped or unparsable.
+pub const LOST_EVIDENCE: &str = "lost-evidence";
+
 /// All codes except [`TOO_LITTLE`] and the names of anomalies.
 #[rustfmt::skip]
-pub static REASONS: [ReasonCode; 28] = [
+pub static REASONS: [ReasonCode; 29] = [
     of("valid", ReasonScope::Run, "No checker found a violation, and there is enough evidence."),
     of("expected-anomaly", ReasonScope::Run, "An expected anomaly was found."),
     of("expected-anomaly-missing", ReasonScope::Run, "An expected anomaly was not found."),
@@ -64,6 +67,7 @@ pub static REASONS: [ReasonCode; 28] = [
     of("machine-stood-still", ReasonScope::Inconclusive, "This machine stalled while the system recovered."),
     of("not-answering", ReasonScope::Inconclusive, "At the end of the run, a node was down, or no operation was acknowledged any more. So it is not certain that the system was alive."),
     of("partial", ReasonScope::Inconclusive, "Operations of an imported history were skipped, and may have changed what others read."),
+    of(LOST_EVIDENCE, ReasonScope::Inconclusive, "Part of the record was lost or unparsable, and could hide a violation."),
 ];
 
 /// The codes for too little evidence.

@@ -9,8 +9,9 @@ use rand::RngExt;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
-use tribunal_results::{Answer, Operation, OperationKind, Outcome};
+use tribunal_results::{Answer, Assumptions, Operation, OperationKind, Outcome};
 
+use crate::ReadBackGoal;
 use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, Offer, Proposal, Seed, StartDelay, TurnRng,
 };
@@ -63,6 +64,10 @@ impl TypedWorkload for LogWorkload {
         "messages sent to logs and polled from them; offsets committed (Maelstrom's kafka)";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Custom];
     const CHECKERS: &'static [&'static str] = &["log"];
+
+    fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(ReadBackGoal::Visible)
+    }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
         let seed = Seed::new(setting.seed).named("log");

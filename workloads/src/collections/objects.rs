@@ -10,8 +10,8 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
 
 use crate::generator::{
-    Completion, EachThread, FromFn, Generator, GeneratorContext, Offer, Proposal, Reserve, Seed,
-    Sequence, Stagger, StartDelay, TimeLimit,
+    Any, Completion, EachThread, FromFn, Generator, GeneratorContext, Offer, Proposal, Reserve,
+    Seed, Sequence, Stagger, StartDelay, TimeLimit,
 };
 use crate::workload::{
     FINALE_MAX, LoadSetting, ObjectNames, WorkloadContext, WorkloadGenerators, WorkloadOptions,
@@ -279,7 +279,9 @@ impl ObjectLoad {
                 let read = FromFn::repeat(self.read(object));
                 Box::new(UntilSummedUp::new(read, sums.clone())) as _
             });
-            Box::new(Sequence::new(reads.chain(late).collect()))
+            // Side by side: a counter that never catches up must not keep the others from being read.
+            let late = Any::new(self.seed.named("late"), late.collect());
+            Box::new(Sequence::new(reads.chain([Box::new(late) as _]).collect()))
         });
         TimeLimit::new(
             settle.saturating_add(FINALE_MAX).saturating_add(catch_up),

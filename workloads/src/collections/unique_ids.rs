@@ -4,8 +4,9 @@
 //! are healed.
 
 use serde::Deserialize;
-use tribunal_results::{Operation, OperationKind};
+use tribunal_results::{Assumptions, Operation, OperationKind};
 
+use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Seed, Stagger};
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions, until_ok};
 
@@ -29,6 +30,10 @@ impl TypedWorkload for UniqueIdsWorkload {
     const ABOUT: &'static str = "identifiers asked for at all nodes";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Generate];
     const CHECKERS: &'static [&'static str] = &["unique-ids"];
+
+    fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        None
+    }
 
     fn program(_: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
         let seed = Seed::new(setting.seed).named("unique-ids");

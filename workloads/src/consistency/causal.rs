@@ -9,8 +9,9 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use tribunal_results::options::OptionError;
-use tribunal_results::{Operation, OperationKind, Scalar};
+use tribunal_results::{Assumptions, Operation, OperationKind, Scalar};
 
+use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Generator, Seed, Sequence};
 use crate::workload::{
     LoadSetting, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
@@ -74,6 +75,10 @@ impl TypedWorkload for CausalWorkload {
 
     fn moves_after(options: &Options) -> Option<u64> {
         (options.moves_after > 0).then_some(options.moves_after)
+    }
+
+    fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(ReadBackGoal::Visible)
     }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {

@@ -5,8 +5,9 @@
 //! that a replica that goes back is noticed. At the end, after a pause, every object is read at
 //! every node.
 
-use tribunal_results::OperationKind;
+use tribunal_results::{Assumptions, OperationKind};
 
+use crate::ReadBackGoal;
 use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options, has_operation};
 use crate::generator::Seed;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
@@ -33,6 +34,15 @@ impl TypedWorkload for ConvergenceWorkload {
         OperationKind::Count,
     ];
     const CHECKERS: &'static [&'static str] = &["convergence", "staleness"];
+
+    /// Replicas may order writes by any clock, but on a single node a client's later write must win.
+    fn read_back(_: &Assumptions, nodes: usize) -> Option<ReadBackGoal> {
+        Some(if nodes == 1 {
+            ReadBackGoal::Visible
+        } else {
+            ReadBackGoal::Readable
+        })
+    }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
         let mut families = vec![ObjectLoadKind::Register];

@@ -17,8 +17,9 @@ use rounds::{LockRounds, SharedLockRounds};
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options::{DurationRange, OptionError, decode};
-use tribunal_results::{Answer, Nanos, Operation, OperationKind, Outcome, Scalar};
+use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
 
+use crate::ReadBackGoal;
 use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, Offer, Proposal, Seed, Sequence,
 };
@@ -215,6 +216,10 @@ impl Workload for LockWorkload {
 
     fn checkers(&self) -> &'static [&'static str] {
         self.checkers
+    }
+
+    fn read_back(&self, _: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(ReadBackGoal::Readable)
     }
 
     fn program(

@@ -4,9 +4,10 @@
 //! follows almost completely. The option `level` sets the isolation level by which answers are
 //! judged; by default it is the one that the target claims.
 
-use tribunal_results::OperationKind;
+use tribunal_results::{Assumptions, OperationKind};
 
 use super::{Options, TransactionDataType, program};
+use crate::ReadBackGoal;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
 // Names of earlier releases.
@@ -24,6 +25,10 @@ impl TypedWorkload for ListAppendWorkload {
         "transactions that append unique values to lists and read them (Elle's list-append)";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Txn];
     const CHECKERS: &'static [&'static str] = &["list-append"];
+
+    fn read_back(assume: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(super::read_back_goal(assume))
+    }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
         program(&options, TransactionDataType::Lists, Self::NAME, setting)

@@ -17,6 +17,7 @@ use serde::{Deserialize, Deserializer};
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, MicroOp, Operation, ReadObservation, Scalar};
 
+use crate::ReadBackGoal;
 use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, LazyGenerator, Offer, Proposal,
     RecentKeys, Seed, Sequence, TurnRng,
@@ -102,6 +103,21 @@ pub(crate) fn program(
         micros: keys.map(read).collect(),
     });
     setting.staggered(seed, transactions, finale)
+}
+
+/// A level that respects real time forbids stale reads by itself. Maelstrom does not ask totally
+/// available transactions to become visible.
+fn read_back_goal(assume: &Assumptions) -> ReadBackGoal {
+    let level = assume.isolation.as_deref();
+    let respects_real_time = matches!(
+        level,
+        None | Some("strict-serializable" | "strong-snapshot-isolation")
+    );
+    if respects_real_time || assume.protocol.is_some() {
+        ReadBackGoal::Readable
+    } else {
+        ReadBackGoal::Visible
+    }
 }
 
 fn name_of(key: u64, names: &ObjectNames) -> Scalar {

@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 
 use rand::RngExt;
-use tribunal_results::{Operation, OperationKind, Outcome, Scalar, TableStep};
+use tribunal_results::{Assumptions, Operation, OperationKind, Outcome, Scalar, TableStep};
 
 use super::{ActiveKeys, Options, final_reads};
+use crate::ReadBackGoal;
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, count_readers};
 
@@ -29,6 +30,10 @@ impl TypedWorkload for PhantomsWorkload {
         "transactions that insert and delete rows, and select them by a condition";
     const NEEDS: &'static [OperationKind] = &[OperationKind::TableTxn];
     const CHECKERS: &'static [&'static str] = &["phantoms"];
+
+    fn read_back(assume: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(super::read_back_goal(assume))
+    }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
         let seed = Seed::new(setting.seed).named(Self::NAME);

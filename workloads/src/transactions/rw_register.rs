@@ -3,9 +3,10 @@
 //! The checker `rw-register` judges the answers at the level that the target claims. With the
 //! option `level` it judges at that level, and so does the checker that decides it.
 
-use tribunal_results::OperationKind;
+use tribunal_results::{Assumptions, OperationKind};
 
 use super::{IsolationLevelEntry, Options, TransactionDataType, program};
+use crate::ReadBackGoal;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
 // Names of earlier releases.
@@ -27,6 +28,10 @@ impl TypedWorkload for RwRegisterWorkload {
     fn judges(options: &Options) -> &'static [&'static str] {
         let level = options.level.as_ref();
         level.map_or(&["rw-register"], |level| level.judges)
+    }
+
+    fn read_back(assume: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(super::read_back_goal(assume))
     }
 
     fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {

@@ -131,6 +131,23 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         example: example!("recovery", "not-serving-though-all-are-ready"),
     },
     AnomalyEntry {
+        name: "unreadable",
+        what: "An object with an acknowledged write could not be read within the allowed time, \
+               although all faults were healed and all nodes were ready. No answer was wrong: \
+               this is a failure of liveness.",
+        cause: "A data file that a crash left empty or half written; a shard without an owner; a \
+                row that an unfinished transaction still locks.",
+        example: example!("read-back", "unreadable-after-restart"),
+    },
+    AnomalyEntry {
+        name: "never-visible",
+        what: "A node still did not show an acknowledged write when the time for recovery was \
+               over. The consistency model allows stale reads, but not for ever.",
+        cause: "A write that was acknowledged before it was durable; replication that does not \
+                resume after a fault.",
+        example: example!("durability", "never-visible-after-restart"),
+    },
+    AnomalyEntry {
         name: "protocol-violation",
         what: "A node printed a line that is not a message, or a message to an unknown receiver.",
         cause: "Log output on standard output; an answer to a client that had already given up; a \

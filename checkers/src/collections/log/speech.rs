@@ -7,10 +7,10 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::{Answer, Call, History, Operation, Outcome, Scalar};
 
-pub(super) type OffsetMessage = (u64, Json);
+pub(crate) type OffsetMessage = (u64, Json);
 
 #[derive(Debug)]
-pub(super) enum LogOperation {
+pub(crate) enum LogOperation {
     /// A message, and its offset if it was acknowledged.
     Send {
         key: Scalar,
@@ -60,10 +60,24 @@ fn known(offsets: OffsetsByLog) -> BTreeMap<Scalar, u64> {
 impl LogOperation {
     /// Parses a call; `None` if it is not about logs, or its answer has an unknown format.
     pub(super) fn of(call: &Call) -> Option<Self> {
-        let Operation::Custom { name, value } = &call.operation else {
+        Self::parse(&call.operation, &call.outcome)
+    }
+
+    /// The offset from which a poll asks for each log; empty for other operations.
+    pub(crate) fn polled_offsets(operation: &Operation) -> BTreeMap<Scalar, u64> {
+        match operation {
+            Operation::Custom { name, value } if name == "poll" => {
+                read(value).map(known).unwrap_or_default()
+            }
+            _ => BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn parse(operation: &Operation, outcome: &Outcome) -> Option<Self> {
+        let Operation::Custom { name, value } = operation else {
             return None;
         };
-        let answer = match &call.outcome {
+        let answer = match outcome {
             Outcome::Ok(Answer::Custom(answer)) => Some(answer),
             _ => None,
         };

@@ -125,7 +125,9 @@ impl<'a> UpdateVersions<'a> {
     fn shown(&mut self, value: &Scalar, read: &'a Call) {
         let Some(by) = read.completed else { return };
         let place = self.place(value);
-        if let Some(version) = place.and_then(|place| self.all.get_mut(place)) {
+        if let Some(version) = place.and_then(|place| self.all.get_mut(place))
+            && version.update.invoked.index < by.index
+        {
             earlier(&mut version.effect, Some(EffectProof { call: read, by }));
         }
     }

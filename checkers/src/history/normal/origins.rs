@@ -210,6 +210,15 @@ impl InitialObjects {
         first?.values.first().copied()
     }
 
+    /// The initial value of a register, if it was written again.
+    pub(super) fn rewritten_register(&self, key: u32) -> Option<u32> {
+        let first = self
+            .0
+            .get(&key)
+            .filter(|first| !first.is_list && first.again);
+        first?.values.first().copied()
+    }
+
     /// The initial elements of a list, unless one of them was written again.
     pub(super) fn list(&self, key: u32) -> &[u32] {
         let first = self

@@ -344,6 +344,11 @@ impl<'a> TransactionHistory<'a> {
         self.value(self.firsts.register(key)?)
     }
 
+    /// Whether a value is the initial one of a register, and was also written to it.
+    pub(crate) fn is_rewritten_initial(&self, key: u32, value: u32) -> bool {
+        self.firsts.rewritten_register(key) == Some(value)
+    }
+
     pub(crate) fn micro(&self, at: u32) -> Option<MicroOp> {
         let step = self.step(at)?;
         let key = self.key(step.key)?.clone();

@@ -64,6 +64,22 @@ fn access(micro: &MicroOp) -> Access<'_> {
     }
 }
 
+/// Whether each value that the call returns is handed out once, so that no later call returns it.
+pub(super) const fn is_consuming(call: &Call) -> bool {
+    matches!(
+        call.operation,
+        Operation::Dequeue { .. }
+            | Operation::Drain { .. }
+            | Operation::Pop { .. }
+            | Operation::Generate { .. }
+    )
+}
+
+/// Whether the last value that the call returns of an object is the newest one.
+pub(super) const fn shows_newest(call: &Call) -> bool {
+    !is_consuming(call) && !matches!(call.operation, Operation::Members { .. })
+}
+
 pub(super) fn is_of_lists(call: &Call) -> bool {
     let is_append = match &call.operation {
         Operation::Append { .. } => true,

@@ -82,7 +82,8 @@ fn counted(
         ));
     }
     let added = |call: &&Call| Some(Amount::of(call, increment(call)?));
-    let named: Vec<Amount> = claim.calls.iter().filter_map(added).collect();
+    let named = claim.calls.iter().chain(object.initial());
+    let named: Vec<Amount> = named.filter_map(added).collect();
     let counts = || {
         claim
             .calls
@@ -116,7 +117,7 @@ fn counted(
         };
         limits.filter_map(beyond).next().map(Proof::impossible)
     });
-    wrong.ok_or_else(|| "every named count was possible".into())
+    wrong.ok_or_else(|| VerificationError::refuted("every named count was possible"))
 }
 
 /// How many permits a call takes, or gives back if negative; `None` if it has a lease.
@@ -181,7 +182,7 @@ fn held(claim: &AnomalyClaim<'_>, object: &IndexedObject<'_>) -> Result<Proof, V
         let excess = Fact::beyond(last, Quantity::Permits, most + 1, (None, Some(most)));
         return excess
             .map(Proof::impossible)
-            .ok_or_else(|| "no permit is too many".into());
+            .ok_or_else(|| VerificationError::unable("the excess cannot be stated"));
     }
     Err(VerificationError::unable(
         "no named span has too many permits",
@@ -195,7 +196,7 @@ fn held_by_owners(
 ) -> Result<Proof, VerificationError> {
     let check = FactCheck::new(claim.record, claim.index);
     let last = claim.calls.iter().copied().max_by_key(|call| end(call));
-    let last = last.ok_or("no call is named")?;
+    let last = last.ok_or_else(|| VerificationError::unable("no call is named"))?;
     let (quantity, others) = match last.operation.kind() {
         OperationKind::ReleasePermits => (Quantity::Releases, Vec::new()),
         _ => {
@@ -210,9 +211,9 @@ fn held_by_owners(
     };
     let (amount, limits) = check
         .amount_held(&asked, object, last, &others)
-        .ok_or("it got no permits")?;
+        .ok_or_else(|| VerificationError::unable("the permits cannot be counted"))?;
     let proof = Proof::beyond(last, quantity, amount, limits).map(|proof| proof.with(others));
-    proof.ok_or_else(|| "no permit is too many".into())
+    proof.ok_or_else(|| VerificationError::refuted("no permit is too many"))
 }
 
 /// How many more permits were certainly taken (or given back) within one of these spans than were

@@ -63,7 +63,11 @@ pub(super) fn contradiction(
             let caused = journal.precedes(cause, effect);
             order && delivers(early, effect) && delivers(late, cause) && caused
         }
-        _ => return Err("the facts do not name the events".into()),
+        _ => {
+            return Err(VerificationError::unable(
+                "the facts do not name the events",
+            ));
+        }
     };
     ensure(holds, "the events do not contradict each other")?;
     let names: Vec<Scalar> = names.into_iter().map(Scalar::from).collect();

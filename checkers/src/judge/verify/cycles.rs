@@ -316,13 +316,11 @@ impl<'a> CycleSearch<'_, 'a> {
             }
         }
         // Without the writer of what a register showed, nobody knows what came later.
-        let is_known = read
-            .seen
-            .last()
-            .is_none_or(|seen| writes.iter().any(|it| it.1 == seen));
+        let is_initial = self.check.is_initial(read);
+        let is_known = is_initial || writes.iter().any(|it| Some(it.1) == read.seen.last());
         let misses = self.rule.kinds.contains(&FactKind::Missed);
         let misses = misses && (is_known || read.is_list || !infers);
-        let is_closed = read.seen.is_empty() && infers;
+        let is_closed = is_initial && infers;
         for (writer, new) in writes.iter().filter(|_| counts && (misses || is_closed)) {
             let missed = fact(FactKind::Missed, &[reader, writer]).values([*new]);
             is_cycle |= self.insert(missed, is_first);

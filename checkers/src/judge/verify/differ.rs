@@ -42,12 +42,12 @@ impl FactCheck<'_> {
             ([one, other], Operation::Balances { .. }) => accounts(one) != accounts(other),
             ([read], Operation::Count { .. }) => is_no_sum(object, read),
             ([txn], Operation::Txn { .. }) => self.contradicts_itself(txn, key),
-            ([one, other], Operation::Txn { .. }) => differ_in_order(one, other, key),
+            ([one, other], Operation::Txn { .. }) => differ_in_order(self, one, other, key),
             ([one, other], _) if one.node != other.node && one.node.is_some() => {
                 self.differ_on_replicas(object, one, other)
             }
             ([one, other], Operation::Elements { .. } | Operation::Append { .. }) => {
-                differ_in_order(one, other, key)
+                differ_in_order(self, one, other, key)
             }
             ([add, remove, read], Operation::Members { .. }) => {
                 is_resurrected(object, (add, remove), read, key)
@@ -131,7 +131,7 @@ impl FactCheck<'_> {
             let has_written = before.iter().any(|step| matches!(step, Access::Wrote(..)));
             let is_early = |step: &Access<'_>| match step {
                 Access::Wrote(_, value) => {
-                    let is_own = has_written || self.writers(key, value).len() == 1;
+                    let is_own = has_written || self.is_only_writer(txn, key, value);
                     seen.contains(value) && is_own
                 }
                 _ => false,
@@ -182,10 +182,15 @@ fn is_about(call: &Call, value: &Scalar) -> bool {
 
 /// Whether two transactions show the elements of a list in different orders, or one shows those of the
 /// other in another order than it appended them.
-fn differ_in_order(one: &Call, other: &Call, key: &Scalar) -> bool {
+fn differ_in_order(check: &FactCheck<'_>, one: &Call, other: &Call, key: &Scalar) -> bool {
     let (left, right) = (CallAccesses::of(one), CallAccesses::of(other));
     let is_wrong = |seen: &CallAccesses<'_>, by: &CallAccesses<'_>, writer: &Call| {
-        let appended = by.wrote.iter().filter(|(of, _)| *of == key);
+        // An element with several sources has no definite place.
+        let is_unique = |value: &Scalar| check.is_only_writer(writer, key, value);
+        let appended = by
+            .wrote
+            .iter()
+            .filter(|(of, value)| *of == key && is_unique(value));
         seen.reads(key).any(|read| {
             let place = |value: &Scalar| read.whole.iter().rposition(|seen| seen == value);
             let places = appended.clone().filter_map(|(_, value)| place(value));
@@ -196,7 +201,8 @@ fn differ_in_order(one: &Call, other: &Call, key: &Scalar) -> bool {
         .reads(key)
         .flat_map(|one| right.reads(key).map(move |other| (one, other)));
     let forks = pairs.any(|(one, other)| {
-        !one.whole.starts_with(other.whole) && !other.whole.starts_with(one.whole)
+        let are_lists = one.is_list && other.is_list;
+        are_lists && !one.whole.starts_with(other.whole) && !other.whole.starts_with(one.whole)
     });
     forks || is_wrong(&left, &right, other) || is_wrong(&right, &left, one)
 }

@@ -2,9 +2,13 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::verdict::proof::{Contradiction, Fact, FactKind, Proof};
-use tribunal_results::{Answer, Call, Operation, Outcome, RunRecord, Scalar};
+use tribunal_results::{
+    Answer, Call, Operation, OperationKind, Outcome, RunRecord, Scalar, TableRow,
+};
 
-use super::accesses::{Access, CallAccesses, accesses};
+use super::accesses::{
+    Access, CallAccesses, ExternalRead, accesses, is_consuming, is_of_lists, shows_newest,
+};
 use super::index::{IndexedObject, ObjectIndex};
 use super::{VerificationError, end, ensure, locks, quantities};
 
@@ -34,7 +38,9 @@ impl<'a> FactCheck<'a> {
         for fact in &proof.facts {
             let find = |event: &u64| self.record.history.call_at(*event);
             let calls: Option<Vec<&Call>> = fact.calls.iter().map(find).collect();
-            let calls = calls.ok_or("a fact names a call that was never invoked")?;
+            let calls = calls.ok_or_else(|| {
+                VerificationError::refuted("a fact names a call that was never invoked")
+            })?;
             let holds = match proof.contradiction {
                 Contradiction::Cycle => self.is_order(fact, &calls),
                 Contradiction::Overlap => fact.fact == FactKind::Held && self.is_held(fact, &calls),
@@ -103,8 +109,73 @@ impl<'a> FactCheck<'a> {
         .collect()
     }
 
-    fn is_only_writer(&self, writer: &Call, key: &Scalar, value: &Scalar) -> bool {
-        matches!(self.writers(key, value).as_slice(), [only] if std::ptr::eq(*only, writer))
+    /// The calls from which a read can have a value. A transaction that overwrote the value itself
+    /// counts only if no call left it in the register: reading it from there is an anomaly, too (G1b).
+    pub(super) fn sources(&self, key: &Scalar, value: &Scalar) -> Vec<&'a Call> {
+        let mut writers = self.writers(key, value);
+        if writers.iter().any(|call| is_of_lists(call)) {
+            return writers;
+        }
+        writers.dedup_by_key(|call| call.invoked.index);
+        let installs = |call: &&Call| CallAccesses::of(call).wrote(key) == Some(value);
+        if writers.iter().any(installs) {
+            writers.retain(installs);
+        }
+        writers
+    }
+
+    pub(super) fn is_only_writer(&self, writer: &Call, key: &Scalar, value: &Scalar) -> bool {
+        matches!(self.sources(key, value).as_slice(), [only] if std::ptr::eq(*only, writer))
+    }
+
+    /// The initial values of an object, oldest first. `kind` is the operation that writes its type.
+    fn initial_values(&self, key: &Scalar, kind: OperationKind) -> Vec<&'a Scalar> {
+        let object = self.index.object(key);
+        let calls = object
+            .map_or(&[][..], IndexedObject::initial)
+            .iter()
+            .copied();
+        let calls = calls.filter(|call| call.operation.kind() == kind);
+        calls
+            .filter_map(|call| CallAccesses::of(call).wrote(key))
+            .collect()
+    }
+
+    /// Whether a read found a register or list as it was before all recorded writes.
+    pub(super) fn is_initial(&self, read: &ExternalRead<'_>) -> bool {
+        match (read.is_list, read.seen) {
+            (_, []) => true,
+            (true, seen) => seen
+                .iter()
+                .eq(self.initial_values(read.key, OperationKind::Append)),
+            (false, [value, ..]) => self.is_initial_value(read.key, value),
+        }
+    }
+
+    /// Whether a register held a value initially, and no call wrote it again.
+    pub(super) fn is_initial_value(&self, key: &Scalar, value: &Scalar) -> bool {
+        matches!(self.sources(key, value).as_slice(), [only] if !only.is_recorded())
+    }
+
+    /// Whether a call read an object without initial content that no call can have removed.
+    pub(super) fn lacks_initial_content(&self, call: &Call) -> bool {
+        let is_set = call.operation.kind() == OperationKind::Members;
+        let has = |key: &Scalar, kind| !self.initial_values(key, kind).is_empty();
+        let lacks = |access: Access<'_>| match access {
+            Access::Wrote(..) | Access::Read(_, Some(_)) => false,
+            Access::Read(key, None) => {
+                has(key, OperationKind::Write) || has(key, OperationKind::Append)
+            }
+            Access::ReadList(key, seen) if is_set => {
+                let mut initial = self.initial_values(key, OperationKind::Add).into_iter();
+                initial.any(|value| !seen.contains(value) && !self.is_removed(key, value))
+            }
+            Access::ReadList(key, seen) => {
+                let initial = self.initial_values(key, OperationKind::Append);
+                !seen.iter().take(initial.len()).eq(initial)
+            }
+        };
+        !is_consuming(call) && accesses(call).into_iter().any(lacks)
     }
 
     /// Whether somebody may have taken the value out of a set.
@@ -124,6 +195,8 @@ impl<'a> FactCheck<'a> {
             return false;
         }
         match (fact.fact, key, values) {
+            // A value that a dequeue lacks may have been taken before.
+            (FactKind::Missed | FactKind::Older, ..) if is_consuming(first) => false,
             (FactKind::RealTime, ..) => end(first) < then.invoked.index,
             (FactKind::SameClient, ..) => {
                 first.process == then.process && first.invoked < then.invoked
@@ -141,9 +214,8 @@ impl<'a> FactCheck<'a> {
                     CallAccesses::of(first).wrote(key).is_some() || is_deletion(first, key);
                 let newest = |read: &Call| {
                     let accesses = CallAccesses::of(read);
-                    accesses
-                        .reads(key)
-                        .any(|read| read.seen.last() == Some(value))
+                    let mut reads = accesses.reads(key);
+                    shows_newest(read) && reads.any(|read| read.seen.last() == Some(value))
                 };
                 matches!(others, [read] if newest(read) && self.precedes(first.event(), read.event()))
                     && changes
@@ -153,7 +225,7 @@ impl<'a> FactCheck<'a> {
             (FactKind::Replaced, Some(key), [old, new]) => {
                 let written =
                     self.is_only_writer(first, key, old) && self.is_only_writer(then, key, new);
-                matches!(others, [by] if written && shows_order(by, then, key, (old, new)))
+                matches!(others, [by] if written && shows_newest(by) && shows_order(by, then, key, (old, new)))
             }
             (FactKind::Older, Some(key), [value]) => {
                 let again = others.iter().all(|again| returned_value(again, key, value));
@@ -203,13 +275,14 @@ impl<'a> FactCheck<'a> {
                 }
                 (false, []) => true,
                 (false, [old, ..]) => {
-                    let sources = self.writers(key, old);
+                    let sources = self.sources(key, old);
                     let is_earlier = matches!(sources.as_slice(), [source] if {
                         let replaced = wrote.reads(key).any(|read| read.seen == [old.clone()]);
                         let mut before = own.clone().take_while(|(_, own)| *own != value);
                         let is_other = !std::ptr::eq(*source, write);
                         replaced
-                            || before.any(|(_, own)| *own == old)
+                            || !source.is_recorded()
+                            || !is_other && before.any(|(_, own)| *own == old)
                             || is_other && self.precedes(source.event(), write.event())
                     });
                     old != value && is_earlier
@@ -229,9 +302,10 @@ impl<'a> FactCheck<'a> {
                 && less < more
                 && !calls.iter().any(|call| falls(call));
         }
-        let lacks = CallAccesses::of(first)
-            .reads(key)
-            .any(|read| read.seen.is_empty() || (read.is_list && !read.whole.contains(value)));
+        let lacks = CallAccesses::of(first).reads(key).any(|read| {
+            read.seen.is_empty()
+                || (!read.whole.contains(value) && (read.is_list || self.is_initial(read)))
+        });
         lacks && returned_value(then, key, value) && !self.is_removed(key, value)
     }
 
@@ -244,6 +318,7 @@ impl<'a> FactCheck<'a> {
                 let mut writers = self.writers(key, value).into_iter();
                 let writes = |call: &Call| accesses(call).contains(&Access::Wrote(key, value));
                 returned_value(call, key, value)
+                    && call.operation.kind() != OperationKind::Generate
                     && writers.all(|writer| writer.invoked.index > end(call))
                     && others
                         .iter()
@@ -262,22 +337,34 @@ impl<'a> FactCheck<'a> {
     /// Whether calls returned a value more often than it was written; sets, identifiers and rows of a
     /// table may have it once.
     fn is_repeated(&self, calls: &[&Call], key: &Scalar, value: &Scalar) -> bool {
-        let shown = |call: &Call| -> usize {
+        let count = |seen: &[Scalar]| seen.iter().filter(|seen| *seen == value).count();
+        let is_row = |row: &TableRow| Scalar::Int(row.value) == *value;
+        let mut distinct = calls.to_vec();
+        distinct.sort_unstable_by_key(|call| call.invoked.index);
+        distinct.dedup_by_key(|call| call.invoked.index);
+        // Values that are handed out add up. Any number of reads may return a value that stays.
+        let (mut handed_out, mut in_one_read) = (0_usize, 0_usize);
+        for call in distinct {
+            handed_out += quantities::inserted(call)
+                .into_iter()
+                .filter(is_row)
+                .count();
             let rows = quantities::rows(call).unwrap_or_default().iter().copied();
-            let rows = rows.chain(quantities::inserted(call));
-            let rows = rows.filter(|row| Scalar::Int(row.value) == *value).count();
-            let accesses = CallAccesses::of(call);
-            let seen = accesses.reads(key).flat_map(|read| read.seen);
-            seen.filter(|seen| *seen == value).count() + rows
-        };
+            in_one_read = in_one_read.max(rows.filter(is_row).count());
+            for read in CallAccesses::of(call).reads(key) {
+                if is_consuming(call) {
+                    handed_out += count(read.whole);
+                } else {
+                    in_one_read = in_one_read.max(count(read.whole));
+                }
+            }
+        }
         let written = self.writers(key, value).len();
         let is_set = calls
             .iter()
             .all(|call| matches!(call.operation, Operation::Members { .. }));
         let most = if is_set { 1 } else { written.max(1) };
-        let mut distinct = calls.to_vec();
-        distinct.dedup_by_key(|call| call.event());
-        distinct.into_iter().map(shown).sum::<usize>() > most
+        handed_out.max(in_one_read) > most
     }
 }
 

@@ -28,6 +28,12 @@ impl<'a> IndexedObject<'a> {
         }
     }
 
+    /// The calls that create its initial content.
+    pub(super) fn initial(&self) -> &[&'a Call] {
+        let at = self.calls.partition_point(|call| !call.is_recorded());
+        self.calls.get(..at).unwrap_or_default()
+    }
+
     /// The calls that were invoked by that event or a later one.
     pub(super) fn since(&self, event: u64) -> &[&'a Call] {
         let at = self.calls.partition_point(|c| c.invoked.index < event);

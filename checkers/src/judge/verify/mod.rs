@@ -6,6 +6,9 @@
 //! up in an index, which one pass over the history builds for all anomalies of a verdict. An order
 //! that is said to explain all answers is replayed by one of the functions `*_order`. All of this is
 //! short and plain on purpose.
+//!
+//! Initial values are calls that the record does not have ([`Call::is_recorded`]). No anomaly can
+//! name them, so the verifier looks them up, and treats them as done before all other calls.
 
 mod accesses;
 mod amounts;
@@ -29,7 +32,7 @@ pub(crate) use accesses::{Access, CallAccesses, accesses};
 pub use objects::order as object_order;
 pub use register::order as register_order;
 pub use serial::{PreservedOrder, serial_order, snapshot_order};
-use tribunal_results::verdict::proof::Proof;
+use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof};
 use tribunal_results::{
     Anomaly, Assumptions, Call, History, Operation, OperationKind, RunRecord, Scalar, Verdict,
 };
@@ -53,14 +56,14 @@ pub enum VerificationError {
 }
 
 impl VerificationError {
-    fn unable(why: impl Into<String>) -> Self {
-        Self::Unable(why.into())
+    /// A refutation suppresses the anomaly. There is no `From` for this on purpose: a stray `?` must
+    /// not hide a violation.
+    fn refuted(reason: impl Into<String>) -> Self {
+        Self::Refuted(reason.into())
     }
-}
 
-impl<T: Into<String>> From<T> for VerificationError {
-    fn from(why: T) -> Self {
-        Self::Refuted(why.into())
+    fn unable(reason: impl Into<String>) -> Self {
+        Self::Unable(reason.into())
     }
 }
 
@@ -126,6 +129,12 @@ pub fn proofs(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<Proof, Ve
     confirm(record, anomalies, std::iter::repeat(None))
 }
 
+/// Whether an anomaly is a direct observation, such as a crash: it rests on no calls or messages, so
+/// there is nothing to derive.
+pub(crate) fn is_observation(anomaly: &Anomaly) -> bool {
+    anomaly.calls.is_empty() && !clocks::ANOMALIES.contains(&anomaly.name.as_str())
+}
+
 fn confirm<'p>(
     record: &RunRecord,
     anomalies: &[Anomaly],
@@ -141,9 +150,12 @@ fn confirm<'p>(
         if let Some(journal) = journal.as_ref().filter(|_| of_clocks(anomaly)) {
             return clocks::contradiction(record, journal, anomaly);
         }
+        if is_observation(anomaly) {
+            return Err(VerificationError::unable("the anomaly names no calls"));
+        }
         let find = |event: &u64| {
             let missing =
-                || VerificationError::from(format!("no call was invoked by event {event}"));
+                || VerificationError::refuted(format!("no call was invoked by event {event}"));
             record.history.call_at(*event).ok_or_else(missing)
         };
         let claim = AnomalyClaim {
@@ -152,10 +164,11 @@ fn confirm<'p>(
             record,
             index: &index,
         };
-        match given {
+        let proof = match given {
             Some(proof) => claim.check(proof).map(|()| proof.clone()),
             None => claim.prove(),
-        }
+        };
+        proof.or_else(|error| claim.prove_initial_content_missing().ok_or(error))
     };
     anomalies.iter().zip(given).map(prove).collect()
 }
@@ -199,11 +212,41 @@ impl<'a> AnomalyClaim<'a> {
 
     fn only_object(&self) -> Result<&'a IndexedObject<'a>, VerificationError> {
         let mut keys = self.calls.iter().map(|call| call.operation.key());
-        let first = keys.next().flatten().ok_or("no call is of one object")?;
-        if keys.any(|key| key != Some(first)) {
-            return Err("the calls are of several objects".into());
+        match keys.next().flatten() {
+            Some(first) if keys.all(|key| key == Some(first)) => self.object(first),
+            _ => Err(VerificationError::unable("the calls are not on one object")),
         }
-        self.object(first)
+    }
+
+    /// The calls that create the initial content of the objects that named calls touch.
+    fn initial_calls(&self) -> Vec<&'a Call> {
+        let keys = self.calls.iter().flat_map(|call| index::touched(call));
+        let objects = keys.filter_map(|key| self.index.object(key));
+        let mut calls: Vec<&'a Call> = objects.flat_map(|it| it.initial()).copied().collect();
+        calls.sort_unstable_by_key(|call| call.invoked.index);
+        calls.dedup_by_key(|call| call.invoked.index);
+        calls
+    }
+
+    /// Proves that a named read lacks initial content that no call can have removed.
+    fn prove_initial_content_missing(&self) -> Option<Proof> {
+        let check = FactCheck::new(self.record, self.index);
+        let mut calls = self.calls.iter();
+        let is_missing = calls.any(|call| check.lacks_initial_content(call));
+        is_missing.then(|| exhaustive_proof(FactKind::NoOrder, PreservedOrder::Nothing))
+    }
+
+    /// Whether the named calls read or write a value that has several possible sources.
+    fn has_ambiguous_values(&self) -> bool {
+        let check = FactCheck::new(self.record, self.index);
+        self.calls.iter().any(|call| {
+            let CallAccesses { mut wrote, reads } = CallAccesses::of(call);
+            for read in reads {
+                wrote.extend(read.seen.iter().map(|value| (read.key, value)));
+            }
+            let mut values = wrote.into_iter();
+            values.any(|(key, value)| check.sources(key, value).len() > 1)
+        })
     }
 
     fn names(&self, call: &Call) -> bool {
@@ -252,6 +295,11 @@ impl<'a> AnomalyClaim<'a> {
         }
         match kind {
             "not-sequential" => objects::contradiction(self, PreservedOrder::Sessions),
+            // The anomaly cannot name initial elements, nor tell equal ones apart.
+            "lost-element" if !self.initial_calls().is_empty() && self.has_ambiguous_values() => {
+                let unable = |_| VerificationError::unable("a value was written more than once");
+                self.unordered().map_err(unable)
+            }
             "not-linearizable" | "stale-read" | "out-of-order" | "wrongly-empty"
             | "lost-element" | "duplicate-element" => self.unordered(),
             "phantom-read" | "aborted-read" if !self.has_transactions() => self.unordered(),
@@ -263,11 +311,16 @@ impl<'a> AnomalyClaim<'a> {
             "G2-item" | "not-serializable" if !is_of_lists => {
                 serial::contradiction(self, order, true)
             }
-            _ if rule.is_some() || reads::ANOMALIES.contains(&kind) => {
-                Err(format!("these calls show no {name}").into())
-            }
+            // The facts of a cycle need a single source for each value. Without one, finding no
+            // cycle does not show that there is none.
+            _ if rule.is_some() && self.has_ambiguous_values() => Err(VerificationError::unable(
+                "a value was written more than once",
+            )),
+            _ if rule.is_some() || reads::ANOMALIES.contains(&kind) => Err(
+                VerificationError::refuted(format!("these calls show no {name}")),
+            ),
             _ => Err(VerificationError::unable(format!(
-                "nothing is known of {name}"
+                "there is no rule for {name}"
             ))),
         }
     }
@@ -287,8 +340,23 @@ impl<'a> AnomalyClaim<'a> {
     /// Derives that calls on any objects have no order that explains them.
     fn unordered(&self) -> Result<Proof, VerificationError> {
         let tried = objects::contradiction(self, PreservedOrder::RealTime);
-        tried.or_else(|why| amounts::contradiction(self).unwrap_or(Err(why)))
+        tried.or_else(|error| match amounts::contradiction(self) {
+            // Sums within their bounds refute nothing if the search of all orders gave up.
+            None | Some(Err(VerificationError::Refuted(_))) => Err(error),
+            Some(counted) => counted,
+        })
     }
+}
+
+/// The proof that no order of an anomaly's calls explains their answers.
+fn exhaustive_proof(kind: FactKind, preserved: PreservedOrder) -> Proof {
+    let mut fact = Fact::new(kind, []);
+    fact.keeps = Some(match preserved {
+        PreservedOrder::Nothing => KeptOrder::Nothing,
+        PreservedOrder::Sessions => KeptOrder::Clients,
+        PreservedOrder::RealTime => KeptOrder::RealTime,
+    });
+    Proof::impossible(fact)
 }
 
 /// The anomaly without the order that it needs (`-process`, `-realtime`), and that order.
@@ -305,7 +373,7 @@ fn ensure(holds: bool, otherwise: impl Into<String>) -> Result<(), VerificationE
     if holds {
         return Ok(());
     }
-    Err(VerificationError::Refuted(otherwise.into()))
+    Err(VerificationError::refuted(otherwise))
 }
 
 /// The event by which a call took effect, if it did; the end of time if it may do so later.

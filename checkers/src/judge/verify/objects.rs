@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use tribunal_results::{Assumptions, Call, Operation, Outcome, Scalar};
 
 use super::index::touched;
-use super::{AnomalyClaim, PreservedOrder, VerificationError};
+use super::{AnomalyClaim, PreservedOrder, VerificationError, ensure, exhaustive_proof};
 use effect::{ReplayState, effects, lapse, named};
-use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof};
+use tribunal_results::verdict::proof::{FactKind, Proof};
 
 /// The most calls of one contradiction that are tried in every order.
 const CALLS_MAX: usize = 64;
@@ -123,7 +123,8 @@ pub(super) fn contradiction(
     } else {
         u64::MAX
     };
-    let values: BTreeSet<&Scalar> = claim.calls.iter().flat_map(|call| named(call)).collect();
+    let required = claim.calls.iter().copied().chain(claim.initial_calls());
+    let values: BTreeSet<&Scalar> = required.flat_map(named).collect();
     let all = if claim.in_transactions() || !is_timed {
         joined(claim)
     } else {
@@ -132,6 +133,10 @@ pub(super) fn contradiction(
     let mut orders = orders::ObjectOrderSearch::new(assume);
     let mut others = Vec::new();
     for &call in all.iter().filter(|call| call.invoked.index < last) {
+        if !call.is_recorded() {
+            orders.initialize(&effects(call, assume));
+            continue;
+        }
         if let Some((from, effect)) = lapse(call, &all, assume) {
             orders.optional((from, u64::MAX), effect);
         }
@@ -160,15 +165,8 @@ pub(super) fn contradiction(
             "too many other calls may have had an effect",
         ));
     }
-    if orders.exists()? {
-        return Err("an order explains these calls".into());
-    }
-    let mut fact = Fact::new(FactKind::NoOrder, []);
-    fact.keeps = Some(match is_timed {
-        true => KeptOrder::RealTime,
-        false => KeptOrder::Clients,
-    });
-    Ok(Proof::impossible(fact))
+    ensure(!orders.exists()?, "an order explains these calls")?;
+    Ok(exhaustive_proof(FactKind::NoOrder, kept))
 }
 
 /// The calls, and all others on their object that may matter to these values.
@@ -179,6 +177,7 @@ fn related<'a>(
     let object = claim.only_object()?;
     let mut known: BTreeSet<&Scalar> = values.iter().copied().collect();
     let mut related = claim.calls.clone();
+    related.extend(object.initial());
     while let Some(value) = values.pop() {
         for &call in object.changes(value) {
             related.push(call);

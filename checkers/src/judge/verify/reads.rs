@@ -97,5 +97,9 @@ fn aborted_read(
     if claim.name() == "dirty-update" && !is_alive {
         return None;
     }
-    Some(Proof::unwritten(reader, value, Some(failed)))
+    // If the value was also written successfully, the failed write shows as one copy too many.
+    Some(match seen.iter().filter(|other| *other == value).count() {
+        1 => Proof::unwritten(reader, value, Some(failed)),
+        _ => Proof::repeated([reader], value),
+    })
 }

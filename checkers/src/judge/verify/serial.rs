@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashSet;
 
-use super::{AnomalyClaim, VerificationError};
-use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof};
+use super::accesses::CallAccesses;
+use super::facts::FactCheck;
+use super::{AnomalyClaim, VerificationError, ensure, exhaustive_proof};
+use tribunal_results::verdict::proof::{FactKind, Proof};
 use tribunal_results::{
     Answer, Call, History, MicroOp, Operation, Outcome, ReadObservation, Scalar,
 };
@@ -230,8 +232,12 @@ pub(super) fn contradiction(
     claim.at_most(CALLS_MAX)?;
     let calls = claim.calls.iter();
     let calls = calls.filter_map(|call| Some((*call, steps(call)?)));
-    let txns = with_known_reads(calls.collect());
-    impossible(txns, RegisterValues::new(), kept, is_serial)
+    let txns = with_known_reads(claim, calls.collect());
+    let mut initial = RegisterValues::new();
+    for writes in claim.initial_calls().into_iter().filter_map(steps) {
+        leave(&mut initial, &writes);
+    }
+    impossible(txns, initial, kept, is_serial)
 }
 
 /// Derives that no order explains these transactions, where registers hold something at first.
@@ -249,36 +255,39 @@ pub(super) fn impossible(
         values: orders.first(&first),
         ..SearchState::default()
     };
-    match orders.exists(&from)? {
-        true => Err("an order explains these transactions".into()),
-        false => {
-            let kind = if is_serial {
-                FactKind::NoOrder
-            } else {
-                FactKind::NoSnapshots
-            };
-            let mut fact = Fact::new(kind, []);
-            fact.keeps = Some(match kept {
-                PreservedOrder::Nothing => KeptOrder::Nothing,
-                PreservedOrder::Sessions => KeptOrder::Clients,
-                PreservedOrder::RealTime => KeptOrder::RealTime,
-            });
-            Ok(Proof::impossible(fact))
-        }
-    }
+    ensure(
+        !orders.exists(&from)?,
+        "an order explains these transactions",
+    )?;
+    let kind = if is_serial {
+        FactKind::NoOrder
+    } else {
+        FactKind::NoSnapshots
+    };
+    Ok(exhaustive_proof(kind, kept))
 }
 
-/// The transactions without reads of what none of them wrote.
-fn with_known_reads(calls: Vec<(&Call, Vec<MicroOp>)>) -> Vec<(&Call, Vec<MicroOp>)> {
+/// The transactions without reads that a call outside the claim explains: reads of a value that none
+/// of them wrote, unless it can only be the initial one, or no call left it.
+fn with_known_reads<'c>(
+    claim: &AnomalyClaim<'_>,
+    calls: Vec<(&'c Call, Vec<MicroOp>)>,
+) -> Vec<(&'c Call, Vec<MicroOp>)> {
+    let check = FactCheck::new(claim.record, claim.index);
     let all: Vec<MicroOp> = calls.iter().flat_map(|(_, steps)| steps.clone()).collect();
     let is_known = |micro: &MicroOp| match micro {
         MicroOp::Read {
             key,
             seen: ReadObservation::Value(value),
-        } => all.contains(&MicroOp::Write {
-            key: key.clone(),
-            value: value.clone(),
-        }),
+        } => {
+            let write = MicroOp::Write {
+                key: key.clone(),
+                value: value.clone(),
+            };
+            let installs = |call: &&Call| CallAccesses::of(call).wrote(key) == Some(value);
+            let is_installed = check.sources(key, value).iter().any(installs);
+            all.contains(&write) || check.is_initial_value(key, value) || !is_installed
+        }
         _ => true,
     };
     let known = |steps: Vec<MicroOp>| steps.into_iter().filter(&is_known).collect();

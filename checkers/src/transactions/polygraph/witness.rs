@@ -43,7 +43,8 @@ fn replaced_twice(problem: &Transactions) -> Vec<(u32, u32, u32)> {
     for read in problem.reads.iter().filter(is_certain) {
         let mut own = problem.writes[problem.writes_of(read.txn)].iter();
         let version = (read.key, read.value);
-        let is_one = read.value == INITIAL || written.get(&version) == Some(&1);
+        let writers = written.get(&version).copied().unwrap_or(0);
+        let is_one = writers + u32::from(read.value == INITIAL) == 1;
         if is_one && own.any(|write| write.key == read.key) {
             match first.get(&version) {
                 Some(one) => found.push((read.key, *one, read.txn)),

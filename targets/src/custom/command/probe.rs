@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
+use super::system::CommandSystem;
 use crate::custom::http::HttpTls;
 use crate::node::NodeSpec;
-use crate::target::assertion_files;
+use crate::target::{assertion_files, locked};
 
 /// How much of a log is read at once, in bytes.
 const CHUNK: u64 = 1 << 20;
@@ -133,6 +134,9 @@ impl LogSearch {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
                 Err(e) => return Err(e),
             };
+            if file.metadata()?.len() < *from {
+                *from = 0;
+            }
             file.seek(SeekFrom::Start(*from))?;
             let mut bytes = Vec::new();
             file.take(CHUNK).read_to_end(&mut bytes)?;
@@ -150,14 +154,34 @@ impl LogSearch {
     }
 }
 
-/// Whether the last start of a node has said that it is set up, in its file of assertions.
-pub(super) fn set_up(spec: &NodeSpec) -> io::Result<()> {
-    let directory = spec.data.parent().unwrap_or(&spec.data);
-    let last = assertion_files::last(directory)?;
-    let last = last.map(|path| tail(&path)).transpose()?;
-    match last.is_some_and(|text| text.contains("\"antithesis_setup\"")) {
-        true => Ok(()),
-        false => Err(io::Error::other("it has not said `antithesis_setup` yet")),
+impl CommandSystem {
+    /// Succeeds if the node has printed this text since its last start.
+    pub(super) fn check_printed(&self, spec: &NodeSpec, text: &str) -> io::Result<()> {
+        if let Some(node) = locked(&self.nodes).get_mut(&spec.id)
+            && node.printed.has(text)?
+        {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("it has not printed {text:?} yet")))
+    }
+
+    /// Succeeds if the last start of the node has written `antithesis_setup` to its assertion file.
+    pub(super) fn check_set_up(&self, spec: &NodeSpec) -> io::Result<()> {
+        if let Some(node) = locked(&self.nodes).get_mut(&spec.id) {
+            if node.setup.is_none() {
+                let directory = spec.data.parent().unwrap_or(&spec.data);
+                node.setup = assertion_files::last(directory)?.map(|path| LogSearch {
+                    files: vec![(path, 0)],
+                    found: false,
+                });
+            }
+            if let Some(search) = &mut node.setup
+                && search.has("\"antithesis_setup\"")?
+            {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other("it has not said `antithesis_setup` yet"))
     }
 }
 

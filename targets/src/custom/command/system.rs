@@ -34,7 +34,8 @@ const UNTOLD_PORT: u16 = 21_000;
 pub(super) struct StartedNode {
     spec: NodeSpec,
     version: Option<String>,
-    printed: LogSearch,
+    pub(super) printed: LogSearch,
+    pub(super) setup: Option<LogSearch>,
     /// Of its container, if it has one.
     pub(super) env: Vec<(String, String)>,
 }
@@ -240,21 +241,11 @@ impl CommandSystem {
         }
         match ready {
             ReadinessProbe::Started => Ok(()),
-            ReadinessProbe::Assertions => probe::set_up(variables.spec),
+            ReadinessProbe::Assertions => self.check_set_up(variables.spec),
             ReadinessProbe::Tcp(address) => probe::tcp(&text(address)?).await,
             ReadinessProbe::Http(url) => probe::http(&text(url)?, self.common.client.tls()).await,
             ReadinessProbe::Command(words) => self.ask(words, variables).await.map(drop),
-            ReadinessProbe::Log(wanted) => {
-                let wanted = text(wanted)?;
-                let mut nodes = locked(&self.nodes);
-                let known = nodes.get_mut(&variables.spec.id);
-                match known.map(|known| known.printed.has(&wanted)).transpose()? {
-                    Some(true) => Ok(()),
-                    _ => Err(io::Error::other(format!(
-                        "it has not printed {wanted:?} yet"
-                    ))),
-                }
-            }
+            ReadinessProbe::Log(wanted) => self.check_printed(variables.spec, &text(wanted)?),
         }
     }
 
@@ -328,6 +319,7 @@ impl CommandSystem {
         let started = StartedNode {
             version: version.map(str::to_owned),
             printed: LogSearch::from_now(logs(spec)),
+            setup: None,
             env: launch.env.clone(),
             spec: spec.clone(),
         };

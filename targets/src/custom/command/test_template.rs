@@ -165,6 +165,32 @@ pub(super) struct TestCommandClient {
 }
 
 impl TestCommandClient {
+    /// Adds the variables of Antithesis to `env`, and returns the file for the next command's
+    /// assertions, if they are collected.
+    fn prepare_sdk(&self, env: &mut Vec<(String, String)>) -> io::Result<Option<PathBuf>> {
+        let Some(directory) = &self.assertions else {
+            return Ok(None);
+        };
+        let file = assertion_files::next(directory)?;
+        assertion_files::install_stop_faults(directory)?;
+        let (output, folder) = match self.container {
+            Some(_) => (
+                assertion_files::in_container(&file),
+                PathBuf::from(assertion_files::IN_CONTAINER),
+            ),
+            None => (file.clone(), directory.join(assertion_files::FOLDER)),
+        };
+        let stop_faults = folder.join(assertion_files::STOP_FAULTS_PROGRAM);
+        for (variable, path) in [
+            (OUTPUT_VARIABLE, output),
+            (assertion_files::STOP_FAULTS_VARIABLE, stop_faults),
+        ] {
+            env.retain(|(name, _)| name != variable);
+            env.push((variable.into(), path.display().to_string()));
+        }
+        Ok(Some(file))
+    }
+
     async fn run(&mut self, operation: &Operation) -> Outcome {
         let Some(command) = TestCommand::of(operation) else {
             return Failure::unsupported(operation).outcome(operation);
@@ -179,20 +205,11 @@ impl TestCommandClient {
             Err(e) => return not_run(e),
         };
         let words = [self.directory.join(&command.command).display().to_string()];
-        let assertions = self.assertions.as_deref().map(assertion_files::next);
-        let assertions = match assertions.transpose() {
+        let mut env = self.env.clone();
+        let assertions = match self.prepare_sdk(&mut env) {
             Ok(file) => file,
             Err(e) => return not_run(e),
         };
-        let mut env = self.env.clone();
-        if let Some(file) = &assertions {
-            let file = match self.container {
-                Some(_) => assertion_files::in_container(file),
-                None => file.clone(),
-            };
-            env.retain(|(name, _)| name != OUTPUT_VARIABLE);
-            env.push((OUTPUT_VARIABLE.into(), file.display().to_string()));
-        }
         let setting = ErrandSetting {
             container: self.container,
             env,

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, header};
@@ -104,10 +104,8 @@ impl Client for HttpClient {
 impl HttpOperation {
     /// The outcome of an operation that got this answer.
     pub(super) fn outcome(&self, operation: &Operation, status: u16, body: &[u8]) -> Outcome {
-        let said = || {
-            let text = String::from_utf8_lossy(body);
-            text.trim().chars().take(200).collect::<String>()
-        };
+        let text = || String::from_utf8_lossy(body).trim().to_owned();
+        let said = || text().chars().take(200).collect::<String>();
         let reason = || Reason::new(format!("status-{status}"), said());
         if self.fail.contains(&status) {
             return Outcome::Fail(reason());
@@ -121,7 +119,7 @@ impl HttpOperation {
             _ if !self.ok.contains(&status) => return unknown(operation, reason()),
             None => self.answer.clone(),
             Some(pointer) => {
-                let whole = serde_json::from_slice(body).unwrap_or_else(|_| Json::String(said()));
+                let whole = serde_json::from_slice(body).unwrap_or_else(|_| Json::String(text()));
                 match whole.pointer(pointer) {
                     Some(found) => Some(found.clone()),
                     None => {
@@ -220,7 +218,14 @@ impl HttpConnection {
         })?;
         let status = answer.status().as_u16();
         let body = Limited::new(answer.into_body(), BODY_MAX).collect().await;
-        let body = body.map_err(Failure::lost)?.to_bytes();
+        let body = body.map_err(|e| {
+            if e.is::<LengthLimitError>() {
+                Failure::bad_answer(format!("the body is longer than {BODY_MAX} bytes"))
+            } else {
+                Failure::lost(e)
+            }
+        });
+        let body = body?.to_bytes();
         Ok(HttpResponse { status, body })
     }
 

@@ -156,9 +156,7 @@ impl Configured for RunningDatabase {
         for (name, columns) in TABLES {
             let name = format!("{}{name}", self.tables);
             let created = self.created.create(&self.database, &name, columns).await;
-            created.map_err(|reason| {
-                io::Error::other(format!("cannot create the table {name}: {}", reason.text))
-            })?;
+            created.map_err(|reason| io::Error::other(reason.text))?;
         }
         Ok(())
     }

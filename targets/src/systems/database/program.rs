@@ -103,6 +103,7 @@ impl SqlProgram {
         ProgramSession {
             number: self.sessions.fetch_add(1, Ordering::Relaxed),
             program: Arc::clone(self),
+            is_spoiled: false,
         }
     }
 }
@@ -162,6 +163,8 @@ async fn read_answers(stdout: ChildStdout, waiting: Arc<WaitingSessions>) {
 pub(super) struct ProgramSession {
     number: u64,
     program: Arc<SqlProgram>,
+    /// A transaction may still be open, which the next one would commit.
+    is_spoiled: bool,
 }
 
 impl ProgramSession {
@@ -208,7 +211,13 @@ impl SqlConnection for ProgramSession {
         Box::pin(self.ask(statement))
     }
 
-    fn spoil(&mut self) {}
+    fn spoil(&mut self) {
+        self.is_spoiled = true;
+    }
+
+    fn is_usable(&self) -> bool {
+        !self.is_spoiled
+    }
 }
 
 impl Drop for ProgramSession {

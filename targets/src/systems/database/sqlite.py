@@ -9,7 +9,8 @@ def serve(session, asked):
             connection = connection or sqlite3.connect(sys.argv[1], isolation_level=None, timeout=2)
             answer = {"rows": connection.execute(sql).fetchall()}
         except sqlite3.Error as error:
-            answer = {"error": str(error)}
+            # A commit that fails with an I/O error may be durable all the same.
+            answer = {"error": str(error), "unknown": sql == "commit" and "locked" not in str(error)}
         sys.stdout.write(json.dumps({"session": session, **answer}) + "\n")
         sys.stdout.flush()
     if connection:

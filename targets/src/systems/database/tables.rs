@@ -38,7 +38,11 @@ impl OwnedTables {
         name: &str,
         columns: &str,
     ) -> Result<(), Reason> {
-        run_bounded(database, &format!("create table {name} ({columns})")).await?;
+        let created = run_bounded(database, &format!("create table {name} ({columns})")).await;
+        created.map_err(|reason| {
+            let text = format!("cannot create the table {name}: {}", reason.text);
+            Reason::new(reason.code, text)
+        })?;
         locked(&self.names).push(name.to_owned());
         Ok(())
     }

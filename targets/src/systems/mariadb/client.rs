@@ -69,6 +69,19 @@ impl MariaDbConnection {
             is_lost: false,
         })
     }
+
+    /// Asks the server whether it belongs to a Galera cluster. If it rejects the question, it may.
+    pub(super) async fn detect_cluster(mut self) -> Result<Self, String> {
+        self.in_cluster = match self.run("show variables like 'wsrep_on'").await {
+            Ok(rows) => rows.iter().any(|row| {
+                let value = row.last().and_then(Option::as_deref);
+                !matches!(value, Some("OFF" | "0"))
+            }),
+            Err(failure) if self.is_lost => return Err(failure.reason().text),
+            Err(_) => true,
+        };
+        Ok(self)
+    }
 }
 
 /// Whether an error with this code, in answer to `commit`, means that the transaction has no

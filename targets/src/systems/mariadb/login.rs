@@ -248,7 +248,8 @@ impl MySqlLogin {
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbConnection, String> {
-        let mut result = connect_within(self.timeout, self.negotiate()).await;
+        let connect = || async { self.negotiate().await?.detect_cluster().await };
+        let mut result = connect_within(self.timeout, connect()).await;
         // `mysql_async` drops a final zero byte of the server's random challenge, so one ed25519 login
         // in 256 is denied. Only credentials that have worked are retried, to avoid account lockouts.
         if result
@@ -256,7 +257,7 @@ impl MySqlLogin {
             .is_err_and(|error| error.contains("Access denied"))
             && self.has_connected.load(Ordering::Relaxed)
         {
-            result = connect_within(self.timeout, self.negotiate()).await;
+            result = connect_within(self.timeout, connect()).await;
         }
         self.has_connected
             .fetch_or(result.is_ok(), Ordering::Relaxed);

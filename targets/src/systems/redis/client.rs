@@ -14,8 +14,11 @@ use crate::target::{Client, ClientSpec, Failure, Pending};
 /// Sets a register if it has the expected value.
 const CAS: &[u8] = b"if redis.call('get', KEYS[1]) == ARGV[1] then \
     redis.call('set', KEYS[1], ARGV[2]) return 1 else return 0 end";
-/// Reads after a write of its own: replicas that confirm the write have everything that was read.
-const READ: &[u8] = b"redis.call('incr', 'barrier') return redis.call(ARGV[1], KEYS[1])";
+/// Precedes a script that may only read. Replicas that confirm this write have everything that the
+/// script read. Without it, `WAIT` succeeds even on an idle master that is cut off.
+const BARRIER: &[u8] = b"redis.call('incr', 'barrier') ";
+/// Reads a key with the given command.
+const READ: &[u8] = b"return redis.call(ARGV[1], KEYS[1])";
 /// The share of an operation's time for which it may wait for replicas.
 const WAITING_SHARE: f64 = 0.6;
 
@@ -107,24 +110,7 @@ impl RedisClient {
                 self.update(&words, |said| done(said, matches!(said, Value::Int(_))))
                     .await
             }
-            Operation::Cas { key, from, to } => {
-                let words = [
-                    b"EVAL",
-                    CAS,
-                    b"1",
-                    &register(key),
-                    &stored(from),
-                    &stored(to),
-                ];
-                self.update(&words, |said| match said {
-                    Value::Int(0) => {
-                        let text = format!("it does not hold {from}");
-                        Err(Failure::Refused(Reason::new("precondition-failed", text)))
-                    }
-                    said => done(said, *said == Value::Int(1)),
-                })
-                .await
-            }
+            Operation::Cas { key, from, to } => self.cas(key, from, to).await,
             _ => Err(Failure::unsupported(operation)),
         };
         if let Err(failure) = &ended {
@@ -158,11 +144,35 @@ impl RedisClient {
     ) -> Result<Answer, Failure> {
         let (said, confirmed) = self.confirmed(words).await?;
         let answer = judge(&said)?;
-        if confirmed {
-            return Ok(answer);
+        match confirmed {
+            true => Ok(answer),
+            false => Err(Failure::Unknown(self.not_replicated())),
         }
+    }
+
+    /// Checkers take `precondition-failed` for a read, so it needs the same confirmation as a read.
+    async fn cas(&mut self, key: &Scalar, from: &Scalar, to: &Scalar) -> Result<Answer, Failure> {
+        let script = match self.options.wait {
+            0 => CAS.to_vec(),
+            _ => [BARRIER, CAS].concat(),
+        };
+        let (key, expected, new) = (register(key), stored(from), stored(to));
+        let words = [b"EVAL".as_slice(), &script, b"1", &key, &expected, &new];
+        match self.confirmed(&words).await? {
+            (Value::Int(1), true) => Ok(Answer::Done),
+            (Value::Int(1), false) => Err(Failure::Unknown(self.not_replicated())),
+            (Value::Int(0), true) => {
+                let text = format!("it does not hold {from}");
+                Err(Failure::Refused(Reason::new("precondition-failed", text)))
+            }
+            (Value::Int(0), false) => Err(Failure::Refused(self.not_replicated())),
+            (answer, _) => Err(bad_answer(&answer)),
+        }
+    }
+
+    fn not_replicated(&self) -> Reason {
         let text = format!("fewer than {} replicas confirmed it", self.options.wait);
-        Err(Failure::Unknown(Reason::new("not-replicated", text)))
+        Reason::new("not-replicated", text)
     }
 
     async fn confirmed(&mut self, words: &[&[u8]]) -> Result<(Value, bool), Failure> {
@@ -183,15 +193,13 @@ impl RedisClient {
         if self.options.wait == 0 {
             return self.connection.ask(&[command, key]).await;
         }
-        let words = [b"EVAL", READ, b"1", key, command];
+        let script = [BARRIER, READ].concat();
+        let words = [b"EVAL".as_slice(), &script, b"1", key, command];
         let (said, confirmed) = self.confirmed(&words).await?;
         match (said, confirmed) {
             (said @ Value::ServerError(_), _) => Err(bad_answer(&said)),
             (said, true) => Ok(said),
-            (_, false) => {
-                let text = "too few replicas have what was read";
-                Err(Failure::Refused(Reason::new("not-replicated", text)))
-            }
+            (_, false) => Err(Failure::Refused(self.not_replicated())),
         }
     }
 

@@ -110,7 +110,12 @@ impl Redlock {
         }
         let (yes, all) = (votes.yes, self.instances.len());
         let text = format!("{yes} of {all} instances granted it, {left:?} before its end");
-        Err(Reason::new("temporarily-unavailable", text))
+        // Checkers take `precondition-failed` for proof that the lock is lost. Silence is no proof.
+        let is_lost = matches!(ask, RedlockCommand::Extend) && all - votes.no < self.majority();
+        match is_lost {
+            true => Err(Reason::new("precondition-failed", text)),
+            false => Err(Reason::new("temporarily-unavailable", text)),
+        }
     }
 
     async fn acquire(&mut self, lock: &str) -> Outcome {
@@ -127,7 +132,7 @@ impl Redlock {
     async fn renew(&mut self, lock: &str, value: u64) -> Outcome {
         match self.hold(RedlockCommand::Extend, lock, value).await {
             Ok(grant) => Outcome::Ok(Answer::Grant(grant)),
-            Err(reason) => Outcome::Fail(Reason::new("precondition-failed", reason.text)),
+            Err(reason) => Outcome::Fail(reason),
         }
     }
 

@@ -22,6 +22,7 @@ struct RequiredCall<'a> {
 /// Calls that have to fit, and effects that there may have been besides.
 pub(super) struct ObjectOrderSearch<'a> {
     assume: &'a Assumptions,
+    initial: ReplayState<'a>,
     chosen: Vec<RequiredCall<'a>>,
     /// Equal effects are interchangeable: between which events there may be one more of each.
     optional: BTreeMap<CallEffect<'a>, Vec<(u64, u64)>>,
@@ -36,11 +37,19 @@ struct OrderSearchState<'a> {
 }
 
 impl<'a> ObjectOrderSearch<'a> {
-    pub(super) const fn new(assume: &'a Assumptions) -> Self {
+    pub(super) fn new(assume: &'a Assumptions) -> Self {
         Self {
             assume,
+            initial: ReplayState::default(),
             chosen: Vec::new(),
             optional: BTreeMap::new(),
+        }
+    }
+
+    /// Applies effects before all calls.
+    pub(super) fn initialize(&mut self, effects: &[CallEffect<'a>]) {
+        for effect in effects {
+            self.initial.takes(effect, self.assume);
         }
     }
 
@@ -76,7 +85,7 @@ impl<'a> ObjectOrderSearch<'a> {
         let start = OrderSearchState {
             done: vec![0; self.chosen.len()],
             used: vec![0; self.optional.len()],
-            state: ReplayState::default(),
+            state: self.initial.clone(),
         };
         let mut seen = HashSet::from([start.clone()]);
         let mut work = vec![start];

@@ -1,0 +1,157 @@
+//! `read-back`: after all faults are healed, every object with an acknowledged write can be read.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `ledger.rs` | the written objects, and what a read of each has to show |
+//! | `final_reads.rs` | the final reads of a history, by object |
+
+pub(crate) mod final_reads;
+mod ledger;
+
+use tribunal_results::record::CAVEAT;
+use tribunal_results::{Anomaly, Outcome, RunRecord, Verdict};
+
+use self::final_reads::{FinalRead, FinalReads, by_node, exceeds_limit, without_final_reads};
+pub use self::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
+use crate::checker::{Budget, define_checker};
+use crate::findings::explain;
+
+define_checker! {
+    ReadBackChecker, "read-back";
+    about: "after all faults are healed, every object with an acknowledged write can be read \
+        (liveness)",
+    anomalies: &["unreadable"],
+    blind_to: "whether the answers are correct; objects outside the sample of a very long run",
+    check: check_record,
+}
+
+/// The longest text of an error, in characters.
+const ERROR_LENGTH_MAX: usize = 200;
+
+#[derive(Default)]
+struct ReadBackCounts {
+    written: usize,
+    read: usize,
+    /// Objects that were read at one node, while another one failed.
+    partly_read: usize,
+    /// Objects whose reads all failed.
+    failing: usize,
+}
+
+fn check_record(record: &RunRecord, _: Budget) -> Verdict {
+    let reads = FinalReads::of(&record.history, ReadBackGoal::Readable);
+    let Some(reads) = reads.filter(|_| record.recovery.is_some()) else {
+        return without_final_reads(NAME, record);
+    };
+    let mut counts = ReadBackCounts::default();
+    let (mut unreadable, mut undecided) = (Vec::new(), None);
+    for (object, attempts) in reads.objects() {
+        counts.written += 1;
+        let nodes = by_node(attempts);
+        let has_failed = |reads: &&Vec<FinalRead<'_>>| reads.last().is_some_and(is_failure);
+        let failing_nodes = nodes.values().filter(has_failed).count();
+        if failing_nodes < nodes.len() {
+            counts.read += 1;
+            counts.partly_read += usize::from(failing_nodes > 0);
+            continue;
+        }
+        let failures = attempts.rsplit(|read| !is_failure(read)).next();
+        let failures = failures.unwrap_or_default();
+        let Some(anomaly) = describe(&reads, object, failures) else {
+            continue;
+        };
+        counts.failing += 1;
+        if exceeds_limit(record, anomaly.span) {
+            unreadable.push(anomaly);
+        } else if failures.len() > 1 {
+            undecided.get_or_insert(anomaly);
+        }
+    }
+    verdict(&counts, unreadable, undecided)
+        .figure("objects-written", counts.written)
+        .figure("objects-read", counts.read)
+        .figure("objects-failing", counts.failing)
+        .figure("objects-failing-at-some-nodes", counts.partly_read)
+}
+
+fn is_failure(read: &FinalRead<'_>) -> bool {
+    read.1 == ReadAttempt::Failed
+}
+
+fn verdict(
+    counts: &ReadBackCounts,
+    mut unreadable: Vec<Anomaly>,
+    undecided: Option<Anomaly>,
+) -> Verdict {
+    let written = explain::count(counts.written, "written object");
+    if let Some(first) = unreadable.first_mut() {
+        let fact = format!(
+            "The final reads failed for {} of {written}.",
+            counts.failing
+        );
+        first.facts.push(fact);
+        let total = unreadable.len() as u64;
+        return Verdict::invalid(NAME, unreadable, total);
+    }
+    if let Some(anomaly) = undecided {
+        let text = format!(
+            "the reads ended before the time limit for recovery had passed; until then, {}",
+            anomaly.sentence
+        );
+        return Verdict::unknown(NAME, "not-answering", text);
+    }
+    let summary = format!("{} of {written} read back", counts.read);
+    let mut caveats = Vec::new();
+    if counts.read < counts.written {
+        caveats.push(format!("only {summary}"));
+    }
+    if counts.partly_read > 0 {
+        let objects = explain::count(counts.partly_read, "object");
+        caveats.push(format!("the final reads of {objects} failed at some nodes"));
+    }
+    let verdict = Verdict::valid(NAME, summary);
+    if caveats.is_empty() {
+        verdict
+    } else {
+        verdict.figure(CAVEAT, caveats.join("; "))
+    }
+}
+
+/// Describes consecutive failed reads of an object; `None` if there are none.
+fn describe(
+    reads: &FinalReads<'_>,
+    object: &WrittenObject,
+    failures: &[FinalRead<'_>],
+) -> Option<Anomaly> {
+    let (last, _) = failures.last()?;
+    let (Outcome::Fail(error) | Outcome::Info(error)) = &last.outcome else {
+        return None;
+    };
+    let error: String = error.to_string().chars().take(ERROR_LENGTH_MAX).collect();
+    let since = failures.iter().map(|(call, _)| call.invoked.time).min()?;
+    let until = explain::ended(last);
+    let state = if object.is_lock() {
+        "unusable"
+    } else {
+        "unreadable"
+    };
+    Some(Anomaly {
+        name: "unreadable".into(),
+        sentence: format!(
+            "{object} stayed {state} after all faults were healed, although {}; {} in {} failed, \
+             the last{} with {error}",
+            reads.describe_write(object.last_write()),
+            explain::count(failures.len(), "attempt"),
+            explain::seconds(until - since),
+            explain::place(last),
+        ),
+        key: Some(object.key().clone()),
+        calls: Vec::new(),
+        facts: vec![format!(
+            "The attempts lasted from {} to {}, and all nodes were ready.",
+            explain::seconds(since),
+            explain::seconds(until)
+        )],
+        span: (since, until),
+    })
+}

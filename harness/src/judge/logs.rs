@@ -1,0 +1,181 @@
+//! Reads the logs of a node for the checkers, in bounded memory.
+//!
+//! Every line is examined. The end of a log is kept whole; of the part before it, only the lines
+//! that a checker reports are kept, with their neighbours. [`LogGap`]s stand for the others.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::path::Path;
+
+use tribunal_checkers::{crash_log, protocol};
+use tribunal_results::record::LogGap;
+use tribunal_results::run::RunDir;
+use tribunal_results::{Assumptions, NodeLog};
+
+use crate::record::{self, ASSERTIONS, LOG_BYTES_MAX};
+
+/// Longer lines are examined in pieces of this many bytes.
+const PIECE_MAX: u64 = 64 << 10;
+/// How many bytes a piece shares with the one before, so that no pattern is cut in two.
+const PIECE_OVERLAP: usize = 512;
+/// The bytes of findings that are kept of the early part of a log, and again of tracebacks.
+const FINDINGS_MAX: usize = 4 << 20;
+
+pub(super) fn read_node_log(dir: &RunDir, node: &str, assume: &Assumptions) -> NodeLog {
+    let mut lines = Vec::new();
+    for name in ["stderr", "stdout"] {
+        let mut filter = LogFilter::default();
+        let result = filter.read(&dir.node(node).join(name), assume);
+        lines.append(&mut filter.lines);
+        if filter.dropped > 0 {
+            let reason = format!(
+                "{name} has {} more suspicious lines than are kept",
+                filter.dropped
+            );
+            lines.push(LogGap::Unchecked(reason).to_string());
+        }
+        // A node that was never started has no logs.
+        if let Some(error) = result
+            .err()
+            .filter(|it| it.kind() != io::ErrorKind::NotFound)
+        {
+            lines.push(LogGap::Unchecked(format!("cannot read {name}: {error}")).to_string());
+        }
+    }
+    lines.extend(record::assertion_lines(&dir.node(node).join(ASSERTIONS)));
+    NodeLog {
+        node: node.into(),
+        lines,
+    }
+}
+
+#[derive(Default)]
+struct LogFilter {
+    lines: Vec<String>,
+    /// How many lines were skipped since the last one that was kept, and the last of them.
+    skipped: usize,
+    previous: String,
+    follows_finding: bool,
+    finding_bytes: usize,
+    traceback_bytes: usize,
+    dropped: u64,
+}
+
+impl LogFilter {
+    fn read(&mut self, path: &Path, assume: &Assumptions) -> io::Result<()> {
+        let metadata = path.metadata()?;
+        if !metadata.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        let mut left = metadata.len();
+        let mut input = BufReader::new(File::open(path)?.take(left));
+        let mut piece = Vec::new();
+        loop {
+            let count = (&mut input).take(PIECE_MAX).read_until(b'\n', &mut piece)? as u64;
+            if count == 0 {
+                return Ok(());
+            }
+            left -= count;
+            let text = String::from_utf8_lossy(&piece);
+            let line = text.trim_end_matches(['\n', '\r']);
+            if left < LOG_BYTES_MAX {
+                self.keep(line);
+            } else {
+                self.examine(line, assume);
+            }
+            let shared = if piece.ends_with(b"\n") {
+                0
+            } else {
+                PIECE_OVERLAP
+            };
+            piece.drain(..piece.len().saturating_sub(shared));
+        }
+    }
+
+    fn examine(&mut self, line: &str, assume: &Assumptions) {
+        // The neighbours are kept, too.
+        let cost = line.len() + self.previous.len();
+        let mut is_kept = std::mem::take(&mut self.follows_finding);
+        if is_kept {
+            self.finding_bytes += line.len();
+        }
+        if crash_log::is_crash(line, assume) || protocol::is_violation(line) {
+            self.finding_bytes += cost;
+            self.follows_finding = self.finding_bytes <= FINDINGS_MAX;
+            self.dropped += u64::from(!self.follows_finding);
+            is_kept |= self.follows_finding;
+        } else if crash_log::is_traceback(line, assume) {
+            self.traceback_bytes += cost;
+            is_kept |= self.traceback_bytes <= FINDINGS_MAX;
+        }
+        if is_kept {
+            self.keep(line);
+        } else {
+            self.skipped += 1;
+            line.clone_into(&mut self.previous);
+        }
+    }
+
+    /// Keeps a line and the one before it.
+    fn keep(&mut self, line: &str) {
+        let skipped = std::mem::take(&mut self.skipped);
+        if skipped > 1 {
+            self.lines.push(LogGap::Uneventful(skipped - 1).to_string());
+        }
+        if skipped > 0 {
+            self.lines.push(std::mem::take(&mut self.previous));
+        }
+        self.lines.push(line.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_checkers::{Budget, Checker as _};
+    use tribunal_results::{RunRecord, Validity, Verdict};
+
+    use super::*;
+
+    fn judge(prepare: impl Fn(&Path)) -> Verdict {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = RunDir::at(folder.path());
+        std::fs::create_dir_all(dir.node("n1")).unwrap();
+        prepare(&dir.node("n1").join("stderr"));
+        let record = RunRecord {
+            logs: vec![read_node_log(&dir, "n1", &Assumptions::default())],
+            ..RunRecord::default()
+        };
+        crash_log::CrashLogChecker.check(&record, Budget::default())
+    }
+
+    fn judge_early(early: &str) -> Verdict {
+        let filler = format!("{}\n", "x".repeat(999));
+        let log = format!("{}{early}\n{}", filler.repeat(10), filler.repeat(1_500));
+        judge(|path| std::fs::write(path, &log).unwrap())
+    }
+
+    #[test]
+    fn an_early_crash_in_a_long_log_is_found_with_its_line() {
+        let verdict = judge_early("panic: boom");
+        assert!(
+            verdict.anomalies[0].facts[0].starts_with("Line 11 "),
+            "{verdict:?}"
+        );
+        let across_pieces = format!("{} panic: boom", "x".repeat(PIECE_MAX as usize - 3));
+        assert_eq!(judge_early(&across_pieces).validity, Validity::Invalid);
+    }
+
+    #[test]
+    fn a_long_log_is_counted_whole() {
+        let verdict = judge_early("Traceback (most recent call last):");
+        assert_eq!(verdict.validity, Validity::Valid);
+        assert_eq!(verdict.figures["lines"], 1_511);
+        assert_eq!(verdict.figures["caveat"], "1 traceback in the log of n1");
+    }
+
+    #[test]
+    fn an_unreadable_log_prevents_a_pass() {
+        let verdict = judge(|path| std::fs::create_dir(path).unwrap());
+        assert_eq!(verdict.unknown.unwrap().code, "lost-evidence");
+    }
+}

@@ -1,0 +1,137 @@
+//! Every workload against a store with generic defects. The table in `docs/workloads.md` says which
+//! workload finds which defect, and these tests hold it to that.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use crate::common::{Run, text_of};
+use crate::defaults::{DATABASE, OPERATIONS};
+
+const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/defective_store.py");
+const PAGE: &str = include_str!("../../docs/workloads.md");
+const RUNS_AT_ONCE: usize = 3;
+
+/// Runs a workload against the store, which is killed once. Returns the exit code and the output.
+fn run(workload: &str, defect: &str) -> (Option<i32>, String) {
+    let (name, level) = workload.split_once(' ').unwrap_or((workload, ""));
+    let options = match (name, level) {
+        ("semaphore", _) => ", queue: false".to_owned(),
+        (_, "") => String::new(),
+        (_, level) => format!(", level: {level}"),
+    };
+    let queue = if name == "lock" {
+        ", request, acquire"
+    } else {
+        ""
+    };
+    let suite = format!(
+        r#"
+runs:
+  - target:
+      type: command
+      options:
+        command: [python3, -B, {STORE}, "{{{{node.host}}}}", "{{{{node.port}}}}", {defect}]
+        client: {{ adapter: [python3, {DATABASE}], operations: [{OPERATIONS}{queue}] }}
+    workload: {{ type: {name}{options} }}
+    nodes: 1
+    clients: 4
+    rate: 200
+    time: 4s
+    timeout: 3s
+    recovery: 3s
+    nemesis: {{ schedule: [{{ at: 2s, hold: 100ms, type: kill }}] }}
+"#
+    );
+    let folder = Run::new();
+    let file = folder.folder().join("defects.yaml");
+    std::fs::write(&file, suite).unwrap();
+    let output = folder.until_evidence(file.to_str().unwrap(), &[]);
+    (output.status.code(), text_of(&output))
+}
+
+/// The rows of the table: each workload with the defects that it finds.
+fn documented() -> Vec<(String, Vec<String>)> {
+    let section = PAGE
+        .split("\n## What each workload finds\n")
+        .nth(1)
+        .unwrap();
+    let cells = |line: &str| -> Vec<String> {
+        let cells = line.trim_matches('|').split('|');
+        cells.map(|cell| cell.trim().replace('`', "")).collect()
+    };
+    let lines = section
+        .lines()
+        .skip_while(|line| !line.starts_with("| workload |"));
+    let mut rows = lines.take_while(|line| line.starts_with('|')).map(cells);
+    let defects = rows.next().unwrap();
+    let found = |row: Vec<String>| {
+        let found = defects.iter().zip(&row).filter(|(_, cell)| *cell == "✓");
+        (
+            row[0].replace(" at ", " "),
+            found.map(|it| it.0.clone()).collect(),
+        )
+    };
+    rows.skip(1).map(found).collect()
+}
+
+#[test]
+fn the_table_has_every_workload() {
+    let documented: BTreeSet<String> = documented().into_iter().map(|row| row.0).collect();
+    for workload in tribunal_workloads::ALL {
+        // Its operations and checks are the user's own.
+        let name = workload.name();
+        assert!(
+            name == "test-template" || documented.contains(name),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "long: about a hundred runs"]
+fn each_workload_finds_the_documented_defects_and_passes_without_one() {
+    let mut cases = Vec::new();
+    for (workload, defects) in documented() {
+        cases.push((workload.clone(), "none".to_owned(), 0));
+        cases.extend(defects.into_iter().map(|it| (workload.clone(), it, 1)));
+    }
+    let (cases, wrong) = (Mutex::new(cases), Mutex::new(Vec::new()));
+    let next = || cases.lock().unwrap().pop();
+    std::thread::scope(|scope| {
+        for _ in 0..RUNS_AT_ONCE {
+            scope.spawn(|| {
+                while let Some((workload, defect, expected)) = next() {
+                    let (code, text) = run(&workload, &defect);
+                    if code != Some(expected) {
+                        let mut wrong = wrong.lock().unwrap();
+                        wrong.push(format!("{workload} with {defect}: {code:?}\n{text}"));
+                    }
+                }
+            });
+        }
+    });
+    let wrong = wrong.into_inner().unwrap();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn one_unreadable_key_is_a_violation_that_names_its_last_write_and_the_error() {
+    let (code, text) = run("register", "one-key-errors");
+    assert_eq!(code, Some(1), "{text}");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in [
+        "liveness, not safety: register k1",
+        "stayed unreadable",
+        "was acknowledged at",
+        "corrupt file",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn data_that_vanishes_is_found_at_a_level_that_allows_stale_reads() {
+    let (code, text) = run("rw-register read-committed", "idle-keys-vanish");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("never-visible"), "{text}");
+}

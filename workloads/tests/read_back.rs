@@ -1,0 +1,156 @@
+//! The final reads and their checkers together, against a plain definition of a defective store.
+
+use proptest::prelude::*;
+use tribunal_checkers::Budget;
+use tribunal_results::{
+    Answer, EventBody, History, HistoryEvent, Nanos, Operation, Outcome, Process, Reason,
+    RunRecord, Scalar, Validity, Verdict,
+};
+use tribunal_workloads::generator::simulate::{self, SimulatedRequest, SimulationOutcome};
+use tribunal_workloads::read_back::{OBJECTS_MAX, ReadBackTracker};
+use tribunal_workloads::{Completion, ReadBackGoal};
+
+const MS: Nanos = 1_000_000;
+const LIMIT: Nanos = 3_000 * MS;
+const START: Nanos = 10 * MS;
+
+/// How one node answers the reads of one object. A defect with a time ends then.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Replica {
+    Correct,
+    Fails(Option<Nanos>),
+    TimesOut,
+    Stale(Option<Nanos>),
+}
+
+impl Replica {
+    fn answer(self, now: Nanos) -> (Nanos, Outcome) {
+        let lasts = |end: Option<Nanos>| end.is_none_or(|end| now < end);
+        match self {
+            Self::Fails(end) if lasts(end) => (MS, Outcome::Fail(Reason::new("failed", ""))),
+            Self::TimesOut => (1_000 * MS, Outcome::Info(Reason::new("timeout", ""))),
+            Self::Stale(end) if lasts(end) => (MS, Outcome::Ok(Answer::Value(None))),
+            _ => (MS, Outcome::Ok(Answer::Value(Some(Scalar::Int(1))))),
+        }
+    }
+}
+
+/// Writes each object once and reads it back; `store[object][node]`. Returns the verdicts of
+/// `read-back` and `durability`.
+fn read_back(store: &[Vec<Replica>], threads: usize) -> [Verdict; 2] {
+    let nodes = store[0].len();
+    let mut tracker = ReadBackTracker::new(ReadBackGoal::Visible);
+    let mut events = Vec::new();
+    for key in 0..store.len() as i64 {
+        let (key, value) = (Scalar::Int(key), Scalar::Int(1));
+        let (operation, outcome) = (Operation::Write { key, value }, Outcome::Ok(Answer::Done));
+        let ended = Completion {
+            thread: 0,
+            process: 0,
+            operation: &operation,
+            outcome: &outcome,
+        };
+        tracker.observe(0, &ended);
+        events.push((0, 0, 0, EventBody::Invoke(operation.clone())));
+        events.push((0, 0, 0, EventBody::Complete(operation, outcome)));
+    }
+    let system = |request: &SimulatedRequest| {
+        let Some(Scalar::Int(key)) = request.operation.key() else {
+            panic!("{request:?}");
+        };
+        store[*key as usize][request.thread % nodes].answer(request.time)
+    };
+    let mut reads = tracker.into_reads(nodes, LIMIT);
+    let trace = simulate::run_from(&mut reads, threads, START, system);
+    assert_eq!(trace.end, SimulationOutcome::Exhausted);
+    for step in trace.steps {
+        let (read, (end, outcome)) = (step.asked, step.ended.unwrap());
+        let (process, node) = (read.process, read.thread % nodes);
+        events.push((
+            read.time,
+            process,
+            node,
+            EventBody::Invoke(read.operation.clone()),
+        ));
+        events.push((
+            end,
+            process,
+            node,
+            EventBody::Complete(read.operation, outcome),
+        ));
+    }
+    events.sort_by_key(|event| event.0);
+    let events = events.into_iter().zip(0..);
+    let events = events.map(|((time, process, node, body), index)| HistoryEvent {
+        index,
+        time,
+        process: Process::Client(process),
+        node: Some(format!("n{node}").into()),
+        body,
+    });
+    let record = RunRecord {
+        recovery: Some(LIMIT),
+        ..History::from_events(events).unwrap().into()
+    };
+    ["read-back", "durability"].map(|name| {
+        let checker = tribunal_checkers::find(name).unwrap();
+        tribunal_checkers::judge(checker, &record, Budget::default())
+    })
+}
+
+fn store() -> impl Strategy<Value = Vec<Vec<Replica>>> {
+    let end = || (0..LIMIT / 2).prop_map(Some);
+    let replica = prop_oneof![
+        20 => Just(Replica::Correct),
+        4 => end().prop_map(Replica::Fails),
+        4 => end().prop_map(Replica::Stale),
+        3 => Just(Replica::Fails(None)),
+        1 => Just(Replica::TimesOut),
+        1 => Just(Replica::Stale(None)),
+    ];
+    (1..=3_usize).prop_flat_map(move |nodes| {
+        prop::collection::vec(prop::collection::vec(replica.clone(), nodes), 1..8)
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 500,
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn a_run_fails_exactly_if_an_object_stays_unreadable_everywhere_or_stale_somewhere(
+        store in store(),
+        extra_threads in 0..4_usize,
+    ) {
+        let never_answers = |it: &Replica| matches!(it, Replica::Fails(None) | Replica::TimesOut);
+        let is_defective = store.iter().any(|object| {
+            object.iter().all(never_answers) || object.contains(&Replica::Stale(None))
+        });
+        let verdicts = read_back(&store, store[0].len() + extra_threads);
+        if is_defective {
+            let is_found = verdicts.iter().any(|it| it.validity == Validity::Invalid);
+            prop_assert!(is_found, "{verdicts:#?}");
+        } else {
+            let is_valid = verdicts.iter().all(|it| it.validity == Validity::Valid);
+            prop_assert!(is_valid, "{verdicts:#?}");
+            prop_assert_eq!(&verdicts[0].figures["objects-read"], store.len());
+        }
+    }
+}
+
+#[test]
+fn of_too_many_objects_a_sample_is_read_and_the_verdict_says_so() {
+    let store = vec![vec![Replica::Correct]; OBJECTS_MAX + 500];
+    let [verdict, _] = read_back(&store, 4);
+    assert_eq!(verdict.summary, "10000 of 10500 written objects read back");
+}
+
+#[test]
+fn a_store_whose_reads_all_time_out_is_decided_without_a_timeout_for_each_object() {
+    let [verdict, _] = read_back(&vec![vec![Replica::TimesOut]; 1_000], 4);
+    assert_eq!(verdict.validity, Validity::Invalid);
+    assert!(verdict.figures["objects-failing"].as_u64() < Some(20));
+}
