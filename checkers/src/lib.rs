@@ -124,7 +124,7 @@ pub use catalogue::{ALL, applicable, checkers_for_calls, find, is_moot, judge_pa
 pub use checker::{Budget, Checker};
 pub use findings::explain::meanwhile::FaultsAndLeaders;
 pub use history::stream::{CallEvent, HistoryFold};
-pub use judge::{confirmed, judge, with_initial};
+pub use judge::{confirmed, has_special_values, judge, with_initial};
 pub use run::evidence::gather;
 pub use transactions::dependencies::{
     LevelStance, forbids, level_called, levels, other_names, stance, tabled,

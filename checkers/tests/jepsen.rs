@@ -8,6 +8,7 @@ use crate::jepsen_oracle::{Said, Step};
 use crate::random::{Lcg, Timed, history, part, rounds};
 use tribunal_checkers::stream::moments;
 use tribunal_checkers::{Budget, CallEvent, find, verify};
+use tribunal_results::verdict::proof::FactKind;
 use tribunal_results::{
     Anomaly, Assumptions, History, OperationKind, RunRecord, Validity, Verdict,
 };
@@ -208,6 +209,64 @@ fn every_witness_is_derived_again_and_none_with_a_call_removed() {
         accepted > part(1_000) && refused > part(1_000),
         "{accepted} {refused}"
     );
+}
+
+#[test]
+fn no_operation_that_is_named_as_a_cause_begins_after_the_observation() {
+    let mut checked = 0;
+    let mut check_all = |record: &RunRecord, checker: &str, source: &str| {
+        let verdict = tribunal_checkers::judge(find(checker).unwrap(), record, Budget::default());
+        for (anomaly, proof) in verdict.anomalies.iter().zip(&verdict.proofs) {
+            let call = |event: &u64| record.history.call_at(*event);
+            // An impossible fact is about its first call. Otherwise all calls observe together.
+            let observers = match proof.as_ref().map(|proof| proof.facts.as_slice()) {
+                Some([fact]) if matches!(fact.fact, FactKind::TooMuch | FactKind::TooLittle) => {
+                    &fact.calls[..1]
+                }
+                _ => &anomaly.calls[..],
+            };
+            let ends = observers
+                .iter()
+                .filter_map(call)
+                .filter_map(|it| it.completed);
+            let Some(end) = ends.map(|stamp| stamp.index).max() else {
+                continue;
+            };
+            for cause in anomaly.calls.iter().filter_map(call) {
+                let is_late = cause.operation.kind().mutates() && cause.invoked.index > end;
+                // These anomalies say that the write came too late to be the cause.
+                let is_excused = anomaly.sentence.contains("after that")
+                    || anomaly.sentence.contains("only later");
+                assert!(
+                    !is_late || is_excused,
+                    "{checker} on {source}: {cause} in {anomaly:#?}"
+                );
+            }
+            checked += 1;
+        }
+    };
+    for case in crate::files::cases() {
+        check_all(&crate::files::record(&case), &case.checker, &case.name);
+    }
+    for (name, theme, _) in CASES {
+        for seed in 0..rounds(300) {
+            let mix = Mix {
+                theme,
+                operations: 60,
+                clients: 4,
+                reads: 40,
+                unknown: 15,
+                failed: 5,
+                faulty: 15,
+                removes: false,
+                last: true,
+            };
+            let mut ops = simulate(seed, mix);
+            spoil(&mut ops, &mut Lcg::new(seed));
+            check_all(&history(&ops).into(), name, &format!("seed {seed}"));
+        }
+    }
+    assert!(checked > part(1_000), "{checked}");
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! The files of a run directory: reads the record, and writes the results.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -196,7 +197,7 @@ pub fn write_all(
 ) -> anyhow::Result<()> {
     write_json(dir, &dir.verdict(), verdict)?;
     write_info(dir, info)?;
-    let history = history(&dir.history()).map_or_else(
+    let history = history_for_display(dir, info).map_or_else(
         |e| {
             tracing::warn!("the report shows no history: {e:#}");
             History::default()
@@ -212,10 +213,12 @@ pub fn write_all(
     let mut colours = colours();
     colours.extend(plan.parts.faults.iter().map(colour));
     let futures: Vec<FutureShare> = read_json(&dir.path().join(FUTURES)).unwrap_or_default();
+    // The keys in proofs must match those of the history.
+    let shown = serde_json::from_str(&without_key_suffix(info, &serde_json::to_string(verdict)?))?;
     let report = RunReport {
         futures: &futures,
         info,
-        verdict,
+        verdict: &shown,
         history: &history,
         messages: (!messages.events.is_empty()).then_some(&messages),
         logs: &logs,
@@ -230,6 +233,30 @@ pub fn write_all(
     write(dir, &dir.junit(), junit.as_bytes())?;
     let summary = report::markdown::render(&runs);
     write(dir, &dir.summary(), summary.as_bytes())
+}
+
+/// The fact in `run.json` with the random text that follows all keys of the run, after a hyphen.
+pub(crate) const KEY_SUFFIX: &str = "key suffix";
+
+/// A text with the keys as the workload names them. The suffix only keeps runs apart.
+pub(crate) fn without_key_suffix<'a>(info: &RunInfo, text: &'a str) -> Cow<'a, str> {
+    match info.machine.get(KEY_SUFFIX) {
+        Some(suffix) => text.replace(&format!("-{suffix}"), "").into(),
+        None => text.into(),
+    }
+}
+
+fn history_for_display(dir: &RunDir, info: &RunInfo) -> anyhow::Result<Journal> {
+    if !info.machine.contains_key(KEY_SUFFIX) {
+        return history(&dir.history());
+    }
+    let mut reader = journal::JournalReader::default();
+    let (mut file, mut line) = (open(&dir.history())?, Vec::new());
+    while file.read_until(b'\n', &mut line)? > 0 {
+        reader.take(without_key_suffix(info, &String::from_utf8_lossy(&line)).as_bytes())?;
+        line.clear();
+    }
+    Ok(reader.finish()?)
 }
 
 fn write_json(dir: &RunDir, path: &Path, value: &impl Serialize) -> anyhow::Result<()> {

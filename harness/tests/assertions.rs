@@ -108,10 +108,14 @@ runs:
 
 /// A run whose clients are the project's own tests.
 fn own_tests(commands: &[(&str, &str)]) -> (Option<i32>, String, String) {
-    own_tests_under("none", commands)
+    own_tests_with("test-template", "none", commands)
 }
 
-fn own_tests_under(nemesis: &str, commands: &[(&str, &str)]) -> (Option<i32>, String, String) {
+fn own_tests_with(
+    workload: &str,
+    nemesis: &str,
+    commands: &[(&str, &str)],
+) -> (Option<i32>, String, String) {
     let folder = Run::new();
     let tests = folder.folder().join("tests");
     std::fs::create_dir(&tests).unwrap();
@@ -130,7 +134,7 @@ runs:
       options:
         command: [python3, {server}, "{{{{node.addr}}}}", ., --fixed]
         client: {{ test_template: {tests} }}
-    workload: test-template
+    workload: {workload}
     nodes: 1
     clients: 2
     time: 1s
@@ -186,15 +190,32 @@ fn a_torn_assertion_makes_the_run_inconclusive() {
 }
 
 #[test]
-fn finally_does_not_run_after_a_command_was_killed() {
+fn finally_does_not_run_after_a_command_was_killed_and_the_run_does_not_pass() {
     let hang_once = r#"mkdir "$(dirname "$0")/../hung-$PPID" && sleep 60; true"#;
     let commands = [
         ("parallel_driver_a", hang_once),
         ("finally_check", "exit 1"),
     ];
+    let (code, text, _) = own_tests_with("{ type: test-template, limit: 4s }", "none", &commands);
+    assert_eq!(code, Some(3), "{text}");
+    assert!(text.contains("finally_check did not complete"), "{text}");
+}
+
+#[test]
+fn a_slow_driver_may_complete_so_that_finally_runs() {
+    let commands = [
+        ("parallel_driver_a", "sleep 5"),
+        ("finally_check", "exit 1"),
+    ];
     let (code, text, _) = own_tests(&commands);
-    assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("rules out `finally_` commands"), "{text}");
+    assert_eq!(code, Some(1), "{text}");
+}
+
+#[test]
+fn no_driver_runs_after_the_first_command_was_killed() {
+    let commands = [("first_a", "sleep 60"), ("parallel_driver_a", "exit 1")];
+    let (code, text, _) = own_tests_with("{ type: test-template, limit: 1s }", "none", &commands);
+    assert_eq!(code, Some(3), "{text}");
 }
 
 #[test]
@@ -204,6 +225,7 @@ fn a_driver_stops_faults_and_a_template_needs_no_last_command() {
 history=${ANTITHESIS_SDK_LOCAL_OUTPUT%/clients/*}/history.jsonl
 until grep -q healed "$history"; do sleep 0.1; done"#;
     let nemesis = "{ budget: any, schedule: [{ at: 1ms, hold: 60s, type: pause }] }";
-    let (code, text, _) = own_tests_under(nemesis, &[("singleton_driver_a", driver)]);
+    let (code, text, _) =
+        own_tests_with("test-template", nemesis, &[("singleton_driver_a", driver)]);
     assert_eq!(code, Some(0), "{text}");
 }

@@ -218,7 +218,7 @@ fn an_adapter_is_examined_with_clear_lines_and_an_exit_code() {
     let output = tribunal(&["adapter", "test", "--", "python3", &client]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(text.contains("9 checks: 0 failed, 0 warnings"), "{text}");
+    assert!(text.contains("10 checks: 0 failed, 0 warnings"), "{text}");
 }
 
 #[test]

@@ -68,6 +68,7 @@ mod replay;
 mod reports;
 #[cfg(target_os = "linux")]
 mod running;
+mod saved_stores;
 mod schema;
 mod search;
 #[cfg(all(target_os = "linux", feature = "http", feature = "postgres"))]

@@ -245,6 +245,49 @@ fn no_label_covers_another_however_many_calls_there_are() {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn long_names_of_nodes_and_keys_cover_nothing() {
+    let mut browser = Browser::start(&devtools::program());
+    let info = info(ResultClass::Violation, "");
+    let verdict = verdict(ResultClass::Violation, "", vec![anomaly("", vec![0, 2, 4])]);
+    for (node, key) in [
+        ("api.n1", "c1"),
+        (
+            "payment-gateway-worker.n12",
+            "customers/eu-west/2026/account-balance",
+        ),
+        (
+            "WWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWW.n1",
+            "键键键键键键键键键键键键键键键键键键键键键键",
+        ),
+    ] {
+        let mut lines = format!(
+            "{}\n",
+            json!({"format": "tribunal-history", "version": 2, "nodes": [node]})
+        );
+        for index in 0..6 {
+            let kind = ["invoke", "ok"][index % 2];
+            let process = [3, 48, 12_345][index / 2];
+            let line = json!({"index": index, "time": index * 1_000_000, "process": process, "type": kind,
+                "f": "write", "key": key, "node": node, "value": index / 2});
+            lines += &format!("{line}\n");
+        }
+        let history = journal::read(lines.as_bytes()).unwrap().history;
+        for width in [1280, 390] {
+            let screen =
+                json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+            browser.call("Emulation.setDeviceMetricsOverride", screen);
+            browser.open(&page(&history, &info, &verdict, ""), "");
+            assert_eq!(
+                browser.run(COLLISIONS),
+                json!(["none"]),
+                "{node} at {width}"
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn a_lane_has_every_name_that_its_client_had() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);

@@ -626,11 +626,6 @@ fn a_line_that_is_no_event_is_refused() {
         "unknown variant `maybe`",
     );
     assert_refused(
-        &changed(json!({"colour": "red"})),
-        2,
-        "unknown field `colour`",
-    );
-    assert_refused(
         &changed(json!({"process": "p1"})),
         2,
         "process must be a number",
@@ -641,12 +636,7 @@ fn a_line_that_is_no_event_is_refused() {
         "process must be a number",
     );
     assert_refused(&changed(json!({"key": null})), 2, "a write needs a key");
-    assert_refused(
-        &changed(json!({"value": 1.5})),
-        2,
-        "integer of 64 bits or a text",
-    );
-    assert_refused(&changed(json!({"value": null})), 2, "a write needs a value");
+    assert_refused(&changed(json!({"value": 1e30})), 2, "would lose digits");
     assert_refused(
         &changed(json!({"error": {"code": "x"}})),
         2,
@@ -661,11 +651,10 @@ fn a_transaction_of_the_wrong_form_is_refused() {
     let txn = |value: Json| json!({"index": 0, "time": 0, "process": 1, "type": "invoke", "f": "txn", "value": value});
     let refused = |value: Json, because: &str| assert_refused(&[txn(value)], 2, because);
     refused(json!([["x", "k", 1]]), "unknown step \"x\"");
-    refused(json!([["append", "k", [1]]]), "needs a value");
-    refused(json!([["w", "k", null]]), "needs a value");
+    refused(json!([["append", "k", null]]), "needs a value");
     refused(json!([["r", "k", 1]]), "has seen nothing yet");
     refused(json!([["r", "k"]]), "invalid length");
-    refused(json!([["r", "k", 1.5]]), "expected null");
+    refused(json!([["r", "k", 1.5]]), "has seen nothing yet");
     let asked = txn(json!([["r", 7, null], ["w", "k", 1]]));
     for (answer, because) in [
         (

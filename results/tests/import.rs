@@ -228,17 +228,17 @@ fn what_fits_no_object_is_refused_with_its_place() {
         (
             ":f :cas :value [1 2]",
             ":f :read :value [1 2]",
-            "line 4, column 2: a read of a list does not fit register, which must be a register",
+            "line 4, column 2: a read of a list does not fit the object, which must be a register",
         ),
         (
             ":f :add :value 1",
             ":f :read :value {1 2}",
-            "line 4, column 2: a read of a map does not fit register, which must be a set or a counter",
+            "line 4, column 2: a read of a map does not fit the object, which must be a set or a counter",
         ),
         (
             ":f :inc :value 1",
-            ":f :read :value nil",
-            "line 4, column 2: a read of nil does not fit",
+            ":f :read :value \"1\"",
+            "line 4, column 2: a read of a value that is not an integer does not fit",
         ),
         (
             ":f :transfer :value {:from 1 :to 2}",
@@ -699,15 +699,7 @@ fn what_is_no_history_is_refused_with_its_place() {
             "{:process 0 :type :invoke :f :read}",
             "p0 invokes while its last operation",
         ),
-        ("{:process 1 :type :invoke :f :write}", "a write of nil"),
-        (
-            "{:process 1 :type :invoke :f :write :value 1.5}",
-            "a write of a float",
-        ),
-        (
-            "{:process 1 :type :invoke :f :cas :value [nil 1]}",
-            "a cas with nil",
-        ),
+        ("{:process 1 :type :invoke :f :enqueue}", "enqueue of nil"),
         (
             "{:process 1 :type :invoke :f :cas :value 1}",
             "must be [from to]",
@@ -746,10 +738,7 @@ fn what_is_no_history_is_refused_with_its_place() {
 #[test]
 fn damaged_lines_and_objects_are_refused_with_their_place() {
     for (line, said) in [
-        (
-            "INFO  jepsen.util - 1\t:okay\t:read\tnil",
-            "the second word must be",
-        ),
+        ("1\t:okay\t:read\tnil", "the second word must be"),
         ("1 :ok :cas [1 2", "unexpected end of file, expected ]"),
         ("x :ok :read 1", "\"x\" is no process"),
         (
@@ -758,7 +747,7 @@ fn damaged_lines_and_objects_are_refused_with_their_place() {
         ),
         ("1", "the second word must be"),
     ] {
-        let refused = refusal("porcupine", &format!("{LOG}{line}"));
+        let refused = refusal("porcupine", &format!("{LOG}INFO  jepsen.util - {line}"));
         assert!(
             refused.starts_with("line 13: ") && refused.contains(said),
             "{refused}"

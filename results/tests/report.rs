@@ -51,7 +51,7 @@ fn the_page_of_a_violation_draws_its_calls_without_scripts() {
     assert!(page.contains("id=\"contradiction-1\""));
     assert!(page.contains("<rect class=\"bar ok\""));
     assert!(page.contains("<rect class=\"bar info\""));
-    assert!(page.contains(&format!("write  = {}", i64::MAX)));
+    assert!(page.contains(&format!("write &#34;&#34; = {}", i64::MAX)));
     assert!(page.contains("19 more were counted but are not listed."));
 }
 

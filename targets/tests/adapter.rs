@@ -321,7 +321,7 @@ async fn one_that_makes_a_value_of_nonsense_is_found() {
 #[tokio::test]
 async fn an_adapter_is_tried_with_its_own_server() {
     let nobody = SocketAddr::from(([127, 0, 0, 1], 9));
-    let unsupported = r#"*no-such-function*|*\"add\"*|*append*|*enqueue*|*increment*|*push*|*request*|*acquire*|*transfer*|*generate*|*txn*)
+    let unsupported = r#"*no-such-function*|*\"add\"*|*append*|*enqueue*|*increment*|*push*|*request*|*acquire*|*transfer*|*generate*|*txn*|*advance*|*custom*)
         echo "{\"id\":$id,\"type\":\"fail\",\"error\":\"not-supported\"}" ;;"#;
     let read = |value: &str| {
         let case = format!(
@@ -337,7 +337,7 @@ async fn an_adapter_is_tried_with_its_own_server() {
     };
     assert_eq!(
         last(read("5")).await,
-        AdapterCheckOutcome::Pass("write, read: ok".into())
+        AdapterCheckOutcome::Pass("write, read, cas: ok".into())
     );
     let AdapterCheckOutcome::Fault(text) = last(read("4")).await else {
         panic!("it read what it had not written");
@@ -353,7 +353,7 @@ async fn an_adapter_is_tried_with_its_own_server() {
             *\"write\"*) echo "{{\"id\":$id,\"type\":\"fail\",\"error\":\"refused\"}}" ;;"#
         ),
     );
-    let said = "at 127.0.0.1:9, write is answered fail: refused: refused";
+    let said = "at 127.0.0.1:9, write is answered fail: refused";
     assert_eq!(last(refused).await, AdapterCheckOutcome::Fault(said.into()));
 }
 

@@ -176,6 +176,33 @@ impl ReadBackGenerator {
         self.overdue_since = None;
     }
 
+    /// Whether any object is not a lock. Locks are probed only once: the probe may still hold them.
+    pub fn has_data(&self) -> bool {
+        self.ledger.objects().iter().any(|object| !object.is_lock())
+    }
+
+    /// The same reads once more, after all of these have ended.
+    #[must_use]
+    pub fn again(self) -> Self {
+        let tracker = ReadBackTracker {
+            ledger: self.ledger,
+            is_final: true,
+            complete: BTreeSet::new(),
+        };
+        tracker.into_reads(self.queues.len(), self.limit)
+    }
+
+    /// The same reads for threads that have moved to other nodes. These need not answer what the
+    /// earlier ones have.
+    #[must_use]
+    pub fn at_other_nodes(mut self) -> Self {
+        let answered = std::mem::take(&mut self.answered);
+        Self {
+            answered,
+            ..self.again()
+        }
+    }
+
     fn check_limit(&mut self, since: Nanos, until: Nanos) {
         if until.saturating_sub(since) >= self.limit {
             self.overdue_since.get_or_insert(since);

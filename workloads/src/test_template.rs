@@ -80,10 +80,12 @@ impl TypedWorkload for TestTemplateWorkload {
             let command = choose(TestCommandKind::Last, setting, is_allowed);
             command.map(|command| run(command, options.limit()))
         };
+        let skipped = choose(TestCommandKind::Last, setting, is_finally).map(|it| run(it, 0));
         let finale = LastCommandGenerator {
             after_completion: last(|_| true),
-            after_interruption: last(|name| !name.starts_with("finally_")),
-            has_load_completed: Arc::clone(&main.has_completed),
+            eventually: last(|name| !is_finally(name)),
+            skipped,
+            load: Arc::clone(&main.progress),
             is_taken: false,
         };
         WorkloadGenerators {
@@ -91,6 +93,10 @@ impl TypedWorkload for TestTemplateWorkload {
             finale: Box::new(finale),
         }
     }
+}
+
+fn is_finally(command: &str) -> bool {
+    command.starts_with("finally_")
 }
 
 fn seed_of(setting: &LoadSetting<'_>) -> Seed {
@@ -119,21 +125,33 @@ fn choose<'a>(
         .copied()
 }
 
+/// What became of the commands of the load. A finale that is created again, without its load, finds
+/// neither flag set.
+#[derive(Default)]
+struct LoadProgress {
+    has_run: AtomicBool,
+    is_interrupted: AtomicBool,
+}
+
 /// Runs one `eventually_` or `finally_` command. The latter may assume that no driver was killed
 /// halfway.
 struct LastCommandGenerator {
     after_completion: Option<Operation>,
-    after_interruption: Option<Operation>,
-    has_load_completed: Arc<AtomicBool>,
+    eventually: Option<Operation>,
+    /// A `finally_` command without any time: the history then shows that it did not run.
+    skipped: Option<Operation>,
+    load: Arc<LoadProgress>,
     is_taken: bool,
 }
 
 impl Generator for LastCommandGenerator {
     fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let command = if self.has_load_completed.load(Ordering::Relaxed) {
-            &self.after_completion
+        let command = if self.load.is_interrupted.load(Ordering::Relaxed) {
+            self.eventually.as_ref().or(self.skipped.as_ref())
+        } else if self.load.has_run.load(Ordering::Relaxed) {
+            self.after_completion.as_ref()
         } else {
-            &self.after_interruption
+            self.eventually.as_ref()
         };
         match command {
             Some(command) if !self.is_taken => view.propose(view.time, |_| command.clone()),
@@ -154,10 +172,9 @@ struct TestCommandGenerator {
     commands: Vec<(TestCommandKind, String)>,
     running: Vec<(usize, TestCommandKind)>,
     is_singleton_over: bool,
-    is_interrupted: bool,
-    /// Whether commands ran, and all of them to their end. A finale that is created again, without
-    /// its load, finds this false.
-    has_completed: Arc<AtomicBool>,
+    progress: Arc<LoadProgress>,
+    /// How much longer than the run a driver may take.
+    overtime: Nanos,
     chance: TurnRng,
     limit: Nanos,
     time_limit: Nanos,
@@ -194,8 +211,12 @@ impl TestCommandGenerator {
             commands,
             running: Vec::new(),
             is_singleton_over: false,
-            is_interrupted: false,
-            has_completed: Arc::default(),
+            progress: Arc::default(),
+            // To kill a driver would rule out the final check.
+            overtime: match choose(TestCommandKind::Last, setting, is_finally) {
+                Some(_) => options.limit(),
+                None => DRIVERS_LONGER,
+            },
             chance: TurnRng::new(seed_of(setting)),
             limit: options.limit(),
             time_limit: setting.time_limit,
@@ -226,7 +247,11 @@ impl Generator for TestCommandGenerator {
         };
         match self.may_start(*kind) {
             true => view.propose(view.time, |_| {
-                run(command, self.limit.min(end - view.time + DRIVERS_LONGER))
+                run(
+                    command,
+                    self.limit
+                        .min(self.overtime.saturating_add(end - view.time)),
+                )
             }),
             false => Offer::Pending,
         }
@@ -247,9 +272,11 @@ impl Generator for TestCommandGenerator {
         self.is_singleton_over |=
             (self.running.iter_mut().find(is_this)).is_some_and(|(_, kind)| *kind == singleton);
         self.running.retain(|(thread, _)| *thread != ended.thread);
-        self.is_interrupted |= !matches!(ended.outcome, Outcome::Ok(_));
-        self.has_completed
-            .store(!self.is_interrupted, Ordering::Relaxed);
+        let is_interrupted = !matches!(ended.outcome, Outcome::Ok(_));
+        self.progress.has_run.store(true, Ordering::Relaxed);
+        self.progress
+            .is_interrupted
+            .fetch_or(is_interrupted, Ordering::Relaxed);
     }
 }
 

@@ -127,7 +127,7 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             OperationKind::Advance | OperationKind::Rows => &["monotonic"],
             OperationKind::Txn => of_transaction(&call.operation),
             OperationKind::TableTxn => &["phantoms"],
-            _ => &[],
+            OperationKind::Custom => of_custom(&call.operation),
         };
         if !suited.iter().all(|name| names.contains(name)) {
             names.extend(suited);
@@ -208,6 +208,17 @@ pub fn of_messages(messages: &MessageJournal) -> Vec<&'static dyn Checker> {
     ];
     let named = shown.into_iter().filter(|(_, shown)| *shown);
     named.filter_map(|(name, _)| find(name)).collect()
+}
+
+/// The checkers for the custom operations of built-in workloads.
+fn of_custom(operation: &Operation) -> &'static [&'static str] {
+    match operation {
+        Operation::Custom { name, .. } if name == "echo" => &["echo"],
+        Operation::Custom { name, value } if name == "send" && value.get("msg").is_some() => {
+            &["log"]
+        }
+        _ => &[],
+    }
 }
 
 /// The checkers that suit the steps of a transaction.

@@ -229,7 +229,7 @@ impl CounterTally {
             if self.errors.len() < LISTED_MAX {
                 self.errors.push(entry(read));
             }
-            findings.add("out-of-bounds", || out_of_bounds(key, read, calls));
+            findings.add("out-of-bounds", || out_of_bounds(key, read, &reads, calls));
         }
         let falls = |read: &CounterRead<'_>| read.value.is_some_and(|value| value < read.floor);
         if grows && reads.iter().any(falls) {
@@ -317,6 +317,7 @@ fn fell<'a>(key: &'a Scalar, higher: (i64, &'a Call), lower: (i64, &'a Call)) ->
 fn out_of_bounds<'a>(
     key: &'a Scalar,
     read: &CounterRead<'a>,
+    reads: &[CounterRead<'a>],
     calls: &[&'a Call],
 ) -> ProvenFinding<'a> {
     let call = read.call;
@@ -333,7 +334,56 @@ fn out_of_bounds<'a>(
     let mut named = certain(calls, call, value < lower, value);
     named.truncate(CALLS_MAX);
     let proof = Proof::beyond(call, Quantity::Count, value, (Some(lower), Some(upper)));
-    ProvenFinding::new(key, sentence, named.into_iter().chain([call]), proof)
+    let (context, remarks) = since_last_consistent(read, reads, calls);
+    let named = named.into_iter().chain(context).chain([call]);
+    let mut finding = ProvenFinding::new(key, sentence, named, proof);
+    finding.remarks = remarks;
+    finding
+}
+
+/// The most increments that are described between two reads.
+const BETWEEN_MAX: usize = 8;
+
+/// The last read within its bounds before a wrong one, and the increments between the two: one of
+/// them was probably lost or applied twice. Returns these calls, and sentences about them.
+fn since_last_consistent<'a>(
+    wrong: &CounterRead<'a>,
+    reads: &[CounterRead<'a>],
+    calls: &[&'a Call],
+) -> (Vec<&'a Call>, Vec<String>) {
+    let is_before = |read: &&CounterRead<'a>| tally::end(read.call) < wrong.call.invoked.index;
+    let mut earlier = reads.iter().rev().filter(is_before);
+    let consistent = earlier
+        .find(|read| read.sound().is_some())
+        .map(|read| read.call);
+    let since = consistent.map_or(0, |read| read.invoked.index);
+    // A refused increment counts, too: a system may apply what it refuses.
+    let is_between = |call: &&'a Call| {
+        call.operation.kind() == OperationKind::Increment
+            && call.is_recorded()
+            && call.invoked.index < tally::end(wrong.call)
+            && call.completed.is_none_or(|end| end.index > since)
+    };
+    let mut between: Vec<&Call> = calls.iter().copied().filter(is_between).collect();
+    let total = explain::count(between.len(), "increment");
+    let mut remarks = vec![match consistent {
+        Some(read) => format!(
+            "The last read that was consistent: {}. Since then: {total}.",
+            explain::returned(read)
+        ),
+        None => format!("No earlier read was consistent. Before it: {total}."),
+    }];
+    // Those without an acknowledgement are the likeliest to have been retried.
+    between.sort_by_key(|call| call.is_ok());
+    between.truncate(BETWEEN_MAX);
+    between.sort_by_key(|call| call.invoked.index);
+    remarks.extend(between.iter().map(|call| match call.outcome {
+        Outcome::Ok(_) => format!("{}.", explain::lasted(call)),
+        Outcome::Fail(_) => format!("{}.", tally::refused(call)),
+        Outcome::Info(_) => format!("{}, and its outcome is unknown.", explain::invoked(call)),
+    }));
+    between.extend(consistent);
+    (between, remarks)
 }
 
 /// The most increments that are listed as proof of a bound.

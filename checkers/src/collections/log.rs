@@ -7,14 +7,14 @@
 mod account;
 mod speech;
 
-use tribunal_results::{Call, RunRecord, Verdict};
+use tribunal_results::{RunRecord, Verdict};
 
 use self::account::LogTopics;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 use crate::findings::tally::RankedFindings;
 
-use self::speech::is_unread;
+use self::speech::shape_error;
 pub(crate) use self::speech::{LogOperation, cross_polls, polled, sent};
 
 define_checker! {
@@ -42,14 +42,14 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let account = LogTopics::of(&record.history);
     account.judge(&mut findings);
     let (sent, polled, unread) = account.figures();
-    let strange = || record.history.calls().iter().filter(|call| is_unread(call));
+    let strange = || record.history.calls().iter().filter_map(shape_error);
     let verdict = findings.verdict(NAME, || match (sent, polled) {
         _ if strange().next().is_some() => unreadable(strange()),
         (0, _) => Verdict::unknown(NAME, "vacuous", "no message was acknowledged"),
         (_, 0) => Verdict::unknown(NAME, "vacuous", "no message was polled"),
         _ if unread > 0 => {
             let text = format!(
-                "{} at the end of logs never polled, so a loss would go unnoticed",
+                "{} never polled, so a loss would go unnoticed",
                 explain::count(unread, "acknowledged message")
             );
             Verdict::unknown(NAME, "vacuous", text)
@@ -66,9 +66,9 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 }
 
 /// Answers in an unknown format may contradict the others.
-fn unreadable<'a>(mut answers: impl Iterator<Item = &'a Call>) -> Verdict {
-    let first = answers.next().map(explain::returned).unwrap_or_default();
+fn unreadable(mut answers: impl Iterator<Item = String>) -> Verdict {
+    let first = answers.next().unwrap_or_default();
     let count = explain::count(answers.count() + 1, "answer");
-    let text = format!("{count} in an unknown format, such as: {first}");
+    let text = format!("{count} in an unknown format, such as the {first}");
     Verdict::unknown(NAME, "unsupported", text)
 }

@@ -61,6 +61,10 @@ fn is_alone(history: &History) -> bool {
         .iter()
         .filter_map(|call| call.node.as_deref());
     let used: BTreeSet<Option<&str>> = used.map(group).collect();
+    // Without names of nodes, nobody knows how many there are.
+    if used.is_empty() {
+        return true;
+    }
     let nodes = history.node_events().iter().map(|(_, event)| &event.node);
     let mut nodes = nodes.filter(|node| used.contains(&group(node)));
     let first = nodes.next();
@@ -150,7 +154,7 @@ impl ConvergenceTally {
             };
             Verdict::unknown(NAME, "vacuous", text)
         } else {
-            let text = if self.is_alone {
+            let text = if self.is_alone && self.reads <= self.compared {
                 format!("the only node came to show {objects} as the updates explain")
             } else {
                 format!("all nodes came to agree on {objects}, as the updates explain")

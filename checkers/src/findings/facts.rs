@@ -20,6 +20,7 @@ pub(crate) fn describe_calls(calls: &[&Call]) -> Vec<String> {
         .iter()
         .take(FACTS_MAX)
         .map(|call| match call.is_info() {
+            _ if !call.is_recorded() => format!("Before the history began: {}.", call.operation),
             true => format!(
                 "{}; it may have taken effect at any time after that.",
                 invoked(call)
@@ -54,6 +55,21 @@ pub(crate) fn sentences<'a>(proof: &Proof, find: impl Fn(u64) -> Option<&'a Call
     sentences
 }
 
+fn describe_difference(calls: &[&Call]) -> String {
+    let answers: Vec<String> = calls.iter().map(|call| returned(call)).collect();
+    match answers.as_slice() {
+        [answer] => format!("{answer}: a correct system cannot give this answer."),
+        // The steps of transactions are listed before the facts.
+        _ if calls.iter().all(|call| is_transaction(call)) => {
+            "These answers contradict each other.".to_owned()
+        }
+        _ => format!(
+            "{}: these answers contradict each other.",
+            answers.join("; ")
+        ),
+    }
+}
+
 const fn is_transaction(call: &Call) -> bool {
     call.operation.kind().is_transaction()
 }
@@ -77,7 +93,9 @@ fn describe_amount(fact: &Fact, shown: &Scalar, limit: &Scalar) -> String {
         _ => "least",
     };
     let what = match fact.quantity {
-        Some(Quantity::Total) => "the accounts are worth",
+        Some(Quantity::Total) => {
+            return format!("the balances add up to {shown}, but must add up to exactly {limit}");
+        }
         Some(Quantity::Balance) => "an account is worth",
         Some(Quantity::Permits) => "permits held, at least:",
         Some(Quantity::Releases) => "released",
@@ -127,7 +145,7 @@ fn describe_fact(fact: &Fact, calls: &[&Call]) -> Option<String> {
                 _ => format!("{first} lacks {value} in {key}, which {then} wrote."),
             },
             (FactKind::Overwritten, [first, then, read], _) => format!(
-                "{read} came after {first} but returned what {then} wrote, so {first} came before {then}."
+                "{read} came after {first} but returned what {then} wrote, so {first} would have to precede {then}."
             ),
             (FactKind::Older, [first, then, ..], [value]) => {
                 format!("{first} does not show {value} in {key}, which {then} does.")
@@ -204,12 +222,7 @@ fn describe_impossible(fact: &Fact, calls: &[&Call]) -> Option<String> {
                 )
             }
             (FactKind::Repeated, ..) => format!("{}: the same token.", all().join("; ")),
-            (FactKind::Differ, [_], _) => {
-                format!("{}: this answer contradicts itself.", all().join(""))
-            }
-            (FactKind::Differ, ..) => {
-                format!("{}: these answers contradict each other.", all().join("; "))
-            }
+            (FactKind::Differ, ..) => describe_difference(calls),
             (FactKind::TooMuch | FactKind::TooLittle, [_, others @ ..], [shown, limit]) => {
                 let more = others.len().saturating_sub(OTHERS_MAX);
                 let others = others.get(..others.len() - more).unwrap_or_default();
@@ -223,10 +236,16 @@ fn describe_impossible(fact: &Fact, calls: &[&Call]) -> Option<String> {
             }
             (FactKind::Held, [_, kept @ ..], [Scalar::Int(time)]) => {
                 let kept = kept.iter().map(|by| format!(", prolonged by {by}"));
+                // The proof is about the instant at which the overlap began, not about its end.
+                let instant = seconds(u64::try_from(*time).unwrap_or_default());
+                let still = if instant == seconds(ended(calls[0])) {
+                    String::new()
+                } else {
+                    format!(", and still at {instant}")
+                };
                 format!(
-                    "{}, until at least {}{}.",
+                    "{}{still}{}.",
                     held_since(calls[0]),
-                    seconds(u64::try_from(*time).unwrap_or_default()),
                     kept.collect::<String>()
                 )
             }

@@ -6,13 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 use tribunal_results::{
     Answer, Call, History, InitialContent, InitialState, MicroOp, Operation, Outcome,
     ReadObservation, RunRecord, Scalar, Validity, Verdict,
 };
 
+use super::documents::SpecialRegisters;
 use super::values::brought;
+use super::verify::{Access, accesses};
 use crate::history::normal::ObjectKind;
 
 /// Checkers that judge what objects hold, and have no use for what they held before.
@@ -40,10 +42,23 @@ pub(super) fn unsupported(checker: &str) -> Verdict {
 /// The record with what is assumed of the beginning as its first operations.
 pub fn with_initial(record: &RunRecord) -> RunRecord {
     let mut whole = record.clone();
-    if let Some(initial) = whole.assume.initial.take() {
+    let registers = SpecialRegisters::of(&record.history);
+    if !registers.is_empty() {
         whole.history = record
             .history
-            .preceded_by(operations(&record.history, &initial));
+            .map_calls(|call| registers.rewrite_reads(call));
+    }
+    let initial = whole.assume.initial.take();
+    let mut first = initial
+        .as_ref()
+        .map_or_else(Vec::new, |it| operations(&whole.history, it));
+    let is_absent = |key: &Scalar| initial.as_ref().is_none_or(|it| it.of(key).is_none());
+    first.extend(registers.nullable.into_iter().filter(is_absent).map(|key| {
+        let value = Scalar::null();
+        Operation::Write { key, value }
+    }));
+    if !first.is_empty() {
+        whole.history = whole.history.preceded_by(first);
     }
     whole
 }
@@ -133,26 +148,35 @@ fn fill(family: ObjectKind, key: &Scalar, held: Option<&InitialContent>) -> Vec<
     elements.map(|element| put(key(), element)).collect()
 }
 
-/// The verdict; if all that is wrong is that nobody wrote what was read, and it is valid if that was
-/// there before the history began, then it says so.
+/// Adds a hint to an invalid verdict if some initial state would make the history valid.
 pub(super) fn suggest_initial_state(
     record: &RunRecord,
     mut verdict: Verdict,
     judge: impl Fn(&RunRecord) -> Verdict,
 ) -> Verdict {
+    // A run begins with empty objects, so a second check is only worth its time with a clear sign.
     let is_unwritten = |name: &str| UNWRITTEN.contains(&name);
-    if verdict.anomalies.is_empty() || !verdict.names().all(is_unwritten) {
+    if verdict.anomalies.is_empty() || record.is_run && !verdict.names().all(is_unwritten) {
         return verdict;
     }
-    let Some(initial) = unwritten(&record.history) else {
-        return verdict;
+    let mut candidates: Vec<InitialState> = unwritten(&record.history).into_iter().collect();
+    // A read of the initial 0 may overlap a write of 0, and only a later read reveals it.
+    if may_start_at_zero(&record.history) {
+        candidates.push(InitialState::All(InitialContent::Value(Scalar::Int(0))));
+        candidates.dedup();
+    }
+    let explains = |initial: &InitialState| {
+        let mut assuming = record.clone();
+        assuming.assume.initial = Some(initial.clone());
+        judge(&with_initial(&assuming)).validity == Validity::Valid
     };
-    let mut assuming = record.clone();
-    assuming.assume.initial = Some(initial.clone());
-    if judge(&with_initial(&assuming)).validity != Validity::Valid {
-        return verdict;
-    }
-    let Ok(text) = serde_json::to_string(&initial) else {
+    // `--assume` takes a map for the values of keys, so it cannot give a document.
+    let as_argument = |initial: &InitialState| {
+        let text = serde_json::to_string(initial).ok()?;
+        (serde_json::from_str::<InitialState>(&text).ok()? == *initial).then_some(text)
+    };
+    let mut candidates = candidates.into_iter().filter(explains);
+    let Some(text) = candidates.find_map(|initial| as_argument(&initial)) else {
         return verdict;
     };
     let quote = if text.contains(['"', '[', '{']) {
@@ -170,12 +194,34 @@ pub(super) fn suggest_initial_state(
     verdict
 }
 
-/// What was read of registers and lists, and never written there: one value for all, or by key.
+/// Whether some register was found to hold 0, and none was found absent.
+fn may_start_at_zero(history: &History) -> bool {
+    let mut is_zero_read = false;
+    for access in history.calls().iter().flat_map(accesses) {
+        match access {
+            Access::Read(_, None) => return false,
+            Access::Read(_, Some(value)) => is_zero_read |= *value == Scalar::Int(0),
+            _ => {}
+        }
+    }
+    is_zero_read
+}
+
+/// What was read of registers and lists before anybody began to write it there: one value for all, or
+/// by key.
 fn unwritten<'h>(history: &'h History) -> Option<InitialState> {
-    let written: FxHashSet<(Scalar, Scalar)> = history.calls().iter().flat_map(brought).collect();
+    let mut first_writes: FxHashMap<(Scalar, Scalar), u64> = FxHashMap::default();
+    for call in history.calls().iter().filter(|call| !call.is_fail()) {
+        for written in brought(call) {
+            first_writes.entry(written).or_insert(call.invoked.index);
+        }
+    }
     let mut held: FxHashMap<&Scalar, InitialContent> = FxHashMap::default();
-    let mut found = |key: &'h Scalar, value: Option<&Scalar>, list: &[Scalar]| {
-        let is_written = |value: &Scalar| written.contains(&(key.clone(), value.clone()));
+    let mut found_at = |end: u64, key: &'h Scalar, value: Option<&Scalar>, list: &[Scalar]| {
+        let is_written = |value: &Scalar| {
+            let first = first_writes.get(&(key.clone(), value.clone()));
+            first.is_some_and(|first| *first < end)
+        };
         let is_new = |value: &&Scalar| !is_written(value);
         // It was written, and came back with another type.
         let mut seen = value.into_iter().chain(list).filter(is_new);
@@ -192,6 +238,9 @@ fn unwritten<'h>(history: &'h History) -> Option<InitialState> {
         *first == holds
     };
     for call in history.calls().iter().filter(|call| call.is_ok()) {
+        let end = call.returned().unwrap_or(u64::MAX);
+        let mut found =
+            |key, value: Option<&Scalar>, list: &[Scalar]| found_at(end, key, value, list);
         let is_one = match (&call.operation, &call.outcome) {
             (Operation::Read { key }, Outcome::Ok(Answer::Value(seen))) => {
                 found(key, seen.as_ref(), &[])

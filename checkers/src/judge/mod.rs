@@ -7,17 +7,19 @@
 
 mod confirm;
 mod cycle;
+mod documents;
 mod initial;
 mod orders;
 mod types;
 mod values;
 pub(crate) mod verify;
 
-use tribunal_results::{RunRecord, Verdict};
+use tribunal_results::{History, RunRecord, Verdict};
 
 pub use confirm::confirmed;
 pub use initial::with_initial;
 
+use self::documents::SpecialRegisters;
 use crate::checker::{Budget, Checker};
 
 /// What a checker makes of a record, after a second opinion on each contradiction.
@@ -27,7 +29,13 @@ pub fn judge(checker: &dyn Checker, record: &RunRecord, budget: Budget) -> Verdi
     })
 }
 
-/// The same for a part of what a checker does.
+/// Whether a history writes nil or lists to registers. Only [`judge`] gives these their meaning, so
+/// what an incremental checker finds in it does not count.
+pub fn has_special_values(history: &History) -> bool {
+    !SpecialRegisters::of(history).is_empty()
+}
+
+/// The same as [`judge`] for a part of what a checker does.
 pub(crate) fn judge_by(
     checker: &str,
     record: &RunRecord,
@@ -35,9 +43,11 @@ pub(crate) fn judge_by(
 ) -> Verdict {
     let opinion = |record: &RunRecord| confirmed(record, check(record));
     let verdict = match &record.assume.initial {
-        None => initial::suggest_initial_state(record, opinion(record), opinion),
+        None if !has_special_values(&record.history) => {
+            initial::suggest_initial_state(record, opinion(record), opinion)
+        }
         Some(_) if initial::is_unheeded(checker) => initial::unsupported(checker),
-        Some(_) => opinion(&with_initial(record)),
+        _ => opinion(&with_initial(record)),
     };
     orders::noted(&record.history, verdict)
 }

@@ -35,7 +35,9 @@ const ABORTS: [&str; 2] = ["signal 6", "SIGABRT"];
 const ABORT_WITHIN: usize = 100;
 
 /// What programs write when they crash, at the beginning of a word: not `non-fatal error`.
-const PATTERNS: [&str; 24] = [
+const PATTERNS: [&str; 26] = [
+    "PANIC:  ",
+    "was terminated by signal 6",
     "panicked at",
     "panic:",
     "fatal error",
@@ -63,7 +65,7 @@ const PATTERNS: [&str; 24] = [
 ];
 
 /// PostgreSQL logs these with the severity `FATAL`, which ends one session and not the server.
-const SESSION_ERRORS: [&str; 22] = [
+const SESSION_ERRORS: [&str; 28] = [
     "the database system is ",
     "terminating connection ",
     "terminating walreceiver ",
@@ -74,6 +76,12 @@ const SESSION_ERRORS: [&str; 22] = [
     "could not connect to the primary server",
     "could not receive data from ",
     "could not send data to ",
+    "could not start WAL streaming",
+    "could not receive database system identifier",
+    "could not receive timeline history file",
+    "highest timeline ",
+    "number of requested standby connections exceeds",
+    "postmaster exited during a parallel transaction",
     "could not send end-of-streaming message",
     "canceling authentication due to timeout",
     "sorry, too many clients already",
@@ -254,10 +262,11 @@ fn names_broken_disk(lines: &[String], at: usize, faults: &[String]) -> bool {
 /// The pattern that marks this line as a crash, if there is one.
 fn pattern_in<'a>(line: &str, assume: &'a Assumptions) -> Option<&'a str> {
     let given = assume.crash_patterns.iter().map(String::as_str);
-    let is_session_error = || SESSION_ERRORS.iter().any(|text| line.contains(text));
+    let is_session_error =
+        || line.contains("FATAL: ") && SESSION_ERRORS.iter().any(|text| line.contains(text));
     let built_in = PATTERNS
         .into_iter()
-        .filter(|pattern| *pattern != "FATAL" || !(line.contains("FATAL") && is_session_error()));
+        .filter(|pattern| *pattern != "FATAL" || !is_session_error());
     let pattern = holds(line, given).or_else(|| holds(line, built_in))?;
     (!is_exempt(line, assume)).then_some(pattern)
 }

@@ -23,7 +23,7 @@ define_checker! {
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let reads = FinalReads::of(&record.history, ReadBackGoal::Visible);
-    let (Some(reads), Some(limit)) = (reads, record.recovery) else {
+    let Some(reads) = reads.filter(|_| record.recovery.is_some()) else {
         return without_final_reads(NAME, record);
     };
     let (mut lost, mut undecided, mut visible) = (Vec::new(), None, 0);
@@ -42,11 +42,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
                 lost.push(anomaly);
                 break;
             }
-            // The limit passed, but the machine stalled or the node stopped answering meanwhile.
-            let end = stale.last().map_or(0, |(call, _)| explain::ended(call));
-            if end.saturating_sub(anomaly.span.0) >= limit {
-                undecided.get_or_insert(anomaly);
-            }
+            // The machine stalled, or the node stopped answering before the limit.
+            undecided.get_or_insert(anomaly);
         }
         visible += usize::from(is_visible);
     }

@@ -88,7 +88,7 @@ fn missed(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
         floor.ok_operations,
     );
     ask(
-        "cross-observations:".into(),
+        "answers that showed another client's effect, or cross-observations:".into(),
         evidence.cross_observations,
         floor.cross_observations,
     );

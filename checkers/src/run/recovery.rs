@@ -175,6 +175,18 @@ fn not_serving(history: &History, bound: Nanos) -> Option<LateRecovery> {
         false => last.max().unwrap_or(end),
     };
     let since = asked.clone().map(|call| call.invoked.time).min()?;
+    // Such answers point to the client rather than to the system.
+    let malformed = asked.clone().find_map(|call| match &call.outcome {
+        Outcome::Fail(reason) | Outcome::Info(reason) if reason.code == "bad-answer" => {
+            let text: String = reason
+                .text
+                .chars()
+                .take(explain::ERROR_LENGTH_MAX)
+                .collect();
+            Some(format!("; answers were malformed: {text}"))
+        }
+        _ => None,
+    });
     let asked = asked.count();
     let took = first_answer(history, from);
     let waited = took.unwrap_or(end.saturating_sub(since));
@@ -195,9 +207,10 @@ fn not_serving(history: &History, bound: Nanos) -> Option<LateRecovery> {
         ),
         None => format!(
             "all faults were healed and all nodes ready at {ready}{idle}, but none of {} was \
-             acknowledged in the next {} (limit {within})",
+             acknowledged in the next {} (limit {within}){}",
             explain::count(asked, "operation"),
-            explain::seconds(waited)
+            explain::seconds(waited),
+            malformed.unwrap_or_default()
         ),
     };
     let anomaly = Anomaly {

@@ -275,9 +275,14 @@ pub(crate) struct BoundedAnomalies {
 
 impl BoundedAnomalies {
     pub(crate) fn push(&mut self, anomaly: Anomaly) {
-        let same = self.kept.iter().filter(|kept| kept.name == anomaly.name);
+        self.add_with(&anomaly.name.clone(), || Some(anomaly));
+    }
+
+    /// Counts an anomaly, and describes it only if it is kept.
+    pub(crate) fn add_with(&mut self, name: &str, describe: impl FnOnce() -> Option<Anomaly>) {
+        let same = self.kept.iter().filter(|kept| kept.name == name);
         if same.count() < KEPT_MAX {
-            self.kept.push(anomaly);
+            self.kept.extend(describe());
         } else {
             self.dropped += 1;
         }

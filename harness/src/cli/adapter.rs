@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use tribunal_results::OperationKind;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
 use tribunal_targets::adapter::exam::{AdapterCheck, AdapterCheckOutcome, AdapterTestOptions};
@@ -53,9 +54,22 @@ struct AdapterTestArgs {
     /// the key `k1`
     #[arg(long, value_name = "IP:PORT")]
     server: Option<SocketAddr>,
+    /// The operations that the adapter must support, as in `operations` of the suite [default: try all]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = operation)]
+    operations: Vec<OperationKind>,
     /// Program of the adapter, and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     program: Vec<String>,
+}
+
+fn operation(name: &str) -> Result<OperationKind, String> {
+    OperationKind::from_name(name.trim()).ok_or_else(|| {
+        let names = OperationKind::ALL.map(OperationKind::name);
+        format!(
+            "the operations are {}; `custom` includes send, poll, delete and echo",
+            names.join(", ")
+        )
+    })
 }
 
 pub(super) fn adapter(args: &AdapterArgs) -> CliResult {
@@ -69,7 +83,7 @@ pub(super) fn adapter(args: &AdapterArgs) -> CliResult {
         server: test.server,
     };
     let runtime = stop::runtime()?;
-    let Some(checks) = runtime.block_on(run_checks(&exam))? else {
+    let Some(checks) = runtime.block_on(run_checks(&exam, &test.operations))? else {
         return Ok(exit::INTERRUPTED);
     };
     let count = |is: fn(&AdapterCheckOutcome) -> bool| {
@@ -89,12 +103,15 @@ pub(super) fn adapter(args: &AdapterArgs) -> CliResult {
 }
 
 /// Runs the checks, and kills all processes of the adapter. `None` if a signal ended it.
-async fn run_checks(exam: &AdapterTestOptions) -> Result<Option<Vec<AdapterCheck>>, CliError> {
+async fn run_checks(
+    exam: &AdapterTestOptions,
+    declared: &[OperationKind],
+) -> Result<Option<Vec<AdapterCheck>>, CliError> {
     let mut signals = SignalStreams::new().context("cannot listen for signals")?;
     let ward = CleanupGuard::start().await.map_err(anyhow::Error::new)?;
     let mark = [ward.mark()];
     let held = tokio::select! {
-        held = exam.hold_marked(&mark, print_check) => Some(held),
+        held = exam.hold_declared(&mark, declared, print_check) => Some(held),
         _ = signals.next() => None,
     };
     if let Some(problem) = ward.end().await {

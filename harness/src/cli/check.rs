@@ -1,5 +1,6 @@
 //! `tribunal check`: checks recorded runs and histories; and the internal command that judges.
 
+mod file;
 mod limits;
 mod long;
 pub(super) mod options;
@@ -165,53 +166,10 @@ fn check_record(args: &CheckArgs, record: &Path) -> CliResult {
         true => outside::history_in(record).map_err(CliError::usage)?,
         false => Some(record.to_owned()),
     };
-    let Some(file) = within else {
-        return check_run(args, record);
-    };
-    let progress = CheckProgress::of("reading");
-    let format = args.format.as_deref().and_then(import::find);
-    let object = args
-        .object
-        .as_deref()
-        .and_then(import::ImportedObjectKind::find);
-    let is_local = args.models.iter().all(|model| model == "linearizable");
-    let (mut imported, long) =
-        match args.isolation.is_none() && !args.strongest && args.messages.is_none() && is_local {
-            true => outside::read_long(&file, format, object, &progress),
-            false => outside::read(&file, format, object, &progress).map(|whole| (whole, None)),
-        }
-        .map_err(CliError::usage)?;
-    imported.name_places();
-    for note in &imported.notes {
-        note!("{}: {note}", name_of(record));
+    match within {
+        Some(file) => file::check_file(args, record, file),
+        None => check_run(args, record),
     }
-    let ways = CheckMethod::of(args, imported.timed)?;
-    let doubt = imported.partial && !args.ignore_unknown;
-    let mut assume = ways.assume(imported.assume, args)?;
-    if imported.implied.is_some() && assume.initial.is_some() {
-        if assume.initial != imported.implied {
-            return Err(usage!(
-                "{}: in this format every key holds 0 at first; leave out --assume initial",
-                name_of(record)
-            ));
-        }
-        assume.initial = None;
-    }
-    let judged = RunRecord {
-        assume,
-        history: imported.history,
-        messages: messages(args, None)?,
-        ..RunRecord::default()
-    };
-    let done = match &long {
-        Some(long) => long::judge(args, record, long, &judged.assume, &progress),
-        None => judge_history(args, record, &ways, &judged, doubt, &progress),
-    };
-    if args.records.len() == 1 {
-        // The process ends next: freeing a million calls one by one would only take time.
-        std::mem::forget((judged, long));
-    }
-    done
 }
 
 fn class_of(validity: Validity) -> ResultClass {
@@ -441,7 +399,7 @@ pub(super) fn check_run(args: &CheckArgs, record: &Path) -> CliResult {
         frozen: None,
     };
     let mut verdict = judge::conclude(&plan, &judgement, &ending);
-    crate::run::name_tested(&info, &mut verdict);
+    crate::run::use_display_names(&info, &mut verdict);
     if !interrupted {
         info.class = verdict.class;
     }

@@ -1,6 +1,7 @@
 //! `tribunal maelstrom test`: turns the command line of Maelstrom into a suite with one run.
 
 mod plan;
+pub(super) mod store;
 
 use std::io::{BufRead as _, BufReader};
 use std::num::NonZeroU64;

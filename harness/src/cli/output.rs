@@ -131,6 +131,7 @@ pub(super) fn print_verdict(
     if let Some(anomaly) = verdict.headline() {
         let once = verdict.once();
         if let Some(common) = show::common(dir, &once.verdict) {
+            let common = record::without_key_suffix(info, &common);
             fact("in common", visible(&common));
         }
         for fact in anomaly.facts.iter().take(FACTS_SHOWN_MAX) {

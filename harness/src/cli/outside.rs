@@ -21,7 +21,7 @@ use crate::run::leftovers;
 use crate::suite::{self, Catalogue, Overrides, SuiteSource};
 
 /// The names of histories in the directories of other tools, the most detailed first.
-const NAMES: [&str; 7] = [
+const NAMES: [&str; 8] = [
     "history.edn",
     "history.edn.gz",
     "history.json",
@@ -29,6 +29,7 @@ const NAMES: [&str; 7] = [
     "history.jsonl",
     "history.txt",
     "history.bincode",
+    "jepsen.log",
 ];
 
 /// Levels of subdirectories that are searched for runs.

@@ -466,11 +466,11 @@ fn announce(plan: &Plan) {
         faults.join(", ")
     };
     say!(
-        "{faint}{}  seed {}: {}{bug}, {} nodes, workload {}, {faults}, {}{faint:#}",
+        "{faint}{}  seed {}: {}{bug}, {}, workload {}, {faults}, {}{faint:#}",
         plan.name,
         plan.seed,
         plan.target.target,
-        plan.nodes,
+        tribunal_results::report::text::counted(plan.nodes as u64, "node"),
         plan.workload.workload,
         plan.time,
     );

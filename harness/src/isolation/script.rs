@@ -362,7 +362,12 @@ impl<'a> Stage<'a> {
     async fn check_capacity(&self, grace: Duration) -> Result<(), String> {
         let outcome = match self.database.open().await {
             Ok(mut connection) => {
-                let probing = probe(&mut *connection, self.knows_probe);
+                let probing = async {
+                    // A pooler may send a lone select to a replica, and transactions elsewhere. Where
+                    // `begin` is unknown, the probe decides alone.
+                    let _begun = connection.run("begin").await;
+                    probe(&mut *connection, self.knows_probe).await
+                };
                 let answer = timeout(PROBE_WITHIN + grace, probing).await;
                 answer.unwrap_or_else(|_| Err(format!("no answer to `{PROBE}`")))
             }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::gates::{self, GateOutcome};
-use tribunal_results::reasons::TOO_LITTLE;
+use tribunal_results::reasons::{LOST_EVIDENCE, TOO_LITTLE};
 use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::LIVENESS;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
@@ -10,8 +10,8 @@ use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Ve
 use super::child::Judgement;
 use crate::suite::plan::Plan;
 
-/// The reasons for an unknown verdict that this machine is to blame for.
-const MACHINES: [&str; 2] = ["machine-stood-still", "disk-full"];
+/// The reasons for an unknown verdict that explain why other checkers had too little to judge.
+const ROOT_CAUSES: [&str; 3] = ["machine-stood-still", "disk-full", LOST_EVIDENCE];
 
 /// How the part of a run that touches processes ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,10 +187,10 @@ fn worst_unknown(verdicts: &[Verdict]) -> Option<(ResultClass, &Verdict)> {
         .iter()
         .filter(|verdict| verdict.validity == Validity::Unknown);
     let code = |verdict: &Verdict| verdict.unknown.as_ref().map(|reason| reason.code.clone());
-    // A cause decides before its consequences: a stalled machine, or a kind of operation that never
+    // A cause decides before its consequences: a stalled machine, unparsable answers, or a kind of operation that never
     // succeeded (`stats`), explains why other checkers had too little to judge.
-    let is_machines =
-        |verdict: &Verdict| code(verdict).is_some_and(|code| MACHINES.contains(&code.as_str()));
+    let is_root_cause =
+        |verdict: &Verdict| code(verdict).is_some_and(|code| ROOT_CAUSES.contains(&code.as_str()));
     let is_consequence = |verdict: &Verdict| {
         verdict.checker != "stats" || code(verdict).is_some_and(|code| code == "not-judged")
     };
@@ -198,7 +198,7 @@ fn worst_unknown(verdicts: &[Verdict]) -> Option<(ResultClass, &Verdict)> {
         .map(|verdict| (class(verdict), verdict))
         .min_by_key(|(class, verdict)| {
             let weight = ResultClass::BY_WEIGHT.iter().position(|c| c == class);
-            (!is_machines(verdict), weight, is_consequence(verdict))
+            (!is_root_cause(verdict), weight, is_consequence(verdict))
         })
 }
 

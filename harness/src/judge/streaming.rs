@@ -164,6 +164,9 @@ impl HistoryFollower {
             }
             if !followed.has_reported && followed.fold.contradicted() {
                 followed.has_reported = true;
+                if tribunal_checkers::has_special_values(history) {
+                    continue;
+                }
                 let record = RunRecord {
                     history: history.clone(),
                     assume: assume.clone(),

@@ -43,6 +43,8 @@ pub(super) struct ActiveRun<'a> {
     pub(super) dir: &'a RunDir,
     pub(super) context: &'a RunContext,
     pub(super) status: &'a StatusDisplay,
+    /// What is appended to all keys, after a hyphen.
+    pub(super) key_suffix: Option<&'a str>,
 }
 
 /// Lets the deterministic machine change a run while it goes on.

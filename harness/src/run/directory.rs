@@ -135,6 +135,9 @@ fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     if let Some(tested) = both.or_else(|| plan.ask(Target::installed)?.ok()?) {
         put(TESTED, tested);
     }
+    if let Some(suffix) = super::load::random_key_suffix(plan) {
+        put(record::KEY_SUFFIX, suffix);
+    }
     if let Ok(uname) = nix::sys::utsname::uname() {
         let part = |part: &std::ffi::OsStr| part.to_string_lossy().into_owned();
         let system = format!("{} {}", part(uname.sysname()), part(uname.release()));
@@ -161,11 +164,28 @@ pub(super) fn tested(info: &RunInfo) -> &str {
     info.machine.get(TESTED).unwrap_or(&info.target)
 }
 
-/// Names the tested product in the claim of a pass: the target `redis` also runs others.
-pub(crate) fn name_tested(info: &RunInfo, verdict: &mut RunVerdict) {
+/// Puts the names that users know into the sentences of a verdict: keys without their random suffix,
+/// and the tested product instead of its target. The target `redis` also runs others, and `command`
+/// runs whatever its suite is about.
+pub(crate) fn use_display_names(info: &RunInfo, verdict: &mut RunVerdict) {
+    let mut texts = vec![&mut verdict.claim];
+    for verdict in &mut verdict.verdicts {
+        texts.push(&mut verdict.summary);
+        for anomaly in &mut verdict.anomalies {
+            texts.push(&mut anomaly.sentence);
+            texts.extend(&mut anomaly.facts);
+        }
+    }
+    for text in texts {
+        *text = record::without_key_suffix(info, text).into_owned();
+    }
     let named = format!(" operations of {} ", info.target);
     if verdict.claim.starts_with(NOTHING_WRONG) {
-        let tested = format!(" operations of {} ", tested(info));
+        let name = match tested(info) {
+            "command" => &info.suite,
+            product => product,
+        };
+        let tested = format!(" operations of {name} ");
         verdict.claim = verdict.claim.replacen(&named, &tested, 1);
     }
 }

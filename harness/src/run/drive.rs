@@ -68,6 +68,8 @@ pub struct ClientDriver {
     /// The reasons of clients that failed to connect. Closed once all clients have tried.
     connecting: mpsc::Receiver<Reason>,
     recorder: Arc<Recorder>,
+    /// The index of the node of thread 0.
+    first_node: usize,
     /// Observes all completions, if the run reads back what it wrote.
     pub(super) tracker: Option<ReadBackTracker>,
 }
@@ -98,6 +100,7 @@ impl ClientDriver {
             open,
             connecting,
             recorder,
+            first_node: 0,
             tracker: None,
         };
         for thread in 0..count {
@@ -170,10 +173,11 @@ impl ClientDriver {
         }
     }
 
-    /// Binds thread `t` to node `t % nodes` from now on. Returns how many nodes then have a thread.
-    pub(super) fn pin_to_nodes(&mut self) -> usize {
-        self.moves_after = None;
-        self.nodes.len().min(self.workers.len())
+    /// Binds thread `t` to node `(first + t) % nodes` from now on. Returns how many nodes then have a
+    /// thread, and how many there are.
+    pub(super) fn pin_to_nodes(&mut self, first: usize) -> (usize, usize) {
+        (self.moves_after, self.first_node) = (None, first);
+        (self.nodes.len().min(self.workers.len()), self.nodes.len())
     }
 
     fn view(&self, time: u64) -> GeneratorContext<'_> {
@@ -187,7 +191,12 @@ impl ClientDriver {
     /// The index of the node for a thread's next operation.
     fn node_of(&self, thread: usize) -> usize {
         let nth = self.workers.get(thread).map_or(0, |worker| worker.invoked);
-        tribunal_workloads::node_of(thread, nth, self.moves_after, self.nodes.len())
+        tribunal_workloads::node_of(
+            self.first_node + thread,
+            nth,
+            self.moves_after,
+            self.nodes.len(),
+        )
     }
 
     async fn invoke(&mut self, proposal: Proposal, generator: &mut dyn Generator) {

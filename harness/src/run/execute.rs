@@ -17,7 +17,7 @@ use super::context::{ActiveRun, PhaseTimer, RunContext, RunHooks, RunOutcome};
 use super::critical_sections::CriticalSections;
 use super::directory::{self, DiskReserve};
 use super::drive::ClientDriver;
-use super::finale::finale;
+use super::finale::{completed, finale};
 use super::leftovers::LeftoverRegister;
 use super::load::{facts, generators_for, open_clients, preparation_for};
 use super::monitor::{self, FailFastMonitor, NodeMonitors};
@@ -57,7 +57,9 @@ pub async fn execute(
     let leftovers = LeftoverRegister::begin(&dir).context("cannot begin the list of leftovers")?;
     logging::to_file(&dir.log());
 
+    let key_suffix = info.machine.get(record::KEY_SUFFIX).cloned();
     let run = ActiveRun {
+        key_suffix: key_suffix.as_deref(),
         plan,
         dir: &dir,
         context,
@@ -136,7 +138,7 @@ async fn play(
     let sections = Arc::new(CriticalSections::new(*system.recorder.clock()));
     let field = system.fault_context(plan, &sections).await;
     let mut clients = open_clients(plan, &system, &field, sections)?;
-    let facts = facts(plan, &system.target)?;
+    let facts = facts(plan, &system.target, run.key_suffix)?;
     let mut generators = generators_for(plan, &facts)?;
     let connected = unless_stopped(&mut stop, clients.connected());
     phases.during("connect", connected).await.transpose()?;
@@ -145,6 +147,10 @@ async fn play(
         status.phase("preparing the load");
         let prepared = clients.run_for(plan.ready.0, &mut *preparation, &mut stop);
         phases.during("preparation", prepared).await;
+        // Failures of the load would only be its consequence. The checkers report the cause.
+        if matches!(completed(system.recorder), (0, 1..)) {
+            return Ok(());
+        }
     }
 
     status.phase("running");
@@ -310,7 +316,7 @@ fn report(
     verdict: &mut RunVerdict,
     phases: PhaseTimer,
 ) {
-    directory::name_tested(info, verdict);
+    directory::use_display_names(info, verdict);
     info.class = verdict.class;
     if verdict.class == ResultClass::Violation {
         crate::program::abort::set_abort_code(verdict.class.exit_code());

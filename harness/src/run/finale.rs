@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
-use tribunal_workloads::read_back::ReadBackTracker;
+use tribunal_workloads::read_back::{ReadBackGenerator, ReadBackTracker};
 
 use super::drive::ClientDriver;
 use super::load::generators_for;
@@ -22,6 +22,9 @@ const FINALE_PAUSE: Duration = Duration::from_millis(100);
 /// Reads are retried this much longer than the time for recovery. The checkers subtract stalls of this
 /// machine, and short ones are recorded together, up to half a second late.
 const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
+/// The pause between the two reads of all objects. Timers for expiry, eviction or compaction start
+/// anew when a node restarts, so the first read may come too early to see their effect.
+const IDLE_TIME: Duration = Duration::from_millis(1500);
 
 /// Invokes the final operations. A failure means something only after the time that the system may
 /// take to recover, so they are retried for that long.
@@ -33,7 +36,6 @@ pub(super) async fn finale(
     stop: &mut watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let since = system.stalls.now();
-    let (ok, all) = completed(system.recorder);
     let workload = plan.parts.workload(&plan.workload.workload);
     let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.options));
     let settle = Duration::from_millis(plan.assume().settle_ms);
@@ -42,6 +44,7 @@ pub(super) async fn finale(
         tracker.begin_final_phase();
     }
     loop {
+        let (ok, all) = completed(system.recorder);
         clients.run_for(within, &mut *generator, stop).await;
         let (now_ok, now_all) = completed(system.recorder);
         let is_done = now_ok > ok || now_all == all;
@@ -58,8 +61,7 @@ pub(super) async fn finale(
     Ok(())
 }
 
-/// Reads every written object. This takes as long as their number requires: each read has the plan's
-/// timeout, and the first object that exceeds the time for recovery ends the phase.
+/// Reads every written object, and once more after a pause without any request.
 async fn read_back(
     plan: &Plan,
     system: &RunningSystem<'_>,
@@ -68,22 +70,53 @@ async fn read_back(
     stop: &mut watch::Receiver<bool>,
 ) {
     let limit = plan.recovery.0 + RECOVERY_MARGIN;
-    let mut reads = tracker.into_reads(clients.pin_to_nodes(), nanos(limit));
-    loop {
-        clients.run_for(Duration::MAX, &mut reads, stop).await;
-        let Some(since) = reads.overdue_since() else {
+    let (threads, nodes) = clients.pin_to_nodes(0);
+    let mut reads = tracker.into_reads(threads, nanos(limit));
+    if !read_all(system, clients, (&mut reads, limit), stop).await || !reads.has_data() {
+        return;
+    }
+    // Reference nodes expire no data, and thousands of their runs need not wait for that.
+    let mut reference = tribunal_targets::reference::ALL.iter();
+    if !reference.any(|target| target.name() == plan.target.target) {
+        unless_stopped(stop, tokio::time::sleep(IDLE_TIME)).await;
+        reads = reads.again();
+        if !read_all(system, clients, (&mut reads, limit), stop).await {
             return;
+        }
+    }
+    // There may be fewer clients than nodes.
+    for first in (threads..nodes).step_by(threads.max(1)) {
+        clients.pin_to_nodes(first);
+        reads = reads.at_other_nodes();
+        if !read_all(system, clients, (&mut reads, limit), stop).await {
+            return;
+        }
+    }
+}
+
+/// Takes as long as the number of objects requires: each read has the plan's timeout. Returns false
+/// as soon as one object exceeds the time limit.
+async fn read_all(
+    system: &RunningSystem<'_>,
+    clients: &mut ClientDriver,
+    (reads, limit): (&mut ReadBackGenerator, Duration),
+    stop: &mut watch::Receiver<bool>,
+) -> bool {
+    loop {
+        clients.run_for(Duration::MAX, reads, stop).await;
+        let Some(since) = reads.overdue_since() else {
+            return true;
         };
         let stalled = system.stalls.left(since, limit);
         if stalled.is_zero() || *stop.borrow() {
-            return;
+            return false;
         }
         reads.extend_limit(nanos(stalled));
     }
 }
 
 /// How many operations have succeeded, and how many have ended.
-fn completed(recorder: &Recorder) -> (u64, u64) {
+pub(super) fn completed(recorder: &Recorder) -> (u64, u64) {
     let OperationTotals { ok, fail, info } = recorder.totals();
     let [ok, fail, info] = [ok, fail, info].map(|total| total.load(Ordering::Relaxed));
     (ok, ok + fail + info)

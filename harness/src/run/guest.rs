@@ -104,6 +104,7 @@ async fn record_plan(
         dir,
         context,
         status: &status,
+        key_suffix: None,
     };
     let ending = record_run(run, &mut phases, hooks).await;
     let phases = phases.into_phases();

@@ -76,8 +76,13 @@ pub(super) fn open_clients(
 ///
 /// # Errors
 /// Clients are to run the project's own tests, and cannot find them.
-pub(super) fn facts(plan: &Plan, target: &System) -> anyhow::Result<SystemFacts> {
-    let mut facts = facts_on_paper(plan, object_names(plan));
+pub(super) fn facts(
+    plan: &Plan,
+    target: &System,
+    key_suffix: Option<&str>,
+) -> anyhow::Result<SystemFacts> {
+    let names = key_suffix.map(ObjectNames::ending_in).unwrap_or_default();
+    let mut facts = facts_on_paper(plan, names);
     facts.test_commands = target.test_commands()?;
     Ok(facts)
 }
@@ -87,20 +92,20 @@ fn facts_on_paper(plan: &Plan, names: ObjectNames) -> SystemFacts {
     SystemFacts::new(knows_holders.unwrap_or(true), names)
 }
 
-/// Gives names a random ending if the system may still have the objects of earlier runs. The
+/// A random suffix for keys, if the system may still have the objects of earlier runs. The
 /// deterministic machine is always new, and a plan that names keys means exactly these.
-fn object_names(plan: &Plan) -> ObjectNames {
+pub(super) fn random_key_suffix(plan: &Plan) -> Option<String> {
     let starts_empty = plan.ask(|target, options| target.starts_empty(options));
     let names_keys = matches!(plan.judge.initial, Some(InitialState::Each(_)));
     if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
-        return ObjectNames::default();
+        return None;
     }
     let random = RandomState::new().hash_one(plan.seed);
     let letter = |nth: u32| {
         let at = (random >> (5 * nth)) as usize % ENDING_LETTERS.len();
         char::from(ENDING_LETTERS[at])
     };
-    ObjectNames::ending_in((0..ENDING_LENGTH).map(letter).collect::<String>())
+    Some((0..ENDING_LENGTH).map(letter).collect())
 }
 
 /// Returns the generators of a plan, for a system that is empty.

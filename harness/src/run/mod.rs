@@ -58,7 +58,7 @@ mod standstill;
 pub mod status;
 
 pub use self::context::{ControllerRuntimes, RunContext, RunOutcome};
-pub(crate) use self::directory::name_tested;
+pub(crate) use self::directory::use_display_names;
 pub use self::directory::version;
 pub use self::execute::execute;
 pub use self::load::program;

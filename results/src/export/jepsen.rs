@@ -157,6 +157,7 @@ fn prove(history: &History, dialect: JepsenDialect) -> Result<(), ExportError> {
     for call in history.calls() {
         let refuse = |reason: String| ExportError::of(call, format, reason);
         let (again, sign) = read_again(dialect, call, &objects).map_err(refuse)?;
+        objects.note_written(&again.operation);
         if let Some((key, sign)) = reader::sign_of(&again.operation) {
             objects.see(key, sign).map_err(refuse)?;
         }

@@ -2,7 +2,9 @@
 
 use std::io::{self, Write};
 
-use crate::import::edn::{EdnForm, EdnValue};
+use serde_json::Value as Json;
+
+use crate::import::edn::{EdnForm, EdnValue, OrderedFloat};
 use crate::import::{ImportedObjectKind, is_word};
 use crate::{Answer, MicroOp, Operation, ReadObservation, Reason, Scalar, TableRow};
 
@@ -25,10 +27,32 @@ impl KeywordStyle {
     fn scalar(self, scalar: &Scalar) -> EdnValue {
         match scalar {
             Scalar::Int(n) => EdnValue::Int(*n),
-            Scalar::Text(text) => match text.strip_prefix(':') {
-                Some(name) if self == Self::Edn => self.word(name),
-                _ => EdnValue::Text(text.to_string()),
+            Scalar::Text(_) => self.document(&scalar.to_json()),
+        }
+    }
+
+    fn document(self, value: &Json) -> EdnValue {
+        let form = |value| EdnForm::nowhere(self.document(value));
+        let text = |text: &str| match text.strip_prefix(':') {
+            Some(name) if self == Self::Edn => self.word(name),
+            _ => EdnValue::Text(text.to_owned()),
+        };
+        match value {
+            Json::Null => EdnValue::Nil,
+            Json::Bool(flag) => EdnValue::Bool(*flag),
+            Json::Number(n) => match (n.as_i64(), n.as_f64()) {
+                (Some(n), _) => EdnValue::Int(n),
+                (_, Some(float)) if n.is_f64() => EdnValue::Float(OrderedFloat(float)),
+                _ => EdnValue::Exact(n.to_string()),
             },
+            Json::String(string) => text(string),
+            Json::Array(elements) => EdnValue::Vector(elements.iter().map(form).collect()),
+            Json::Object(fields) => EdnValue::Map(
+                fields
+                    .iter()
+                    .map(|(name, it)| (text(name), form(it)))
+                    .collect(),
+            ),
         }
     }
 
@@ -60,6 +84,8 @@ impl KeywordStyle {
             (EdnValue::Nil, _) => out.write_all(nil.as_bytes()),
             (EdnValue::Bool(yes), _) => write!(out, "{yes}"),
             (EdnValue::Int(n), _) => write!(out, "{n}"),
+            (EdnValue::Float(OrderedFloat(n)), _) => write!(out, "{n:?}"),
+            (EdnValue::Exact(n), _) => write!(out, "{n}"),
             (EdnValue::Keyword(name), Self::Edn) => write!(out, ":{name}"),
             (EdnValue::Text(text), Self::Edn) => write_edn_text(out, text),
             (EdnValue::Text(text), Self::Json) => Ok(serde_json::to_writer(out, text)?),

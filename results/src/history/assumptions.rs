@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Scalar;
 
@@ -84,9 +85,23 @@ pub enum InitialState {
 #[serde(untagged)]
 pub enum InitialContent {
     /// The value of a register, or the number that a counter shows.
+    #[serde(deserialize_with = "plain_value")]
     Value(Scalar),
     /// The elements of a list, set, queue or stack, the oldest first.
     Elements(Vec<Scalar>),
+}
+
+/// Refuses lists and objects, which stand for elements and for keys here.
+fn plain_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::Error> {
+    let value = Scalar::deserialize(deserializer)?;
+    if value.is_null()
+        || value
+            .document()
+            .is_some_and(|it| it.starts_with(['[', '{']))
+    {
+        return Err(D::Error::custom("expected a number or a text"));
+    }
+    Ok(value)
 }
 
 impl InitialState {

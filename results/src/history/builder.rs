@@ -47,6 +47,16 @@ impl HistoryBuilder {
         }
     }
 
+    /// Replaces the outstanding operation of a client, if only its completion tells the arguments.
+    pub(crate) fn amend_outstanding(&mut self, process: u64, operation: Operation) {
+        if let ClientState::Waits(at) = self.clients.of(process)
+            && let Some(at) = at.checked_sub(self.earlier.len())
+            && let Some(call) = self.history.calls.get_mut(at)
+        {
+            call.operation = operation;
+        }
+    }
+
     /// Puts the calls so far into a compact form, if they are as many as make a `long` history, and all on
     /// registers. Then [`finish_long`](Self::finish_long) returns the history.
     pub(crate) fn compact(&mut self, long: usize) {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 
 use crate::history::fault::{FaultEvent, FaultPhase, LeaderEvent, MachineStall, NodeEvent};
-use crate::operation::{Answer, Operation, OperationKind, Outcome, Reason};
+use crate::operation::{Answer, EventValue, Operation, OperationKind, Outcome, Reason};
 use crate::{Nanos, NodeId, Scalar};
 
 // Names of earlier releases.
@@ -95,6 +95,12 @@ pub struct EventLine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<ErrorForm>")]
     pub error: Option<Reason>,
+}
+
+impl EventLine {
+    pub(super) const FIELDS: [&str; 9] = [
+        "index", "time", "process", "node", "type", "f", "key", "value", "error",
+    ];
 }
 
 /// Deserializes an optional field, for `deserialize_with`. It is `Some` even if it is null.
@@ -307,8 +313,8 @@ fn nemesis_body(
 }
 
 fn client_body(mut line: EventLine, invoked: Option<&Operation>) -> Result<EventBody, String> {
-    if line.kind != EventType::Ok {
-        // Null has a meaning only in an answer: the object is absent or empty.
+    if line.kind != EventType::Ok && line.f != OperationKind::Write.name() {
+        // Null has a meaning only in an answer or a write: the object is absent or empty.
         line.value = line.value.filter(|value| !value.is_null());
     }
     let kind = OperationKind::from_name(&line.f)
@@ -339,7 +345,7 @@ fn client_body(mut line: EventLine, invoked: Option<&Operation>) -> Result<Event
     let repeats = is_none || line.value == operation.value();
     let other = || "the completion repeats another value than was invoked".to_owned();
     let outcome = match line.kind {
-        EventType::Ok => match operation.parse_answer(line.value)? {
+        EventType::Ok => match operation.answer(line.value.as_ref().map(EventValue::Tree))? {
             Answer::Done if !repeats => return Err(other()),
             answer => Outcome::Ok(answer),
         },

@@ -14,9 +14,11 @@ pub mod skim {
 use std::io::{BufRead, Read};
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
 
 use crate::Assumptions;
 use crate::history::event::{EventLine, HistoryEvent, process_of};
+use crate::history::ignored::IgnoredFields;
 use crate::history::long::LongHistory;
 use crate::history::{History, HistoryBuilder};
 use plain::FastLineReader;
@@ -31,6 +33,9 @@ pub const FORMAT: &str = "tribunal-history";
 pub const VERSION: u32 = 2;
 /// The longest line that is accepted, in bytes.
 pub const LINE_BYTES_MAX: usize = 16 << 20;
+
+/// A history with more calls than this is kept in compact form, if it can be.
+pub(crate) const LONG: usize = 1 << 20;
 
 /// The first line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -141,9 +146,7 @@ pub struct Journal {
 /// # Errors
 /// The first line that does not fit the format. An incomplete last line is ignored instead.
 pub fn read(input: impl BufRead) -> Result<Journal, ReadError> {
-    let mut reader = JournalReader::default();
-    reader.take_all(input, |_| {})?;
-    reader.finish()
+    read_longer(input, usize::MAX).map(|read| read.journal)
 }
 
 /// Reads a history file. If it has more than a million calls, all on registers, they are returned in
@@ -152,23 +155,21 @@ pub fn read(input: impl BufRead) -> Result<Journal, ReadError> {
 /// # Errors
 /// As [`read`].
 pub fn read_long(input: impl BufRead) -> Result<(Journal, Option<LongHistory>), ReadError> {
-    read_longer(input, 1 << 20)
+    read_longer(input, LONG).map(|read| (read.journal, read.long))
+}
+
+/// What [`read_longer`] returns.
+pub(crate) struct ReadJournal {
+    pub(crate) journal: Journal,
+    pub(crate) long: Option<LongHistory>,
+    pub(crate) ignored_fields: IgnoredFields,
 }
 
 /// The same for a history with more than `long` calls.
-pub(super) fn read_longer(
-    input: impl BufRead,
-    long: usize,
-) -> Result<(Journal, Option<LongHistory>), ReadError> {
+pub(crate) fn read_longer(input: impl BufRead, long: usize) -> Result<ReadJournal, ReadError> {
     let mut reader = JournalReader::default();
     reader.take_all(input, |builder| builder.compact(long))?;
-    let mut long = None;
-    let journal = reader.finish_by(|builder| {
-        let (history, compact) = builder.finish_long();
-        long = compact;
-        history
-    })?;
-    Ok((journal, long))
+    reader.finish_long()
 }
 
 /// Reads a history file piece by piece, while it may still be written.
@@ -181,6 +182,7 @@ pub struct JournalReader {
     begun: Vec<u8>,
     /// The number of complete lines so far.
     lines: u64,
+    ignored_fields: IgnoredFields,
 }
 
 impl JournalReader {
@@ -273,13 +275,10 @@ impl JournalReader {
     /// # Errors
     /// If there is no header, or a complete last line does not fit the format.
     pub fn finish(self) -> Result<Journal, ReadError> {
-        self.finish_by(HistoryBuilder::finish)
+        self.finish_long().map(|read| read.journal)
     }
 
-    fn finish_by(
-        mut self,
-        finish: impl FnOnce(HistoryBuilder) -> History,
-    ) -> Result<Journal, ReadError> {
+    fn finish_long(mut self) -> Result<ReadJournal, ReadError> {
         let begun = std::mem::take(&mut self.begun);
         self.lines += 1;
         let truncated = !begun.is_empty() && !is_whole(&begun);
@@ -293,10 +292,16 @@ impl JournalReader {
         let Some(header) = self.header.take() else {
             return Err(self.wrong("no header".into()));
         };
-        Ok(Journal {
+        let (history, long) = self.builder.finish_long();
+        let journal = Journal {
             header,
-            history: finish(self.builder),
+            history,
             truncated,
+        };
+        Ok(ReadJournal {
+            journal,
+            long,
+            ignored_fields: self.ignored_fields,
         })
     }
 
@@ -309,10 +314,33 @@ impl JournalReader {
         if line.iter().all(u8::is_ascii_whitespace) {
             return Ok(());
         }
-        let line: EventLine = parse(line)?;
+        let line: EventLine =
+            parse(line).or_else(|reason| self.without_other_fields(line).unwrap_or(Err(reason)))?;
         let process = process_of(&line.process)?;
         let event = HistoryEvent::from_line(line, self.builder.outstanding(process))?;
         self.builder.push(event).map_err(|e| e.reason)
+    }
+
+    /// Parses a line without the fields that the format does not have; `None` if there are none.
+    fn without_other_fields(&mut self, line: &[u8]) -> Option<Result<EventLine, String>> {
+        let fields: Map<String, Json> = serde_json::from_slice(line).ok()?;
+        let is_known = |(name, _): &(String, Json)| EventLine::FIELDS.contains(&name.as_str());
+        let (known, other): (Map<String, Json>, Map<String, Json>) =
+            fields.into_iter().partition(is_known);
+        for name in other.keys() {
+            // Without a misspelled `value`, a read would seem to have found nothing.
+            let is_meant =
+                |field: &&&str| !known.contains_key(**field) && is_misspelling(name, field);
+            if let Some(field) = EventLine::FIELDS.iter().find(is_meant) {
+                return Some(Err(format!(
+                    "unknown field `{name}`; did you mean `{field}`?"
+                )));
+            }
+            self.ignored_fields
+                .add(name, format_args!("line {}", self.lines));
+        }
+        (!other.is_empty())
+            .then(|| EventLine::deserialize(Json::Object(known)).map_err(|e| e.to_string()))
     }
 
     const fn wrong(&self, reason: String) -> ReadError {
@@ -383,6 +411,10 @@ fn text(lines: &[u8]) -> &str {
         let whole = memchr::memrchr(b'\n', valid).map_or(0, |last| last + 1);
         str::from_utf8(&valid[..whole]).unwrap_or_default()
     })
+}
+
+fn is_misspelling(name: &str, field: &str) -> bool {
+    field.len() > 2 && strsim::damerau_levenshtein(&name.to_lowercase(), field) <= 1
 }
 
 fn bounded(length: usize) -> Result<usize, String> {

@@ -381,7 +381,7 @@ mod tests {
                 r#"{{"index":{index},"time":{index},"process":0,"type":"invoke",{last}}}"#
             );
             let same = journal::read(text.as_bytes()).unwrap().history;
-            let (journal, long) =
+            let journal::ReadJournal { journal, long, .. } =
                 journal::read_longer(BufReader::with_capacity(5_000, text.as_bytes()), 1_000)
                     .unwrap();
             let is_long = long.is_some();

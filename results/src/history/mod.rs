@@ -9,6 +9,7 @@ pub mod assumptions;
 mod builder;
 pub mod event;
 pub mod fault;
+pub(crate) mod ignored;
 pub mod journal;
 pub mod long;
 pub mod message;
@@ -242,6 +243,14 @@ impl History {
     pub fn only(&self, keep: impl Fn(&Call) -> bool) -> Self {
         let calls = self.calls.iter().filter(|call| keep(call));
         self.with_calls(calls.cloned().collect())
+    }
+
+    /// A copy in which `change` was applied to each call. It must keep their indexes.
+    #[must_use]
+    pub fn map_calls(&self, change: impl FnMut(&mut Call)) -> Self {
+        let mut copy = self.clone();
+        copy.calls.iter_mut().for_each(change);
+        copy
     }
 
     /// Replaces the calls, and keeps the events of the nemesis.

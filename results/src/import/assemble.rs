@@ -12,35 +12,39 @@
 //! after its client's previous one ended, so [`add_invocations`] puts the invocation there. This
 //! implies no real-time order.
 
-use std::collections::BTreeMap;
-
 use rustc_hash::FxHashMap;
 
 use super::edn::EdnValue;
-use super::entry::{ClientId, ClientNumbers, ImportedEvent};
+use super::entry::{ClientId, ClientNumbers, FINAL, ImportedEvent};
+use super::kafka::{self, LogConsumers};
 use super::objects::{ImportedObjectKind, ObjectKinds};
+use super::skipped::SkippedInput;
 use super::value::{is_micros, pair, tuple, with_key};
-use super::{EventPositions, FileLocation, ImportError, ImportedHistory, value, words};
+use super::{EventPositions, EventualMarks, ImportError, ImportedHistory, value, words};
 use crate::history::event::EventType;
 use crate::history::{EventStamp, HistoryBuilder};
-use crate::{Answer, Assumptions, Call, MicroOp, Operation, Outcome, Reason, Scalar};
+use crate::{
+    Answer, Assumptions, Call, MicroOp, Operation, OperationKind, Outcome, Reason, Scalar,
+};
 
 /// The highest index that is accepted: checkers keep indexes in 32 bits.
 const INDEX_MAX: i64 = 1 << 30;
 /// The highest number of concurrent operations without a process.
 const UNNAMED_MAX: u32 = 1_000;
 
-const UNKNOWN_LISTED_MAX: usize = 5;
-/// The number of names that are counted separately, which limits the memory.
-const NAMES_MAX: usize = 1_000;
-const FIELDS_LISTED_MAX: usize = 20;
+const AMBIGUOUS_PAIRS: &str = "writes look like [key value], but this read was invoked without a \
+    key; if the pairs are values, give every event a :key, and otherwise invoke reads with [key nil]";
 
 #[derive(Debug)]
 pub(super) struct HistoryAssembler {
     builder: HistoryBuilder,
     objects: ObjectKinds,
     clients: ClientNumbers,
+    consumers: LogConsumers,
     left_out: SkippedInput,
+    marks: EventualMarks,
+    /// Whether a register was written with an untagged pair, which was taken for `[key value]`.
+    has_pair_writes: bool,
     places: EventPositions,
     /// Completions before the first invocation. If none comes, the file has completions only.
     completions: Vec<ImportedEvent>,
@@ -67,7 +71,10 @@ impl HistoryAssembler {
             builder: HistoryBuilder::default(),
             objects: ObjectKinds::new(object),
             clients: ClientNumbers::default(),
+            consumers: LogConsumers::default(),
             left_out: SkippedInput::default(),
+            marks: EventualMarks::default(),
+            has_pair_writes: false,
             places: EventPositions::default(),
             completions: Vec::new(),
             has_begun: false,
@@ -118,6 +125,11 @@ impl HistoryAssembler {
         };
         self.clients.see(client)?;
         self.left_out.fields(entry);
+        self.marks.has_broadcasts |= entry.f == "broadcast";
+        if entry.has_flag(FINAL) && self.marks.final_reads_from.is_none() {
+            let time = entry.time.and_then(|time| u64::try_from(time).ok());
+            self.marks.final_reads_from = Some(time.unwrap_or(0));
+        }
         let invokes = entry.kind == EventType::Invoke;
         if !invokes && !self.has_begun {
             self.keep_completion(entry);
@@ -140,7 +152,7 @@ impl HistoryAssembler {
             let entry = entry.clone();
             self.completions.push(ImportedEvent { index, ..entry });
         } else {
-            self.left_out.unknown(&entry.f);
+            self.left_out.unknown(&entry.f, 1);
         }
         self.entries += 1;
     }
@@ -150,6 +162,7 @@ impl HistoryAssembler {
         self.entries += 1;
         let action = match (&entry.client, entry.kind) {
             (None, _) => None,
+            (Some(client), _) if self.consumers.reassign(client, entry) => None,
             (Some(client), EventType::Invoke) => self.invocation(client, entry, steps)?,
             (Some(client), _) => self.completion(client, entry, steps)?,
         };
@@ -182,15 +195,23 @@ impl HistoryAssembler {
     ) -> Result<Option<(u64, ClientAction)>, String> {
         let asked = match steps {
             Some(steps) => Some(words::asked(steps)),
+            None if kafka::is_log_operation(&entry.f, &entry.value) => {
+                kafka::operation(&entry.value)?
+            }
             None => words::operation(&entry.f, &entry.value)?,
         };
         let Some(operation) = asked else {
-            self.left_out.unknown(&entry.f);
+            self.left_out.unknown(&entry.f, 1);
             return Ok(None);
         };
         if let Some((key, sign)) = words::sign_of(&operation) {
             self.objects.see(key, sign)?;
         }
+        self.objects.note_written(&operation);
+        self.has_pair_writes |= entry.f == "write"
+            && operation.kind() == OperationKind::Write
+            && pair(&entry.value).is_some()
+            && tuple(&entry.value).is_none();
         if let Operation::Write { key, value } = &operation
             && entry.f == "put"
             && *value == "".into()
@@ -222,6 +243,11 @@ impl HistoryAssembler {
             Some((process, &call.operation))
         });
         let Some((process, operation)) = asked else {
+            // A transaction on logs was skipped, and may have polled.
+            if kafka::is_log_operation(f, said) && f == "txn" {
+                self.consumers.forget(client);
+                return Ok(None);
+            }
             let steps = f.is_empty() && is_micros(said);
             return match words::is_known(f) || steps {
                 true => Err(format!("{client} completes what it did not invoke")),
@@ -234,6 +260,9 @@ impl HistoryAssembler {
                 false => Ok(None),
             };
         }
+        if entry.kind != EventType::Ok && kafka::is_poll(operation) {
+            self.consumers.forget(client);
+        }
         let reason = |otherwise| value::reason(&entry.error, said, otherwise);
         let outcome = match entry.kind {
             EventType::Fail => Outcome::Fail(reason("failed")),
@@ -241,7 +270,19 @@ impl HistoryAssembler {
                 self.clients.retire(client);
                 Outcome::Info(reason("unknown"))
             }
+            EventType::Ok | EventType::Invoke if kafka::is_on_log(operation) => {
+                let (operation, outcome) = self.consumers.complete(client, operation, said)?;
+                self.builder.amend_outstanding(process, operation);
+                if matches!(outcome, Outcome::Info(_)) {
+                    self.clients.retire(client);
+                }
+                outcome
+            }
             EventType::Ok | EventType::Invoke => {
+                if self.has_pair_writes && words::is_unkeyed_read(operation) && pair(said).is_some()
+                {
+                    return Err(AMBIGUOUS_PAIRS.into());
+                }
                 let (answer, sign) = match steps {
                     Some(steps) => (words::answered(steps, operation)?, None),
                     None => words::answer(f, operation, said, &self.objects)?,
@@ -325,6 +366,9 @@ impl HistoryAssembler {
             self.push(entry, None)
                 .map_err(|reason| ImportError::wrong(entry.at, reason))
         })?;
+        for (f, count) in self.consumers.unrelated() {
+            self.left_out.unknown(f, *count);
+        }
         let mut notes = self.clients.notes();
         if self.stood_still > 0 {
             notes.push(format!(
@@ -351,6 +395,7 @@ impl HistoryAssembler {
             notes,
             timed: true,
             partial: self.left_out.is_partial(),
+            marks: self.marks,
             places: match self.timed {
                 true => EventPositions::default(),
                 false => self.places,
@@ -420,92 +465,6 @@ fn are_keyed(events: &[ImportedEvent]) -> bool {
     };
     let mut puts = events.iter().filter(puts).peekable();
     puts.peek().is_some() && puts.all(|event| pair(&event.value).is_some())
-}
-
-/// What of the file is ignored, counted for the notes.
-#[derive(Debug, Default)]
-struct SkippedInput {
-    unknown: BTreeMap<String, u64>,
-    fields: BTreeMap<String, (u64, FileLocation)>,
-    /// Events of the nemesis and of other processes that are no clients.
-    non_clients: u64,
-}
-
-impl SkippedInput {
-    fn unknown(&mut self, f: &str) {
-        *counted(&mut self.unknown, f, || 0) += 1;
-    }
-
-    fn fields(&mut self, entry: &ImportedEvent) {
-        for name in &entry.others {
-            counted(&mut self.fields, name, || (0, entry.at)).0 += 1;
-        }
-    }
-
-    /// Whether operations of clients were ignored.
-    fn is_partial(&self) -> bool {
-        !self.unknown.is_empty()
-    }
-
-    fn notes(&self) -> Vec<String> {
-        let mut notes: Vec<String> = self.unknown_note().into_iter().collect();
-        for (name, (count, first)) in self.fields.iter().take(FIELDS_LISTED_MAX) {
-            let events = if *count == 1 { "event" } else { "events" };
-            notes.push(format!(
-                "left out: field {name} ({count} {events}, first at {first})"
-            ));
-        }
-        let more = self.fields.len().saturating_sub(FIELDS_LISTED_MAX);
-        if more > 0 {
-            notes.push(format!("left out: {more} other fields"));
-        }
-        if self.non_clients > 0 {
-            notes.push(format!(
-                "left out events of the nemesis and other non-clients: {}",
-                self.non_clients
-            ));
-        }
-        notes
-    }
-
-    fn unknown_note(&self) -> Option<String> {
-        let count: u64 = self.unknown.values().sum();
-        let listed = self.unknown.iter().take(UNKNOWN_LISTED_MAX);
-        let name = |f: &str| {
-            if f.is_empty() {
-                "no :f".to_owned()
-            } else {
-                f.to_owned()
-            }
-        };
-        let listed: Vec<String> = listed
-            .map(|(f, count)| format!("{count} × {}", name(f)))
-            .collect();
-        let more = self.unknown.len().saturating_sub(listed.len());
-        let more = if more > 0 {
-            format!(" and {more} other kinds")
-        } else {
-            String::new()
-        };
-        (count > 0).then(|| {
-            format!(
-                "left out as operations that are not known: {count} ({}{more}); if they change \
-                 what others read, the verdict does not hold",
-                listed.join(", ")
-            )
-        })
-    }
-}
-
-/// The entry of a name, or of `other` if there are too many names.
-fn counted<'m, T>(
-    counts: &'m mut BTreeMap<String, T>,
-    name: &str,
-    first: impl FnOnce() -> T,
-) -> &'m mut T {
-    let known = counts.len() < NAMES_MAX || counts.contains_key(name);
-    let name = if known { name } else { "other" };
-    counts.entry(name.to_owned()).or_insert_with(first)
 }
 
 #[cfg(test)]

@@ -183,6 +183,24 @@ impl<'a> EdnReader<'a> {
 
     /// The next form, or the next element of a vector or list at the top level.
     pub fn element(&mut self) -> Option<Result<EdnForm, EdnError>> {
+        self.element_or_vector(|_| false)
+    }
+
+    /// Like [`element`](Self::element), but a vector that begins with a process is returned whole.
+    pub(super) fn event(&mut self) -> Option<Result<EdnForm, EdnError>> {
+        self.element_or_vector(|first| matches!(first, '0'..='9' | ':'))
+    }
+
+    /// The number of characters that were read of the current line.
+    pub(super) const fn characters_read(&self) -> usize {
+        self.input.place().column as usize - 1
+    }
+
+    /// `is_whole` gets the first character of a vector's first element.
+    fn element_or_vector(
+        &mut self,
+        is_whole: fn(char) -> bool,
+    ) -> Option<Result<EdnForm, EdnError>> {
         while !self.input.has_ended() {
             self.skip_blanks();
             let close = match self.input.peek() {
@@ -197,7 +215,15 @@ impl<'a> EdnReader<'a> {
                     return self.input.report(form);
                 }
             };
+            let place = self.input.place();
             self.input.bump();
+            self.skip_blanks();
+            if self.input.peek().is_some_and(is_whole) {
+                let value = self.rest_of_sequence(close).map(EdnValue::Vector);
+                return self
+                    .input
+                    .report(value.map(|value| Some(EdnForm { value, place })));
+            }
             self.within = Some(close);
         }
         None
@@ -297,6 +323,10 @@ impl<'a> EdnReader<'a> {
     /// Reads a collection, whose opening bracket is next.
     fn sequence(&mut self, close: char) -> Result<Vec<EdnForm>, EdnError> {
         self.input.bump();
+        self.rest_of_sequence(close)
+    }
+
+    fn rest_of_sequence(&mut self, close: char) -> Result<Vec<EdnForm>, EdnError> {
         self.input.enter(DEPTH_MAX)?;
         let begun = self.forms.len();
         loop {

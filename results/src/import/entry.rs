@@ -6,6 +6,7 @@
 //! are unused. Until then, new numbers count from [`NEW_CLIENTS`].
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -20,6 +21,12 @@ pub(crate) const NEW_CLIENTS: u64 = 1 << 62;
 const NAMES_LISTED_MAX: usize = 5;
 /// Fields that may name the object of an event.
 pub(super) const KEY_NAMES: [&str; 4] = ["key", "k", "object", "register"];
+/// Marks a read that was invoked after the system had time to converge.
+pub(super) const FINAL: &str = "final?";
+/// Marks an assignment of logs after which a consumer polls from their beginning.
+pub(super) const SEEK_TO_BEGINNING: &str = "seek-to-beginning?";
+/// The fields that are understood if they are true.
+pub(super) const FLAGS: [&str; 2] = [FINAL, SEEK_TO_BEGINNING];
 
 #[derive(Clone, Debug)]
 pub(super) struct ImportedEvent {
@@ -36,7 +43,7 @@ pub(super) struct ImportedEvent {
     /// The position in the history, as the file gives it.
     pub(super) index: Option<i64>,
     pub(super) error: EdnValue,
-    /// The names of ignored fields that are not nil.
+    /// The names of the other fields that are not nil, including the [`FLAGS`] that are set.
     pub(super) others: Vec<String>,
 }
 
@@ -49,14 +56,18 @@ pub(super) enum ClientId {
 }
 
 impl ImportedEvent {
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.others.iter().any(|name| name == flag)
+    }
+
     /// Reads a map with `:type`, `:process`, `:f`, and optionally `:value`, `:time`, `:index` and
-    /// `:error`. Other tools than Jepsen also write `:key`.
+    /// `:error`. Other tools than Jepsen also write `:key`, and Knossos also reads
+    /// `[process type f value]`.
     pub(super) fn of_map(form: EdnForm) -> Result<Self, ImportError> {
         let at = FileLocation::Place(form.place);
         let wrong = |reason: &str| ImportError::wrong(at, reason);
-        let EdnValue::Map(map) = untagged(form.value) else {
-            return Err(wrong("an event must be a map"));
-        };
+        let map = fields_of(form.value)
+            .ok_or_else(|| wrong("an event must be a map, or [process type f value]"))?;
         let (mut kind, mut process, mut f) = (EdnValue::Nil, EdnValue::Nil, EdnValue::Nil);
         let (mut time, mut index) = (EdnValue::Nil, EdnValue::Nil);
         let (mut value, mut error, mut key) = (EdnValue::Nil, EdnValue::Nil, None);
@@ -71,6 +82,9 @@ impl ImportedEvent {
                 Some("index") => &mut index,
                 Some("error") => &mut error,
                 _ if form.value == EdnValue::Nil => continue,
+                Some(name) if FLAGS.contains(&name) && form.value == EdnValue::Bool(false) => {
+                    continue;
+                }
                 Some(name) if KEY_NAMES.contains(&name) && key.is_none() => {
                     key = Some(form);
                     continue;
@@ -109,6 +123,24 @@ impl ImportedEvent {
             error,
             others,
         })
+    }
+}
+
+/// Whether these are the elements of an event that is written as a vector.
+pub(super) fn is_vector_event(elements: &[EdnForm]) -> bool {
+    let kind = elements.get(1).and_then(|kind| name_of(&kind.value));
+    (3..=5).contains(&elements.len()) && kind.and_then(EventType::from_name).is_some()
+}
+
+fn fields_of(event: EdnValue) -> Option<BTreeMap<EdnValue, EdnForm>> {
+    match untagged(event) {
+        EdnValue::Map(fields) => Some(fields),
+        EdnValue::Vector(elements) | EdnValue::List(elements) if is_vector_event(&elements) => {
+            let names = ["process", "type", "f", "value", "error"];
+            let names = names.map(|name| EdnValue::Keyword(name.to_owned()));
+            Some(names.into_iter().zip(elements).collect())
+        }
+        _ => None,
     }
 }
 

@@ -12,7 +12,7 @@ use std::io::BufRead;
 
 use super::assemble::HistoryAssembler;
 use super::edn::{EdnForm, EdnReader, EdnValue, TextPosition, common_name};
-use super::entry::{ClientId, ImportedEvent, KEY_NAMES, untagged};
+use super::entry::{ClientId, ImportedEvent, KEY_NAMES, is_vector_event, untagged};
 use super::json::JsonReader;
 use super::{FileHead, FileLocation, FormatReader, ImportError, ImportFormat, fast_edn, value};
 use crate::MicroOp;
@@ -50,7 +50,8 @@ pub(super) struct ParsedEvent {
 
 fn detect_edn(head: &FileHead<'_>) -> bool {
     let begins = head.text.starts_with(['{', '[', '(', '#', ';']);
-    let has_field = [":f ", ":type ", ":process "].map(|field| head.text.contains(field));
+    let has_field =
+        [":f ", ":type ", ":process ", " :invoke "].map(|field| head.text.contains(field));
     head.is_named(".edn") || begins && has_field.contains(&true)
 }
 
@@ -72,13 +73,13 @@ fn read_edn(
         {
             assembly.take_steps(&event.entry, event.steps)?;
         }
-        let Some(form) = reader.element() else {
+        let Some(form) = reader.event() else {
             return Ok(());
         };
         let EdnForm { value, place } = form?;
         match untagged(value) {
             // The reader splits only a list without a tag into its elements.
-            EdnValue::Vector(events) | EdnValue::List(events) => {
+            EdnValue::Vector(events) | EdnValue::List(events) if !is_vector_event(&events) => {
                 for event in events {
                     assembly.take(&ImportedEvent::of_map(event)?)?;
                 }

@@ -9,6 +9,8 @@
 //! | `jepsen` (with `fast_edn`), `porcupine`, `awdit`, `dbcop` | the formats |
 //! | [`edn`], `json`, `input` | parsers that keep positions |
 //! | `entry`, `value`, `words`, `objects` | what Jepsen's events, values and operations mean |
+//! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
+//! | `skipped` | counts what is ignored |
 //! | `assemble`, `sessions` | build the history from events, or from sessions without times |
 
 mod assemble;
@@ -21,19 +23,21 @@ mod fast_edn;
 mod input;
 mod jepsen;
 mod json;
+mod kafka;
 pub(crate) mod objects;
 mod porcupine;
 mod sessions;
+mod skipped;
 pub(crate) mod value;
 pub(crate) mod words;
 
 use std::fmt;
 use std::io::BufRead;
 
-use crate::history::journal::{self, Journal, ReadError};
+use crate::history::journal::{self, ReadError};
 use crate::history::long::LongHistory;
 use crate::history::position::EventPosition;
-use crate::{Assumptions, History, InitialState};
+use crate::{Assumptions, History, InitialState, Nanos};
 use assemble::HistoryAssembler;
 pub use input::FORM_BYTES_MAX;
 pub use objects::ImportedObjectKind;
@@ -90,22 +94,28 @@ fn detect_jsonl(head: &FileHead<'_>) -> bool {
 }
 
 fn read_jsonl(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
-    let journal = journal::read(input).map_err(ImportError::Journal)?;
-    Ok(of_journal(journal))
+    read_journal(input, usize::MAX).map(|(imported, _)| imported)
 }
 
-fn of_journal(journal: Journal) -> ImportedHistory {
-    let mut notes = Vec::new();
+/// Reads our own format. A history of more than `long` calls may be returned in compact form.
+fn read_journal(
+    input: &mut dyn BufRead,
+    long: usize,
+) -> Result<(ImportedHistory, Option<LongHistory>), ImportError> {
+    let read = journal::read_longer(input, long).map_err(ImportError::Journal)?;
+    let journal = read.journal;
+    let mut notes: Vec<String> = read.ignored_fields.notes().collect();
     if journal.truncated {
         notes.push("the last line is cut off and left out".to_owned());
     }
-    ImportedHistory {
+    let imported = ImportedHistory {
         history: journal.history,
         assume: journal.header.assume,
         notes,
         timed: true,
         ..ImportedHistory::default()
-    }
+    };
+    Ok((imported, read.long))
 }
 
 /// Finds a format by its name.
@@ -130,9 +140,26 @@ pub struct ImportedHistory {
     pub implied: Option<InitialState>,
     /// The positions of the events in the file, if it has no times.
     pub places: EventPositions,
+    /// What shows that reads may lag.
+    pub marks: EventualMarks,
+}
+
+/// What the histories of Maelstrom's eventually consistent workloads have, and ours do not record.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct EventualMarks {
+    /// Whether elements were added by `:broadcast`.
+    pub has_broadcasts: bool,
+    /// When the first operation with `:final?` was invoked; 0 if the file has no times.
+    pub final_reads_from: Option<Nanos>,
 }
 
 impl ImportedHistory {
+    /// Whether the file gives the times of events.
+    pub const fn has_times(&self) -> bool {
+        self.timed && self.places.places.is_empty()
+    }
+
     /// Replaces missing times by positions in the file: verdicts then name lines.
     pub fn name_places(&mut self) {
         self.places.name(&mut self.history);
@@ -294,8 +321,7 @@ pub fn read_long_as(
     if format.name != JSONL.name {
         return Ok((format.read(&mut whole, object)?, None));
     }
-    let (journal, long) = journal::read_long(&mut whole).map_err(ImportError::Journal)?;
-    Ok((of_journal(journal), long))
+    read_journal(&mut whole, journal::LONG)
 }
 
 /// The unpacked file, and its format.

@@ -5,7 +5,8 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::Scalar;
+use super::words::is_unkeyed;
+use crate::{Operation, Scalar};
 use ImportedObjectKind::{Bank, Counter, List, Register, Set, Table, Text};
 
 /// A kind of object, the preferred ones first.
@@ -73,7 +74,10 @@ impl ObjectKindConstraint {
     }
 
     pub(super) const WRITTEN: Self = Self::new("a write", &[Register, Set]);
-    pub(super) const WRITTEN_TEXT: Self = Self::new("a write of a text", &[Register, Set, Text]);
+    pub(super) const WRITTEN_TEXT: Self = Self::new(
+        "a write of a value that is not an integer",
+        &[Register, Set, Text],
+    );
     pub(super) const COMPARED: Self = Self::new("a cas", &[Register]);
     pub(super) const APPENDED: Self = Self::new("an append", &[List]);
     pub(super) const APPENDED_TEXT: Self = Self::new("an append of a text", &[List, Text]);
@@ -83,9 +87,15 @@ impl ObjectKindConstraint {
     pub(super) const TRANSFERRED: Self = Self::new("a transfer", &[Bank]);
     pub(super) const ADVANCED: Self = Self::new("an add without value", &[Table]);
     pub(super) const NUMBER: Self = Self::new("a read of a number", &[Register, Counter]);
-    pub(super) const TEXT: Self = Self::new("a read of a text", &[Register, Text]);
-    pub(super) const NOTHING: Self = Self::new("a read of nil", &[Register, Set, List, Text]);
+    pub(super) const TEXT: Self = Self::new(
+        "a read of a value that is not an integer",
+        &[Register, Text],
+    );
+    pub(super) const NOTHING: Self =
+        Self::new("a read of nil", &[Register, Set, Counter, List, Text]);
     pub(super) const LIST: Self = Self::new("a read of a list", &[Set, List]);
+    pub(super) const NUMBERS: Self = Self::new("a read of a list", &[Set, List, Bank]);
+    pub(super) const DOCUMENT: Self = Self::new("a read of a document", &[Register]);
     pub(super) const EMPTY: Self = Self::new("a read of an empty list", &[Set, List, Table]);
     pub(super) const ACCOUNTS: Self = Self::new("a read of a map", &[Bank]);
     pub(super) const ROWS: Self = Self::new("a read of rows", &[Table]);
@@ -97,6 +107,8 @@ pub(crate) struct ObjectKinds {
     /// Keys to which the empty text was written, so that a read of it is ambiguous.
     emptied: FxHashSet<Scalar>,
     possible: u8,
+    /// Whether registers hold lists or maps. If not, such an answer is that of a set or a bank.
+    has_documents: bool,
 }
 
 impl ObjectKinds {
@@ -109,6 +121,7 @@ impl ObjectKinds {
             known: FxHashMap::default(),
             emptied: FxHashSet::default(),
             possible: given.map_or(all, ImportedObjectKind::bit),
+            has_documents: given == Some(Register),
         }
     }
 
@@ -123,14 +136,36 @@ impl ObjectKinds {
                 .iter()
                 .filter(|object| *bits & object.bit() != 0);
             let names: Vec<&str> = names.map(|object| object.name()).collect();
+            let object = match is_unkeyed(key) {
+                true => "the object".to_owned(),
+                false => format!("key {key}"),
+            };
+            let remedy = match self.possible & sign.fits & Register.bit() {
+                0 => "",
+                _ => "; if it is a register, add --object register",
+            };
             return Err(format!(
-                "{} does not fit {key}, which must be a {} by what comes before",
+                "{} does not fit {object}, which must be a {} according to the earlier events{remedy}",
                 sign.what,
                 names.join(" or a ")
             ));
         }
         *bits &= sign.fits;
         Ok(())
+    }
+
+    /// Notes whether an operation writes a list or a map to a register.
+    pub(crate) fn note_written(&mut self, operation: &Operation) {
+        if let Operation::Write { value, .. } | Operation::Cas { to: value, .. } = operation {
+            self.has_documents |= value
+                .document()
+                .is_some_and(|it| it.starts_with(['[', '{']));
+        }
+    }
+
+    /// Whether a list or a map that is read from this key is the value of a register.
+    pub(super) fn holds_documents(&self, key: &Scalar) -> bool {
+        self.has_documents && self.fits(key, ObjectKindConstraint::DOCUMENT)
     }
 
     pub(super) fn write_empty_text(&mut self, key: &Scalar) {

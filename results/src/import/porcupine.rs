@@ -1,5 +1,5 @@
-//! Jepsen's text logs (`history.txt` or console output), which Porcupine's tests use. An event is a
-//! line `process :type :f value`, with or without the name of a logger and ` - ` before it.
+//! Jepsen's text logs (`history.txt`, `jepsen.log` or console output), which Porcupine's tests use. An event is a
+//! line `process :type :f value`, with or without the name of a logger before it.
 
 use std::io::BufRead;
 
@@ -17,27 +17,35 @@ pub(super) static FORMAT: ImportFormat = ImportFormat {
     read: FormatReader::Entries(read),
 };
 
-const LOGGER: &str = "jepsen.util";
+/// What the names of Jepsen's loggers begin with.
+const LOGGER: &str = "jepsen.";
+const LOG_LEVELS: [&str; 5] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR"];
 
 fn detect(head: &FileHead<'_>) -> bool {
-    let is_event = |line: &str| PorcupineFields::of(line).is_some_and(|fields| fields.has_type());
+    let is_of_jepsen = |line: &str| {
+        let line = TextLogLine::of(line);
+        line.kind().is_some() || line.is_logged
+    };
     let other = head.text.starts_with(['{', '[', '(', '#', ';']);
-    !other && (head.text.lines().any(is_event) || head.is_named(".log"))
+    !other && (head.text.lines().any(is_of_jepsen) || head.is_named(".log"))
 }
 
 fn read(input: &mut dyn BufRead, assembly: &mut HistoryAssembler) -> Result<(), ImportError> {
     let mut lines = TextLineReader::of(input);
     let mut others = 0_u64;
-    while let Some((n, line)) = lines.next()? {
-        match PorcupineFields::of(line) {
-            Some(fields) => {
-                let entry = fields
-                    .entry(n)
-                    .map_err(|reason| ImportError::wrong(FileLocation::Line(n), reason))?;
-                assembly.take(&entry)?;
-            }
-            None if line.trim().is_empty() => {}
-            None => others += 1,
+    // Messages of loggers and texts of errors may have several lines, which can look like anything.
+    let mut may_continue = false;
+    while let Some((number, text)) = lines.next()? {
+        let line = TextLogLine::of(text);
+        if line.is_event(may_continue) {
+            let event = line.event(number);
+            let event =
+                event.map_err(|reason| ImportError::wrong(FileLocation::Line(number), reason))?;
+            may_continue = line.is_logged || event.client.is_none() || event.error != EdnValue::Nil;
+            assembly.take(&event)?;
+        } else if !text.trim().is_empty() {
+            may_continue |= line.is_logged;
+            others += 1;
         }
     }
     if others > 0 {
@@ -46,71 +54,108 @@ fn read(input: &mut dyn BufRead, assembly: &mut HistoryAssembler) -> Result<(), 
     Ok(())
 }
 
-struct PorcupineFields<'a> {
+/// A line, split as if it were an event.
+struct TextLogLine<'a> {
+    /// Whether it began with the name of a logger.
+    is_logged: bool,
     process: &'a str,
     kind: &'a str,
     rest: &'a str,
 }
 
-impl<'a> PorcupineFields<'a> {
-    /// Splits a line. `None` if it is the message of another logger.
-    fn of(line: &'a str) -> Option<Self> {
-        let event = match line.split_once(LOGGER) {
-            Some((_, event)) => event.trim_start_matches([' ', '-', ':']),
-            None => line.trim_start(),
-        };
-        let (process, rest) = word(event);
+impl<'a> TextLogLine<'a> {
+    fn of(line: &'a str) -> Self {
+        let message = message(line);
+        let (process, rest) = word(message.unwrap_or(line));
         let (kind, rest) = word(rest);
-        let fields = Self {
+        Self {
+            is_logged: message.is_some(),
             process,
             kind,
             rest,
-        };
-        let process = process.parse::<u64>().is_ok() || process.ends_with("nemesis");
-        (line.contains(LOGGER) || process || fields.has_type()).then_some(fields)
+        }
     }
 
-    fn has_type(&self) -> bool {
-        self.kind
-            .strip_prefix(':')
-            .and_then(EventType::from_name)
-            .is_some()
+    fn kind(&self) -> Option<EventType> {
+        self.kind.strip_prefix(':').and_then(EventType::from_name)
     }
 
-    fn entry(&self, line: u64) -> Result<ImportedEvent, String> {
-        let kind = self.kind.strip_prefix(':').and_then(EventType::from_name);
-        let kind = kind.ok_or("the second word must be :invoke, :ok, :fail or :info")?;
+    /// Whether it is an event, or a damaged one: skipping that could hide a violation.
+    fn is_event(&self, may_continue: bool) -> bool {
+        let has_process = self.process.parse::<u64>().is_ok() || self.process.ends_with("nemesis");
+        match (has_process, self.kind().is_some()) {
+            (true, true) => true,
+            (false, false) => false,
+            (true, false) if self.is_logged => self.kind.is_empty() || self.kind.starts_with(':'),
+            (false, true) if self.is_logged => true,
+            _ => !may_continue,
+        }
+    }
+
+    fn event(&self, line: u64) -> Result<ImportedEvent, String> {
+        let kind = self
+            .kind()
+            .ok_or("the second word must be :invoke, :ok, :fail or :info")?;
         let client = match self.process {
             "nemesis" | ":nemesis" => None,
-            process => client_of(&EdnValue::Int(
-                process
+            process => {
+                let number = process
                     .parse()
-                    .map_err(|_| format!("{process:?} is no process"))?,
-            ))?,
+                    .map_err(|_| format!("{process:?} is no process"))?;
+                client_of(&EdnValue::Int(number))?
+            }
         };
-        let mut forms = Vec::new();
-        let words = if client.is_some() { self.rest } else { "" };
-        for form in EdnReader::new(words) {
-            forms.push(form.map_err(|e| e.reason)?.value);
-        }
-        let mut forms = forms.into_iter();
-        let f = forms.next().unwrap_or(EdnValue::Nil);
-        let entry = ImportedEvent {
+        let text = if client.is_some() { self.rest } else { "" };
+        let mut reader = EdnReader::new(text);
+        let mut form = || {
+            let form = reader.next().transpose().map_err(|e| e.reason)?;
+            Ok::<_, String>(form.map_or(EdnValue::Nil, |form| form.value))
+        };
+        let (f, value) = (form()?, form()?);
+        let rest: String = text.chars().skip(reader.characters_read()).collect();
+        let may_have_error =
+            matches!(kind, EventType::Fail | EventType::Info) || rest.starts_with('\t');
+        let error = match edn_form(&rest) {
+            Some(error) => error,
+            // Jepsen prints an error as it is, without quotes.
+            None if may_have_error => EdnValue::Text(rest.trim().to_owned()),
+            None => return Err("more than process, type, f, value and error".into()),
+        };
+        Ok(ImportedEvent {
             at: FileLocation::Line(line),
             client,
             kind,
             f: name_of(&f).unwrap_or_default().to_owned().into(),
-            value: forms.next().unwrap_or(EdnValue::Nil),
+            value,
             time: None,
             index: None,
-            error: forms.next().unwrap_or(EdnValue::Nil),
+            error,
             others: Vec::new(),
-        };
-        match forms.next() {
-            Some(_) => Err("more than process, type, f, value and error".into()),
-            None => Ok(entry),
-        }
+        })
     }
+}
+
+/// The message in a line of a logger: `INFO [thread] jepsen.util: …` or `INFO jepsen.util - …`.
+fn message(line: &str) -> Option<&str> {
+    let (before, name) = line.split_once(LOGGER)?;
+    let has_level = before
+        .split_whitespace()
+        .any(|word| LOG_LEVELS.contains(&word));
+    // An error in an event may name a class of Jepsen, too.
+    let is_in_event = before.split_whitespace().any(|word| word.starts_with(':'));
+    let is_logger = !is_in_event && (has_level || name.starts_with("util"));
+    let (_, message) = word(name);
+    is_logger.then(|| message.trim_start().strip_prefix("- ").unwrap_or(message))
+}
+
+/// The only form in a text, or nil if it is blank; `None` if it is anything else.
+fn edn_form(text: &str) -> Option<EdnValue> {
+    let mut forms = EdnReader::new(text);
+    let first = forms.next().transpose().ok()?;
+    forms
+        .next()
+        .is_none()
+        .then(|| first.map_or(EdnValue::Nil, |form| form.value))
 }
 
 fn word(text: &str) -> (&str, &str) {

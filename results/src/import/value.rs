@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::edn::{EdnForm, EdnValue};
+use serde_json::{Value as Json, json};
+
+use super::edn::{EdnForm, EdnValue, OrderedFloat};
+use crate::operation::scalar::DOCUMENT_MARK;
 use crate::{MicroOp, ReadObservation, Reason, Scalar};
 
 /// Splits `[key value]`. `None` if the value has no key, since the file has one object only.
 pub(super) fn keyed(value: &EdnValue) -> Result<Option<(&EdnValue, &EdnValue)>, String> {
     match value {
+        EdnValue::Tagged(tag, _) if !is_tuple(tag) => Ok(None),
         EdnValue::Vector(_) | EdnValue::List(_) | EdnValue::Tagged(..) => pair(value)
             .map(Some)
             .ok_or_else(|| "a list that is not [key value]".into()),
@@ -46,23 +50,73 @@ pub(crate) fn with_key(key: EdnValue, value: EdnValue) -> EdnValue {
     EdnValue::Tagged("tuple".into(), Box::new(EdnForm::nowhere(pair)))
 }
 
-/// Parses a key or a value. A keyword keeps its colon, a text like one gets quotes.
+/// Parses a key or a value. A keyword keeps its colon, a text like one gets quotes, and
+/// anything but an integer or a text becomes a document.
 pub(super) fn scalar(value: &EdnValue) -> Result<Scalar, String> {
     Ok(match value {
         EdnValue::Int(n) => Scalar::Int(*n),
         EdnValue::Keyword(name) => format!(":{name}").into(),
-        EdnValue::Text(text) if text.starts_with([':', '"']) => format!("\"{text}\"").into(),
+        EdnValue::Text(text) if text.starts_with([':', '"', DOCUMENT_MARK]) => {
+            format!("\"{text}\"").into()
+        }
         EdnValue::Text(text) => text.as_str().into(),
         EdnValue::Nil => {
-            return Err("nil, which only a read can have: it says that nothing is there".into());
+            return Err(
+                "nil, which only a register can hold: it says that nothing is there".into(),
+            );
         }
-        value => {
-            let what = kind_of(value);
-            return Err(format!(
-                "{what}; keys and values must be integers of 64 bits, texts or keywords"
-            ));
-        }
+        value => Scalar::from_json(&to_json(value)),
     })
+}
+
+/// Like [`scalar`], for the content of a register, which may be nil.
+pub(super) fn register_value(value: &EdnValue) -> Scalar {
+    scalar(value).unwrap_or_else(|_| Scalar::null())
+}
+
+/// Converts a value so that different values stay different. Lists, vectors and sets all become
+/// arrays, since clients convert between them. What JSON lacks becomes `{"#kind": …}`.
+pub(super) fn to_json(value: &EdnValue) -> Json {
+    match value {
+        EdnValue::Nil => Json::Null,
+        EdnValue::Bool(flag) => Json::from(*flag),
+        EdnValue::Int(_) | EdnValue::Keyword(_) | EdnValue::Text(_) => {
+            register_value(value).to_json()
+        }
+        EdnValue::Exact(number) => {
+            let digits = number.strip_suffix('N').unwrap_or(number);
+            // `1.50M` equals `1.5M`.
+            let decimal = digits
+                .strip_suffix('M')
+                .filter(|it| it.contains('.') && !it.contains(['e', 'E']));
+            let decimal =
+                decimal.map(|it| format!("{}M", it.trim_end_matches('0').trim_end_matches('.')));
+            let digits = decimal.as_deref().unwrap_or(digits);
+            let unsigned = digits.parse::<u64>();
+            unsigned.map_or_else(|_| json!({ "#number": digits }), Json::from)
+        }
+        EdnValue::Float(OrderedFloat(n)) if n.abs() < i64::MAX as f64 => Json::from(*n),
+        EdnValue::Float(OrderedFloat(n)) => json!({ "#float": format!("{n:e}") }),
+        EdnValue::Char(character) => json!({ "#char": character }),
+        EdnValue::Symbol(name) => json!({ "#symbol": name }),
+        EdnValue::Tagged(tag, form) => json!({ format!("#{tag}"): to_json(&form.value) }),
+        EdnValue::Vector(forms) | EdnValue::List(forms) => {
+            forms.iter().map(|form| to_json(&form.value)).collect()
+        }
+        EdnValue::Set(values) => values.iter().map(to_json).collect(),
+        EdnValue::Map(fields) => {
+            let name = |key: &EdnValue| match to_json(key) {
+                Json::String(name) if !name.starts_with('#') => name,
+                other => format!("#{other}"),
+            };
+            let fields = fields.iter();
+            Json::Object(
+                fields
+                    .map(|(key, form)| (name(key), to_json(&form.value)))
+                    .collect(),
+            )
+        }
+    }
 }
 
 /// The original text of a value, if it was a text: the inverse of [`scalar`].
@@ -71,13 +125,16 @@ pub(super) fn text_of(scalar: &Scalar) -> Option<&str> {
         Scalar::Text(text) if text.starts_with('"') => text
             .strip_prefix('"')
             .and_then(|text| text.strip_suffix('"')),
-        Scalar::Text(text) if !text.starts_with(':') => Some(text),
+        Scalar::Text(text) if !text.starts_with([':', DOCUMENT_MARK]) => Some(text),
         _ => None,
     }
 }
 
 const fn kind_of(value: &EdnValue) -> &'static str {
     match value {
+        EdnValue::Nil => "nil",
+        EdnValue::Text(_) => "a text",
+        EdnValue::Keyword(_) => "a keyword",
         EdnValue::Bool(_) => "a boolean",
         EdnValue::Float(_) => "a float",
         EdnValue::Exact(_) => "a number of another kind",
@@ -170,14 +227,19 @@ fn micro(step: &EdnValue) -> Result<MicroOp, String> {
         _ => return Err("a step of a txn must be [:r key value], [:w …] or [:append …]".into()),
     };
     let key = scalar(key).map_err(|e| format!("a step on {e}"))?;
-    let written = || scalar(value).map_err(|e| format!("a step with {e}"));
     match step_name(name) {
         Some("r" | "read") => {
             let seen = seen(value)?;
             Ok(MicroOp::Read { key, seen })
         }
-        Some("append") => written().map(|value| MicroOp::Append { key, value }),
-        Some("w" | "write") => written().map(|value| MicroOp::Write { key, value }),
+        Some("append") => {
+            let value = scalar(value).map_err(|e| format!("a step with {e}"))?;
+            Ok(MicroOp::Append { key, value })
+        }
+        Some("w" | "write") => {
+            let value = register_value(value);
+            Ok(MicroOp::Write { key, value })
+        }
         _ => Err("a step of a txn that is neither :r, :w nor :append".into()),
     }
 }
@@ -193,17 +255,14 @@ fn seen(value: &EdnValue) -> Result<ReadObservation, String> {
 }
 
 pub(super) fn scalars(value: &EdnValue) -> Result<Vec<Scalar>, String> {
-    let element = |value| scalar(value).map_err(|e| format!("an element that is {e}"));
     let (EdnValue::Vector(forms) | EdnValue::List(forms)) = value else {
         let elements = elements(value).ok_or("not a list")?;
-        return elements.into_iter().map(element).collect();
+        return Ok(elements.into_iter().map(register_value).collect());
     };
-    // Large histories consist mostly of such lists, so allocate once.
-    let mut scalars = Vec::with_capacity(forms.len());
-    for form in forms {
-        scalars.push(element(&form.value)?);
-    }
-    Ok(scalars)
+    Ok(forms
+        .iter()
+        .map(|form| register_value(&form.value))
+        .collect())
 }
 
 /// Checkers take a refusal with this code as an observation of the object.
@@ -234,7 +293,10 @@ pub(crate) fn without_observation(reason: Reason) -> Reason {
 fn parts_of_reason(parts: &[&EdnValue], otherwise: &str) -> Reason {
     let code = parts.iter().find_map(|part| code_of(part));
     let texts = parts.iter().filter_map(|part| match part {
-        EdnValue::Text(text) if code_of(part).is_none() => Some(text.as_str()),
+        // Jepsen's text logs print the texts in an error without quotes.
+        EdnValue::Text(text) | EdnValue::Symbol(text) if code_of(part).is_none() => {
+            Some(text.as_str())
+        }
         _ => None,
     });
     Reason::new(

@@ -7,8 +7,8 @@
 use super::edn::EdnValue;
 use super::objects::{ImportedObjectKind, ObjectKindConstraint, ObjectKinds};
 use super::value::{
-    account, elements, field, integer, is_micros, keyed, micros, pair, scalar, scalars, text_of,
-    tuple,
+    account, elements, field, integer, is_micros, keyed, micros, pair, register_value, scalar,
+    scalars, text_of, to_json, tuple,
 };
 use crate::operation::micro::difference;
 use crate::{Answer, Call, MicroOp, Operation, OperationKind, Outcome, Scalar, TableRow};
@@ -24,7 +24,8 @@ fn kind_of(f: &str) -> Option<OperationKind> {
         "write" | "put" => OperationKind::Write,
         "cas" => OperationKind::Cas,
         "append" => OperationKind::Append,
-        "add" => OperationKind::Add,
+        // Maelstrom's nodes spread a message as an element of a set.
+        "add" | "broadcast" => OperationKind::Add,
         "remove" => OperationKind::Remove,
         "contains" => OperationKind::Contains,
         "inc" | "increment" | "dec" | "decrement" => OperationKind::Increment,
@@ -38,6 +39,7 @@ fn kind_of(f: &str) -> Option<OperationKind> {
         "generate" => OperationKind::Generate,
         "transfer" => OperationKind::Transfer,
         "txn" => OperationKind::Txn,
+        "echo" => OperationKind::Custom,
         _ => return None,
     })
 }
@@ -51,6 +53,8 @@ pub(super) fn completes(f: &str, operation: &Operation) -> bool {
         // Some clients give transactions other names, or none.
         Operation::Txn { .. } => matches!(f, "txn" | "read" | "write" | ""),
         Operation::Advance { .. } => f == "add",
+        // Jepsen's `kafka` workload may wrap a single step in a transaction.
+        Operation::Custom { name, .. } => f == name || f == "txn" && name != "echo",
         other => kind_of(f) == Some(other.kind()),
     }
 }
@@ -85,7 +89,11 @@ fn of_kind(kind: OperationKind, f: &str, value: &EdnValue) -> Result<Operation, 
     Ok(match kind {
         OperationKind::Read => Operation::Read { key: key_of(value, ONLY)? },
         OperationKind::Add if *value == EdnValue::Nil => Operation::Advance { key: ONLY.into() },
-        OperationKind::Write => with(value, ONLY, f, |key, value| Operation::Write { key, value })?,
+        OperationKind::Write => {
+            let (key, value) = key_and_value(value, ONLY)?;
+            Operation::Write { key, value: register_value(value) }
+        }
+        OperationKind::Custom => Operation::Custom { name: f.to_owned(), value: to_json(value) },
         OperationKind::Append => with(value, ONLY, f, |key, value| Operation::Append { key, value })?,
         OperationKind::Add => with(value, ONLY, f, |key, value| Operation::Add { key, value })?,
         OperationKind::Remove => with(value, ONLY, f, |key, value| Operation::Remove { key, value })?,
@@ -132,8 +140,9 @@ fn lock_of(value: &EdnValue) -> Result<Scalar, String> {
     }
 }
 
+/// Splits `[key value]`. A list of any other length is a value without a key.
 fn key_and_value<'a>(value: &'a EdnValue, only: &str) -> Result<(Scalar, &'a EdnValue), String> {
-    keyed(value)?.map_or_else(
+    pair(value).map_or_else(
         || Ok((only.into(), value)),
         |(key, value)| Ok((scalar(key)?, value)),
     )
@@ -149,8 +158,7 @@ fn cas(value: &EdnValue) -> Result<Operation, String> {
     let Some((from, to)) = pair(value) else {
         return Err("the value of a cas must be [from to], or [key [from to]]".into());
     };
-    let part = |value| scalar(value).map_err(|e| format!("a cas with {e}"));
-    let (from, to) = (part(from)?, part(to)?);
+    let (from, to) = (register_value(from), register_value(to));
     Ok(Operation::Cas { key, from, to })
 }
 
@@ -256,6 +264,7 @@ pub(crate) fn answer(
         Operation::Add { .. } | Operation::Remove { .. } if matches!(flag, EdnValue::Bool(_)) => {
             plain(Answer::Flag(*flag == EdnValue::Bool(true)))
         }
+        Operation::Custom { .. } => plain(Answer::Custom(echoed(value))),
         Operation::Advance { .. } => row(flag).map(|row| (Answer::Row(row), None)),
         Operation::Txn { .. } => plain(answered(micros(value)?, operation)?),
         // Clients return various values here: the new value, a lease, the client itself.
@@ -274,6 +283,24 @@ pub(crate) fn answer(
             (_, Err(e)) => Err(e),
         },
     }
+}
+
+/// Maelstrom records the whole body of an `echo_ok` message.
+fn echoed(answer: &EdnValue) -> serde_json::Value {
+    match answer {
+        EdnValue::Map(body) => to_json(field(body, "echo").unwrap_or(&EdnValue::Nil)),
+        other => to_json(other),
+    }
+}
+
+/// Whether this is a read of the only object of a file without keys.
+pub(super) fn is_unkeyed_read(operation: &Operation) -> bool {
+    matches!(operation, Operation::Read { key } if is_unkeyed(key))
+}
+
+/// Whether this is the provisional key of the only object of a file without keys.
+pub(super) fn is_unkeyed(key: &Scalar) -> bool {
+    is(key, ONLY)
 }
 
 fn is(key: &Scalar, text: &str) -> bool {
@@ -319,6 +346,10 @@ fn read_of(
     value: &EdnValue,
     objects: &ObjectKinds,
 ) -> Result<(Answer, Option<ObjectKindConstraint>), String> {
+    if objects.holds_documents(key) {
+        let value = single(whole(key, ONLY, f, value)?, f)?;
+        return Ok((Answer::Value(value), Some(ObjectKindConstraint::DOCUMENT)));
+    }
     let with_key = whole(key, ONLY, f, value).and_then(read);
     let fits = |read: &Result<(Answer, Option<ObjectKindConstraint>), String>| match read {
         Ok((_, Some(sign))) => objects.fits(key, *sign),
@@ -360,13 +391,19 @@ fn read(value: &EdnValue) -> Result<(Answer, Option<ObjectKindConstraint>), Stri
             Some(elements) if elements.is_empty() => {
                 (Answer::Values(Vec::new()), ObjectKindConstraint::EMPTY)
             }
-            Some(elements) if matches!(elements.first(), Some(EdnValue::Map(_))) => {
+            Some(elements) if elements.first().is_some_and(|first| is_row(first)) => {
                 let rows = elements.into_iter().map(row).collect::<Result<_, _>>()?;
                 (Answer::Rows(rows), ObjectKindConstraint::ROWS)
             }
             Some(_) => {
                 let values = scalars(list).map_err(|e| format!("a read of {e}"))?;
-                (Answer::Values(values), ObjectKindConstraint::LIST)
+                let is_number = |value: &Scalar| matches!(value, Scalar::Int(_));
+                let sign = if values.iter().all(is_number) {
+                    ObjectKindConstraint::NUMBERS
+                } else {
+                    ObjectKindConstraint::LIST
+                };
+                (Answer::Values(values), sign)
             }
             None => {
                 let value = scalar(list).map_err(|e| format!("a read of {e}"))?;
@@ -381,6 +418,11 @@ fn read(value: &EdnValue) -> Result<(Answer, Option<ObjectKindConstraint>), Stri
         },
     };
     Ok((answer, Some(sign)))
+}
+
+fn is_row(value: &EdnValue) -> bool {
+    let has = |map, name| field(map, name).is_some();
+    matches!(value, EdnValue::Map(map) if has(map, "val") || has(map, "sts"))
 }
 
 /// Parses a row of a table in the format of CockroachDB's *monotonic* test.
@@ -433,8 +475,19 @@ pub(crate) fn settle(call: &mut Call, object: impl Fn(&Scalar) -> ImportedObject
         let lists = matches!(object, ImportedObjectKind::Set | ImportedObjectKind::List);
         match answer {
             Answer::Value(None) if lists => *answer = Answer::Values(Vec::new()),
+            // A counter that was never incremented may not exist yet.
+            Answer::Value(count @ None) if object == ImportedObjectKind::Counter => {
+                *count = Some(Scalar::Int(0));
+            }
             Answer::Values(_) if object == ImportedObjectKind::Table => {
                 *answer = Answer::Rows(Vec::new())
+            }
+            // Older tests of Jepsen read the balances as a vector, by account number.
+            Answer::Values(balances) if object == ImportedObjectKind::Bank => {
+                let accounts = (0..)
+                    .zip(balances.iter())
+                    .map(|(account, balance)| (Scalar::Int(account), balance.to_json().as_i64()));
+                *answer = Answer::Balances(accounts.collect());
             }
             _ => {}
         }

@@ -127,7 +127,7 @@ impl Operation {
             OperationKind::Release if form.is_empty() => Self::Release { lock: key, token: LockGrant::NO_TOKEN },
             OperationKind::Release => Self::Release { lock: key, token: form.field("token")? },
             OperationKind::GuardedWrite => {
-                Self::GuardedWrite { key, value: form.field("value")?, token: form.field("token")? }
+                Self::GuardedWrite { key, value: form.scalar_field("value")?, token: form.field("token")? }
             }
             OperationKind::AcquirePermits => Self::AcquirePermits { key, permits: form.field("permits")? },
             OperationKind::ReleasePermits => {
@@ -135,7 +135,7 @@ impl Operation {
                 Self::ReleasePermits { key, permits, token }
             }
             OperationKind::Transfer => {
-                let (from, to) = (form.field("from")?, form.field("to")?);
+                let (from, to) = (form.scalar_field("from")?, form.scalar_field("to")?);
                 Self::Transfer { key, from, to, amount: form.field("amount")? }
             }
             OperationKind::Txn | OperationKind::TableTxn | OperationKind::Custom => return Err(format!("a {} has no key", form.kind)),
@@ -185,13 +185,26 @@ impl Operation {
         }
     }
 
-    /// Parses the answer of the operation's `ok` event: the inverse of
+    /// Parses the answer of a system to this operation: the inverse of
     /// [`answer_value`](Self::answer_value).
+    ///
+    /// Workloads write only integers and texts. So a document in an answer is taken for a mistake of
+    /// the client, and not for a value that nobody wrote. Identifiers may be documents.
     ///
     /// # Errors
     /// Names the part that is missing or has a wrong form.
     pub fn parse_answer(&self, value: Option<Json>) -> Result<Answer, String> {
-        self.answer(value.as_ref().map(EventValue::Tree))
+        let answer = self.answer(value.as_ref().map(EventValue::Tree))?;
+        if let (Self::Custom { name, value }, Answer::Custom(answer)) = (self, &answer) {
+            super::log::check_answer(name, value, answer)?;
+        }
+        match first_document(&answer) {
+            Some(document) if self.kind() != OperationKind::Generate => Err(format!(
+                "value of a {}: found {document}, expected an integer of 64 bits or a text",
+                self.kind()
+            )),
+            _ => Ok(answer),
+        }
     }
 
     pub(crate) fn answer(&self, value: Option<EventValue<'_>>) -> Result<Answer, String> {
@@ -235,6 +248,9 @@ impl Operation {
                 _ => Answer::Values(form.collection()?),
             },
             Self::Count { .. } => Answer::Value(Some(Scalar::Int(form.whole()?))),
+            Self::Generate { .. } if form.is_empty() => {
+                return Err("a generate needs a value".into());
+            }
             Self::Generate { .. } => Answer::Value(Some(form.whole()?)),
             Self::Balances { .. } => Answer::Balances(form.collection()?),
             Self::Advance { .. } => Answer::Row(form.whole()?),
@@ -258,6 +274,30 @@ impl Operation {
                 Some(_) => form.whole()?,
             }),
         })
+    }
+}
+
+fn first_document(answer: &Answer) -> Option<&str> {
+    fn among<'a>(values: impl IntoIterator<Item = &'a Scalar>) -> Option<&'a str> {
+        values.into_iter().find_map(Scalar::document)
+    }
+    match answer {
+        Answer::Value(value) => among(value),
+        Answer::Values(values) => among(values),
+        Answer::Balances(accounts) => among(accounts.iter().map(|(account, _)| account)),
+        Answer::Txn(micros) => micros.iter().find_map(|micro| match micro {
+            MicroOp::Read { seen, .. } => match seen {
+                ReadObservation::Nothing => None,
+                ReadObservation::Value(value) => value.document(),
+                ReadObservation::List(values) => among(values),
+            },
+            _ => None,
+        }),
+        Answer::TableTxn(steps) => steps.iter().find_map(|step| match step {
+            TableStep::Select { rows, .. } => among(rows.iter().flatten()),
+            _ => None,
+        }),
+        _ => None,
     }
 }
 
@@ -365,6 +405,11 @@ impl EventValueParser<'_> {
             EventValue::Text(text) => text.parse().ok(),
             EventValue::Int(_) => None,
         }
+    }
+
+    fn scalar_field(&self, name: &str) -> Result<Scalar, String> {
+        let value: Option<Scalar> = self.field(name)?;
+        value.ok_or_else(|| format!("value.{name} of a {} is missing", self.kind))
     }
 
     fn field<T: DeserializeOwned>(&self, name: &str) -> Result<T, String> {

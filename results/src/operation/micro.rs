@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::de::value::SeqAccessDeserializer;
-use serde::de::{Error, IntoDeserializer as _, SeqAccess, Visitor};
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{Error, IntoDeserializer as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Scalar;
@@ -26,6 +26,19 @@ pub enum ReadObservation {
     Value(Scalar),
     /// The elements of a list, the oldest first.
     List(Vec<Scalar>),
+}
+
+impl ReadObservation {
+    /// The observation as the value of a register: a list is a document, and nothing is null.
+    pub fn into_value(self) -> Scalar {
+        match self {
+            Self::Nothing => Scalar::null(),
+            Self::Value(value) => value,
+            Self::List(elements) => {
+                Scalar::from_json(&elements.iter().map(Scalar::to_json).collect())
+            }
+        }
+    }
 }
 
 /// A step of a transaction.
@@ -125,7 +138,7 @@ impl<'de> Deserialize<'de> for ReadObservation {
             type Value = ReadObservation;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("null, an integer of 64 bits, a text, or a list of those")
+                f.write_str("a JSON value")
             }
 
             fn visit_unit<E: Error>(self) -> Result<ReadObservation, E> {
@@ -141,7 +154,19 @@ impl<'de> Deserialize<'de> for ReadObservation {
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<ReadObservation, E> {
-                Ok(ReadObservation::Value(text.into()))
+                Scalar::deserialize(text.into_deserializer()).map(ReadObservation::Value)
+            }
+
+            fn visit_f64<E: Error>(self, n: f64) -> Result<ReadObservation, E> {
+                Scalar::deserialize(n.into_deserializer()).map(ReadObservation::Value)
+            }
+
+            fn visit_bool<E: Error>(self, flag: bool) -> Result<ReadObservation, E> {
+                Scalar::deserialize(flag.into_deserializer()).map(ReadObservation::Value)
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<ReadObservation, A::Error> {
+                Scalar::deserialize(MapAccessDeserializer::new(fields)).map(ReadObservation::Value)
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<ReadObservation, A::Error> {
@@ -172,11 +197,17 @@ impl<'de> Deserialize<'de> for MicroOp {
         let (MicroOpName(name), key, seen) = Deserialize::deserialize(deserializer)?;
         match (name.as_ref(), seen) {
             ("r", seen) => Ok(Self::Read { key, seen }),
-            ("append", ReadObservation::Value(value)) => Ok(Self::Append { key, value }),
-            ("w", ReadObservation::Value(value)) => Ok(Self::Write { key, value }),
-            ("append" | "w", _) => Err(Error::custom(format!(
-                "{name:?} of {key} needs a value: an integer of 64 bits or a text"
-            ))),
+            ("append", ReadObservation::Nothing) => {
+                Err(Error::custom(format!("\"append\" of {key} needs a value")))
+            }
+            ("append", value) => Ok(Self::Append {
+                key,
+                value: value.into_value(),
+            }),
+            ("w", value) => Ok(Self::Write {
+                key,
+                value: value.into_value(),
+            }),
             _ => Err(Error::custom(format!(
                 "unknown step {name:?}; there are \"r\", \"append\" and \"w\""
             ))),

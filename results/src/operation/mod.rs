@@ -10,6 +10,7 @@ pub mod table;
 pub mod test_command;
 
 mod form;
+mod log;
 
 use std::fmt;
 
@@ -236,7 +237,10 @@ impl fmt::Display for Operation {
                 separated(f, steps)?;
                 f.write_str("}")
             }
-            Self::Custom { name, value } => write!(f, "{name} {value}"),
+            Self::Custom { name, value } => match log::describe_operation(name, value) {
+                Some(description) => f.write_str(&description),
+                None => write!(f, "{name} {value}"),
+            },
             bare => bare.key().map_or(Ok(()), |key| write!(f, "{kind} {key}")),
         }
     }

@@ -105,7 +105,7 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.text.as_str() {
-            "" => f.write_str(&self.code),
+            text if text.is_empty() || *text == *self.code => f.write_str(&self.code),
             text => write!(f, "{}: {text}", self.code),
         }
     }
@@ -199,7 +199,10 @@ impl fmt::Display for Answer {
                 separated(f, steps)?;
                 f.write_str("}")
             }
-            Self::Custom(value) => write!(f, "{value}"),
+            Self::Custom(value) => match super::log::describe_answer(value) {
+                Some(description) => f.write_str(&description),
+                None => write!(f, "{value}"),
+            },
         }
     }
 }

@@ -1,16 +1,27 @@
-//! Keys and values: small integers or short texts.
+//! Keys and values: integers, texts, and any other JSON value as a *document*.
 
 use std::fmt;
 use std::sync::Arc;
 
-use serde::Serialize;
-use serde::de::{Deserialize, Deserializer, Error, Unexpected, Visitor};
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::{Serialize, Serializer};
+use serde_json::Value as Json;
+
+/// Begins the text of a document: a noncharacter, which Unicode reserves for internal use. A text in
+/// a file that begins with it is stored as a document.
+pub(crate) const DOCUMENT_MARK: char = '\u{fdd0}';
+const NULL_DOCUMENT: &str = "\u{fdd0}null";
+/// JSON parsers round integers of this magnitude, so two different ones could compare equal.
+const ROUNDED_FROM: f64 = i64::MAX as f64;
 
 /// A key or a value of a data model: an integer or a text, as JSON writes them.
 ///
 /// Integers keep all 64 bits; nothing passes through a floating-point number.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, schemars::JsonSchema)]
-#[serde(untagged)]
+///
+/// Checkers only compare and hash values. So any other JSON value, a *document*, is stored as a
+/// marked text in canonical form: see [`from_json`](Self::from_json).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Scalar {
     /// A signed integer.
     Int(i64),
@@ -19,6 +30,45 @@ pub enum Scalar {
 }
 
 impl Scalar {
+    /// The scalar for any JSON value. Equal values give equal scalars.
+    pub fn from_json(value: &Json) -> Self {
+        match (value, value.as_i64()) {
+            (_, Some(n)) => Self::Int(n),
+            (Json::String(text), _) if !text.starts_with(DOCUMENT_MARK) => text.as_str().into(),
+            // `serde_json` keeps the fields of an object sorted.
+            _ => format!("{DOCUMENT_MARK}{value}").into(),
+        }
+    }
+
+    /// The inverse of [`from_json`](Self::from_json).
+    pub fn to_json(&self) -> Json {
+        match self {
+            Self::Int(n) => Json::from(*n),
+            Self::Text(text) => {
+                let document = self.document().and_then(|it| serde_json::from_str(it).ok());
+                document.unwrap_or_else(|| Json::from(&**text))
+            }
+        }
+    }
+
+    /// The JSON text of a value that is neither a 64-bit integer nor a text.
+    pub fn document(&self) -> Option<&str> {
+        match self {
+            Self::Int(_) => None,
+            Self::Text(text) => text.strip_prefix(DOCUMENT_MARK),
+        }
+    }
+
+    /// The content of an absent register, as the argument of a write or a compare-and-set.
+    pub fn null() -> Self {
+        NULL_DOCUMENT.into()
+    }
+
+    /// Whether this is [`null`](Self::null).
+    pub fn is_null(&self) -> bool {
+        matches!(self, Self::Text(text) if **text == *NULL_DOCUMENT)
+    }
+
     /// The scalar of the other type with the same text: `"5"` for 5, and 5 for `"5"`.
     pub fn of_other_type(&self) -> Option<Self> {
         match self {
@@ -34,9 +84,50 @@ impl Scalar {
     pub fn with_type(&self) -> String {
         match self {
             Self::Int(n) => format!("the number {n}"),
+            Self::Text(_) if self.document().is_some() => format!("the value {self}"),
             Self::Text(text) => format!("the text {text:?}"),
         }
     }
+}
+
+impl Serialize for Scalar {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Int(n) => serializer.serialize_i64(*n),
+            Self::Text(_) if self.document().is_some() => self.to_json().serialize(serializer),
+            Self::Text(text) => serializer.serialize_str(text),
+        }
+    }
+}
+
+impl schemars::JsonSchema for Scalar {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Scalar".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({
+            "description": "A key or a value: usually an integer of 64 bits or a text, but any JSON value is allowed."
+        })
+    }
+}
+
+/// Converts a parsed JSON value, unless the parser may have rounded an integer in it.
+pub(super) fn exact<E: Error>(value: &Json) -> Result<Scalar, E> {
+    fn is_rounded(value: &Json) -> bool {
+        match value {
+            Json::Number(n) => n.is_f64() && n.as_f64().is_some_and(|n| n.abs() >= ROUNDED_FROM),
+            Json::Array(elements) => elements.iter().any(is_rounded),
+            Json::Object(fields) => fields.values().any(is_rounded),
+            _ => false,
+        }
+    }
+    if is_rounded(value) {
+        return Err(E::custom(
+            "a number beyond 64 bits would lose digits; write it as a text",
+        ));
+    }
+    Ok(Scalar::from_json(value))
 }
 
 /// Not derived, since the derived implementation would copy every value first.
@@ -44,11 +135,11 @@ impl<'de> Deserialize<'de> for Scalar {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct ScalarVisitor;
 
-        impl Visitor<'_> for ScalarVisitor {
+        impl<'de> Visitor<'de> for ScalarVisitor {
             type Value = Scalar;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an integer of 64 bits or a text")
+                f.write_str("a JSON value")
             }
 
             fn visit_i64<E: Error>(self, n: i64) -> Result<Scalar, E> {
@@ -56,11 +147,33 @@ impl<'de> Deserialize<'de> for Scalar {
             }
 
             fn visit_u64<E: Error>(self, n: u64) -> Result<Scalar, E> {
-                let wrong = |_| E::invalid_value(Unexpected::Unsigned(n), &self);
-                i64::try_from(n).map(Scalar::Int).map_err(wrong)
+                Ok(i64::try_from(n).map_or_else(|_| Scalar::from_json(&n.into()), Scalar::Int))
+            }
+
+            fn visit_f64<E: Error>(self, n: f64) -> Result<Scalar, E> {
+                exact(&n.into())
+            }
+
+            fn visit_bool<E: Error>(self, flag: bool) -> Result<Scalar, E> {
+                exact(&flag.into())
+            }
+
+            fn visit_unit<E: Error>(self) -> Result<Scalar, E> {
+                Ok(Scalar::null())
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Scalar, A::Error> {
+                exact(&Json::deserialize(SeqAccessDeserializer::new(list))?)
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Scalar, A::Error> {
+                exact(&Json::deserialize(MapAccessDeserializer::new(fields))?)
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Scalar, E> {
+                if text.starts_with(DOCUMENT_MARK) {
+                    return exact(&text.into());
+                }
                 Ok(text.into())
             }
         }
@@ -73,7 +186,9 @@ impl fmt::Display for Scalar {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Int(n) => write!(f, "{n}"),
-            Self::Text(s) => f.write_str(s),
+            Self::Text(_) if self.is_null() => f.write_str("nothing"),
+            Self::Text(text) if text.is_empty() => f.write_str("\"\""),
+            Self::Text(text) => f.write_str(self.document().unwrap_or(text)),
         }
     }
 }

@@ -83,8 +83,9 @@ impl Serialize for TableStep {
 #[serde(untagged)]
 enum StepRows {
     Unknown(()),
-    One(Scalar),
+    // Before `One`, since a list is also a scalar.
     All(Vec<Scalar>),
+    One(Scalar),
 }
 
 impl<'de> Deserialize<'de> for TableStep {

@@ -32,12 +32,14 @@ const LAYOUTS: [DrawingLayout; 2] = [
     DrawingLayout {
         class: "wide",
         lanes: (96.0, 820.0),
+        node: 150.0,
         line: 215.0,
         lines: 4,
     },
     DrawingLayout {
         class: "narrow",
         lanes: (76.0, 290.0),
+        node: 56.0,
         line: 100.0,
         lines: 6,
     },
@@ -46,6 +48,8 @@ const LAYOUTS: [DrawingLayout; 2] = [
 const WIDTH_MAX: f64 = 1280.0;
 /// The space on the right of the lanes, which half of a time takes.
 const MARGIN: f64 = 42.0;
+/// The space after the name of a process or a node.
+const NAME_GAP: f64 = 8.0;
 /// Heights in pixels: of a bar, of a row of labels, of a band's title, of the axis.
 const BAR: f64 = 16.0;
 const LABEL_ROW: f64 = 15.0;
@@ -56,6 +60,8 @@ struct DrawingLayout {
     class: &'static str,
     /// Where the lanes begin and end, unless labels need more room.
     lanes: (f64, f64),
+    /// How wide the name of a node is at most.
+    node: f64,
     /// How wide the lines of a label are at most, and how many there are.
     line: f64,
     lines: usize,
@@ -95,6 +101,8 @@ pub(super) struct AnomalyDrawing {
     pub ticks: Vec<AxisTick>,
     /// Where the lanes begin and end, from left to right and from top to bottom.
     pub left: f64,
+    /// Where the names of processes end. Those of their nodes follow.
+    pub process_x: f64,
     pub right: f64,
     pub top: f64,
     pub bottom: f64,
@@ -288,7 +296,8 @@ fn draw(
         lane.sort_by_key(|(call, _)| start(call));
     }
     let labels: Vec<LabelSpace> = lanes.iter().flat_map(|lane| spaces(lane, start)).collect();
-    let scale = TimeAxis::with_room(times.collect(), layout.lanes, &labels);
+    let (process_x, left) = name_columns(calls, layout);
+    let scale = TimeAxis::with_room(times.collect(), (left, layout.lanes.1), &labels);
     let mut bands = bands(report, calls, spans, &scale);
     let top = BAND_ROW * rows(&mut bands) + 8.0;
     let mut drawing = AnomalyDrawing {
@@ -301,7 +310,8 @@ fn draw(
         both: None,
         permits: None,
         ticks: Vec::new(),
-        left: layout.lanes.0,
+        left,
+        process_x,
         right: scale.right(),
         top,
         bottom: top,
@@ -313,7 +323,7 @@ fn draw(
             bar.framed = marks.framed.contains(&call.invoked.index);
             (call, bar, lines)
         });
-        add_lane(&mut drawing, bars.collect());
+        add_lane(&mut drawing, bars.collect(), layout);
     }
     drawing.permits = PermitCurve::below(&mut drawing, holding, &scale);
     drawing.both = holding.too_much().map(|(from, until)| {
@@ -323,6 +333,23 @@ fn draw(
     drawing.ticks = ticks(&scale);
     drawing.height = drawing.bottom + AXIS;
     drawing
+}
+
+fn process_name(call: &Call) -> String {
+    clip(&format!("p{}", call.process), 8).into_owned()
+}
+
+/// Where the names of processes end and where the lanes begin, with the names of nodes between.
+fn name_columns(calls: &[&Call], layout: &DrawingLayout) -> (f64, f64) {
+    let widest = |name: &dyn Fn(&Call) -> String| {
+        let widths = calls.iter().map(|call| text_width(&name(call)));
+        widths.fold(0.0, f64::max).ceil()
+    };
+    let node = widest(&|call| fitting(call.node.as_deref().unwrap_or(""), layout.node));
+    // Names of processes are drawn larger than `text_width` assumes.
+    let process = (widest(&process_name) * 1.1).ceil();
+    let left = layout.lanes.0.max(process + node + 2.0 * NAME_GAP + 2.0);
+    (left - node - 2.0 * NAME_GAP, left)
 }
 
 /// A call, and the lines of its label.
@@ -399,7 +426,11 @@ fn label(call: &Call, node: Option<&str>, is_culprit: bool, layout: &DrawingLayo
 }
 
 /// Adds the lane of one process: its labels above its bars.
-fn add_lane(drawing: &mut AnomalyDrawing, calls: Vec<(&Call, OperationBar, Vec<String>)>) {
+fn add_lane(
+    drawing: &mut AnomalyDrawing,
+    calls: Vec<(&Call, OperationBar, Vec<String>)>,
+    layout: &DrawingLayout,
+) {
     // Of calls that begin at the same time by a coarse clock, one label is above the other.
     let mut above: Vec<usize> = Vec::new();
     let mut before: Option<(f64, usize)> = None;
@@ -416,8 +447,8 @@ fn add_lane(drawing: &mut AnomalyDrawing, calls: Vec<(&Call, OperationBar, Vec<S
         let node = node_of(&all, first.process).unwrap_or("");
         drawing.lanes.push(ProcessLane {
             y: bar_y + BAR / 2.0,
-            label: clip(&format!("p{}", first.process), 12).into_owned(),
-            node: clip(node, 12).into_owned(),
+            label: process_name(first),
+            node: fitting(node, layout.node),
         });
     }
     for ((_, mut bar, lines), above) in calls.into_iter().zip(above) {

@@ -237,8 +237,8 @@ pub fn evidence_line(evidence: &Evidence) -> String {
     ));
     let seen = evidence.cross_observations;
     parts.push(format!(
-        "{} that saw another client's write",
-        counted(seen, "read")
+        "{} that showed another client's effect",
+        counted(seen, "answer")
     ));
     if evidence.final_reads > 0 {
         parts.push(counted(evidence.final_reads, "final read"));
@@ -371,8 +371,8 @@ mod tests {
         assert_eq!(
             evidence_line(&evidence),
             "12,406 ok · 3 fail · 1 info · 9 × kill · 2 × disk skipped · 1 × pause skipped: no \
-             eligible node · 71 % of operations overlapped a fault · up to 5 at once · 1 read that \
-             saw another client's write · this machine stalled for 2.50 s · nodes waited up to 3.50 s for the CPU"
+             eligible node · 71 % of operations overlapped a fault · up to 5 at once · 1 answer that \
+             showed another client's effect · this machine stalled for 2.50 s · nodes waited up to 3.50 s for the CPU"
         );
     }
 }

@@ -136,7 +136,7 @@ pub const FIGURES: [GateMetric; 14] = [
     ),
     figure(
         "cross_observations",
-        "reads that saw another client's write",
+        "answers that showed another client's effect",
         MetricUnit::Count,
         true,
         |e| Some(e.cross_observations as f64),

@@ -103,16 +103,16 @@ impl<'a> LogTopics<'a> {
         }
     }
 
-    /// How many messages were acknowledged, polled, and acknowledged after the last polled offset.
+    /// How many messages were acknowledged, polled, and acknowledged but never polled.
     pub(super) fn figures(&self) -> (usize, usize, usize) {
         let mut figures = (0, 0, 0);
         for topic in self.topics.values() {
             let offsets = || topic.sent.values().filter_map(|sent| sent.offset);
             let polled = || topic.seen.iter().flat_map(|seen| &seen.messages);
-            let last = polled().map(|(offset, _)| *offset).max();
+            let seen: FxHashSet<u64> = polled().map(|(offset, _)| *offset).collect();
             figures.0 += offsets().count();
             figures.1 += polled().count();
-            figures.2 += offsets().filter(|offset| Some(*offset) > last).count();
+            figures.2 += offsets().filter(|offset| !seen.contains(offset)).count();
         }
         figures
     }

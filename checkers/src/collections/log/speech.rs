@@ -107,19 +107,12 @@ impl LogOperation {
     }
 }
 
-/// Whether a call is about logs and its answer has an unknown format.
-pub(super) fn is_unread(call: &Call) -> bool {
-    let (Operation::Custom { name, .. }, Outcome::Ok(Answer::Custom(answer))) =
-        (&call.operation, &call.outcome)
-    else {
-        return false;
+/// What is wrong with the shape of an answer about logs, if anything is.
+pub(super) fn shape_error(call: &Call) -> Option<String> {
+    let Outcome::Ok(Answer::Custom(answer)) = &call.outcome else {
+        return None;
     };
-    match name.as_str() {
-        "send" => read::<SendAnswer>(answer).is_none(),
-        "poll" => read::<PollAnswer>(answer).is_none(),
-        "list-committed-offsets" => read::<OffsetsByLog>(answer).is_none(),
-        _ => false,
-    }
+    call.operation.parse_answer(Some(answer.clone())).err()
 }
 
 /// The log and the message of a `send`, if that is a number or a text.

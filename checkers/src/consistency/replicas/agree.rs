@@ -23,7 +23,7 @@ pub(crate) enum Agreement {
 
 pub(crate) fn compare<'a>(
     object: &ReplicatedObject<'a>,
-    finals: &BTreeMap<&'a str, (&'a Call, &ReplicaObservation<'a>)>,
+    finals: &BTreeMap<String, (&'a Call, &ReplicaObservation<'a>)>,
 ) -> Agreement {
     let mut states = finals.values().map(|(_, state)| state);
     let first = states.next();
@@ -92,7 +92,7 @@ fn diverged<'a>(
 ) -> ProvenAnomaly {
     let (is_left, is_right) = difference(left_state, right_state);
     let (noun, key) = (object.family.noun(), object.key);
-    let (left_node, right_node) = (super::node(left), super::node(right));
+    let (left_node, right_node) = (super::replica(left), super::replica(right));
     let sentence = format!(
         "{left_node} and {right_node} did not come to agree on {noun} {key}: {left_node} {is_left} \
          at {}, {right_node} {is_right} at {}",

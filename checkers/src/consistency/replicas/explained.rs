@@ -234,10 +234,15 @@ impl<'o, 'a> Explanation<'o, 'a> {
             false => "unexplained-value",
         };
         let (key, sum) = (self.object.key, self.sum);
-        let unknown = explain::count(self.perhaps.len(), "increment");
+        let unknown = match self.perhaps.len() {
+            0 => String::new(),
+            n => format!(
+                ", and no subset of the {} makes up the difference",
+                explain::count(n, "indeterminate increment")
+            ),
+        };
         let sentence = format!(
-            "counter {key} came to {count}, but its acknowledged increments sum to {sum}, and no \
-             part of {unknown} of unknown end makes up for it ({})",
+            "counter {key} came to {count}, but its acknowledged increments sum to {sum}{unknown} ({})",
             answer(read)
         );
         let of = |wanted: fn(&&i64) -> bool| {

@@ -61,6 +61,8 @@ pub(crate) struct ReplicatedObject<'a> {
     pub(crate) updates: Vec<&'a Call>,
     /// Its reads that were answered, in the order of invocation.
     pub(crate) reads: Vec<(&'a Call, ReplicaObservation<'a>)>,
+    /// For each client, the index of the last read that it invoked, answered or not.
+    pub(crate) last_reads: FxHashMap<u64, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -139,6 +141,7 @@ pub(crate) fn objects(history: &History) -> Vec<ReplicatedObject<'_>> {
                 key,
                 updates: Vec::new(),
                 reads: Vec::new(),
+                last_reads: FxHashMap::default(),
             });
             objects.len() - 1
         });
@@ -147,8 +150,11 @@ pub(crate) fn objects(history: &History) -> Vec<ReplicatedObject<'_>> {
         };
         if is_update {
             object.updates.push(call);
-        } else if let Some(state) = ReplicaObservation::of(call) {
-            object.reads.push((call, state));
+        } else {
+            object.last_reads.insert(call.process, call.invoked.index);
+            object
+                .reads
+                .extend(ReplicaObservation::of(call).map(|state| (call, state)));
         }
     }
     objects
@@ -157,6 +163,14 @@ pub(crate) fn objects(history: &History) -> Vec<ReplicatedObject<'_>> {
 /// The name of the node that answered; empty if the client is bound to none.
 pub(crate) fn node(call: &Call) -> &str {
     call.node.as_deref().unwrap_or_default()
+}
+
+/// The replica that answered: the node, or `p3's node` if the history does not name it.
+pub(crate) fn replica(call: &Call) -> String {
+    match &call.node {
+        Some(node) => node.to_string(),
+        None => format!("p{}'s node", call.process),
+    }
 }
 
 /// A read in words, without its answer, which may be long: `n1's answer to p3 at 12.402 s`.

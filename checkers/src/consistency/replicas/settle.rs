@@ -6,12 +6,15 @@
 //! where final reads are compared. A fault that is never cured, or an update that is still open
 //! at the record's end, leaves nothing settled. The final read of a node is the last that was
 //! answered by it and invoked when the object was settled.
+//!
+//! Histories of other tools do not name nodes. There each client stands for a replica, and only its
+//! last attempt to read is final: an earlier one may be from before the pause.
 
 use std::collections::BTreeMap;
 
 use tribunal_results::{Call, History, Nanos};
 
-use super::{ReplicaObservation, ReplicatedObject};
+use super::{ReplicaObservation, ReplicatedObject, replica};
 
 /// When all faults were over; 0 if there was none.
 ///
@@ -65,7 +68,7 @@ pub(crate) fn settled(object: &ReplicatedObject<'_>, cured: Nanos, settle: Nanos
 pub(crate) fn finals<'o, 'a>(
     object: &'o ReplicatedObject<'a>,
     settled: Nanos,
-) -> BTreeMap<&'a str, (&'a Call, &'o ReplicaObservation<'a>)> {
+) -> BTreeMap<String, (&'a Call, &'o ReplicaObservation<'a>)> {
     let mut finals = BTreeMap::new();
     let updated = object.updates.iter().filter(|update| !update.is_fail());
     let last = updated
@@ -73,11 +76,10 @@ pub(crate) fn finals<'o, 'a>(
         .max();
     for (call, state) in &object.reads {
         let after = last.is_none_or(|last| call.invoked.index > last);
-        if let Some(node) = call.node.as_deref()
-            && call.invoked.time >= settled
-            && after
-        {
-            finals.insert(node, (*call, state));
+        let may_be_final = call.node.is_some()
+            || object.last_reads.get(&call.process) == Some(&call.invoked.index);
+        if may_be_final && call.invoked.time >= settled && after {
+            finals.insert(replica(call), (*call, state));
         }
     }
     finals

@@ -3,8 +3,16 @@
 mod faults;
 pub(crate) mod meanwhile;
 
+use std::fmt::Display;
+
 use tribunal_results::position::EventPosition;
 use tribunal_results::{Call, EventStamp, Nanos, OperationKind, Outcome};
+
+/// How much of each end of a long answer is shown.
+const ANSWER_END_CHARS: usize = 80;
+
+/// The longest error text that a sentence quotes, in characters.
+pub(crate) const ERROR_LENGTH_MAX: usize = 200;
 
 /// A call by its client and its invocation: `p3's txn at 0.120 s (event 17)`. Many may begin
 /// within a millisecond; the event is its own.
@@ -73,8 +81,24 @@ fn answer(call: &Call) -> String {
         Outcome::Fail(_) => "refused".into(),
         Outcome::Info(_) => "unknown".into(),
     };
+    let answer = shortened(answer);
     let arrow = if answer.is_empty() { "" } else { " → " };
     format!("{arrow}{answer}")
+}
+
+/// Keeps both ends of a long answer: the newest elements of a list are at its end.
+fn shortened(answer: String) -> String {
+    let head = answer.char_indices().nth(ANSWER_END_CHARS);
+    let tail = answer.char_indices().nth_back(ANSWER_END_CHARS);
+    let Some(((head, _), (tail, _))) = head.zip(tail) else {
+        return answer;
+    };
+    let cut = answer[..head].rfind(", ").unwrap_or(head);
+    let resumed = answer[tail..].find(", ").map_or(tail, |at| tail + at);
+    if head + ANSWER_END_CHARS > tail {
+        return answer;
+    }
+    format!("{}, …{}", &answer[..cut], &answer[resumed..])
 }
 
 /// What a read returned: `p4 read k7 → 3 at 12.402 s (n2)`; or when another operation returned.
@@ -141,6 +165,14 @@ pub(crate) fn count(n: usize, noun: &str) -> String {
         format!("1 {noun}")
     } else {
         format!("{n} {noun}s")
+    }
+}
+
+/// Says that no order of the `total` calls of an anomaly explains an answer.
+pub(crate) fn impossible_in_any_order(total: usize, object: impl Display) -> String {
+    match total {
+        0 | 1 => format!("which no operation on {object} explains"),
+        _ => format!("which is impossible in every order of these {total} operations on {object}"),
     }
 }
 

@@ -33,7 +33,7 @@ impl<'a> ListedElements<'a> {
     fn add(&mut self, element: &'a Scalar) {
         match element {
             Scalar::Int(n) => self.integers.push(*n),
-            Scalar::Text(text) => self.texts.push(text),
+            Scalar::Text(text) => self.texts.push(element.document().unwrap_or(text)),
         }
     }
 

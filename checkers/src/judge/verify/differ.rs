@@ -43,7 +43,7 @@ impl FactCheck<'_> {
             ([read], Operation::Count { .. }) => is_no_sum(object, read),
             ([txn], Operation::Txn { .. }) => self.contradicts_itself(txn, key),
             ([one, other], Operation::Txn { .. }) => differ_in_order(self, one, other, key),
-            ([one, other], _) if one.node != other.node && one.node.is_some() => {
+            ([one, other], _) if are_of_two_replicas(one, other) => {
                 self.differ_on_replicas(object, one, other)
             }
             ([one, other], Operation::Elements { .. } | Operation::Append { .. }) => {
@@ -128,11 +128,16 @@ impl FactCheck<'_> {
                 Access::Read(_, seen) => (seen.map_or(&[][..], std::slice::from_ref), false),
                 Access::ReadList(_, list) => (list, true),
             };
+            let wrote_before = |value: &Scalar| {
+                let writes =
+                    |step: &Access<'_>| matches!(step, Access::Wrote(_, it) if *it == value);
+                before.iter().any(writes)
+            };
             let has_written = before.iter().any(|step| matches!(step, Access::Wrote(..)));
             let is_early = |step: &Access<'_>| match step {
                 Access::Wrote(_, value) => {
-                    let is_own = has_written || self.is_only_writer(txn, key, value);
-                    seen.contains(value) && is_own
+                    let is_own = has_written && !is_list || self.is_only_writer(txn, key, value);
+                    seen.contains(value) && is_own && !wrote_before(value)
                 }
                 _ => false,
             };
@@ -178,6 +183,15 @@ fn is_about(call: &Call, value: &Scalar) -> bool {
         .iter()
         .any(|it| matches!(it, Access::Wrote(_, put) if *put == value));
     is_put || matches!(&call.operation, Operation::Remove { value: taken, .. } if taken == value)
+}
+
+/// Whether two nodes answered. Without names of nodes, two reads of different clients count as such.
+fn are_of_two_replicas(one: &Call, other: &Call) -> bool {
+    let are_reads = !one.operation.kind().mutates() && !other.operation.kind().mutates();
+    match &one.node {
+        Some(_) => one.node != other.node,
+        None => are_reads && one.process != other.process,
+    }
 }
 
 /// Whether two transactions show the elements of a list in different orders, or one shows those of the

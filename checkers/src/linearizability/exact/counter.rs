@@ -14,6 +14,7 @@ use super::{
     ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, outcome,
     run_monitor,
 };
+use crate::findings::explain;
 use crate::history::normal::{OPEN, OUTSIDE, ObjectHistory, ObjectOperation};
 
 const NAME: &str = "not-linearizable";
@@ -99,12 +100,18 @@ fn explain(object: &ObjectHistory, read: &ObjectOperation) -> ExactFinding {
     }
     if let Some(bound) = lower(object, read) {
         let words = "{}, but the count was higher before this read began";
-        let between = "{} increments happened entirely between the two";
+        let between = match bound.other {
+            Some(_) => "{} happened entirely between the two reads",
+            None => "{} had been acknowledged before it",
+        };
         return describe(read, bound, words, between);
     }
     if let Some(bound) = upper(object, read) {
         let words = "{}, but the count cannot have been that high yet";
-        let between = "{} increments at most happened between the two";
+        let between = match bound.other {
+            Some(_) => "At most {} can have happened between the two reads",
+            None => "At most {} can have happened before it returned",
+        };
         return describe(read, bound, words, between);
     }
     // Several reads contradict each other: list all calls before the return.
@@ -125,7 +132,13 @@ fn describe(
     calls.extend(bound.other.map(|other| other.place));
     calls.extend(&bound.increments);
     let told = ExactFinding::new(NAME, calls, words, [SentencePart::Whose(read.place)]);
-    told.fact(between, [SentencePart::Value(bound.between.to_string())])
+    told.fact(
+        between,
+        [SentencePart::Value(explain::count(
+            bound.between,
+            "increment",
+        ))],
+    )
 }
 
 /// Finds an earlier read from which the increments entirely between both exceed this read's answer.

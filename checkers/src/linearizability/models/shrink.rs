@@ -337,10 +337,9 @@ fn describe<'a, T: DataType>(
     AnomalyFinding {
         name: "not-linearizable",
         sentence: format!(
-            "{}, which is impossible in every order of these {} on {}",
+            "{}, {}",
             explain::done(last),
-            explain::count(total, "operation"),
-            object.name,
+            explain::impossible_in_any_order(total, &object.name),
         ),
         calls: calls.into_iter().map(|(call, _)| call).collect(),
         remarks: Vec::new(),

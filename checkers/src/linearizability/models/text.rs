@@ -99,8 +99,8 @@ fn step(call: &Call) -> Option<TextStep<'_>> {
 
 fn text_of(value: &Scalar) -> Option<&str> {
     match value {
-        Scalar::Text(text) => Some(text),
-        Scalar::Int(_) => None,
+        Scalar::Text(text) if value.document().is_none() => Some(text),
+        _ => None,
     }
 }
 

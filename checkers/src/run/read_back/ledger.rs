@@ -12,6 +12,9 @@ use tribunal_results::{Answer, MicroOp, Operation, Outcome, ReadObservation, Sca
 
 use crate::collections::log::LogOperation;
 
+/// The codes of failures that did not come from the system, and so say nothing about a lock.
+const UNREACHED: [&str; 4] = ["no-connection", "not-sent", "refused", "no-adapter"];
+
 /// What the final reads have to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadBackGoal {
@@ -158,10 +161,12 @@ impl ExpectedContent {
     }
 
     fn assess_poll(&self, from: u64, seen: &FxHashSet<u64>) -> ReadAttempt {
+        // Messages of indeterminate sends may fill a whole answer.
+        let is_before = |due: u64| from < due && seen.iter().max().is_some_and(|last| *last < due);
         let mut due = self.offsets.range(from..).enumerate();
         match due.find(|(_, (offset, _))| !seen.contains(offset)) {
             None => ReadAttempt::Complete,
-            Some((0, (_, write))) => ReadAttempt::Lacks(*write),
+            Some((0, (offset, write))) if !is_before(*offset) => ReadAttempt::Lacks(*write),
             // A poll may return any number of messages.
             Some((_, (offset, _))) => ReadAttempt::Partial(*offset),
         }
@@ -316,7 +321,9 @@ impl WriteLedger {
         let answer = match outcome {
             Outcome::Ok(answer) => answer,
             // A client that is gone may hold a lock for ever: a refusal or a wait proves nothing.
-            Outcome::Fail(_) if object.is_lock() => return ReadAttempt::Complete,
+            Outcome::Fail(reason) if object.is_lock() && !UNREACHED.contains(&&*reason.code) => {
+                return ReadAttempt::Complete;
+            }
             Outcome::Info(reason) if object.is_lock() && reason.code == "timeout" => {
                 return ReadAttempt::Complete;
             }

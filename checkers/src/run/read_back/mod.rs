@@ -9,7 +9,7 @@ pub(crate) mod final_reads;
 mod ledger;
 
 use tribunal_results::record::CAVEAT;
-use tribunal_results::{Anomaly, Outcome, RunRecord, Verdict};
+use tribunal_results::{Anomaly, Call, Outcome, RunRecord, Verdict};
 
 use self::final_reads::{FinalRead, FinalReads, by_node, exceeds_limit, without_final_reads};
 pub use self::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
@@ -25,15 +25,14 @@ define_checker! {
     check: check_record,
 }
 
-/// The longest text of an error, in characters.
-const ERROR_LENGTH_MAX: usize = 200;
-
 #[derive(Default)]
 struct ReadBackCounts {
     written: usize,
     read: usize,
     /// Objects that were read at one node, while another one failed.
     partly_read: usize,
+    /// The first such failure.
+    first_failure: Option<String>,
     /// Objects whose reads all failed.
     failing: usize,
 }
@@ -53,6 +52,16 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         if failing_nodes < nodes.len() {
             counts.read += 1;
             counts.partly_read += usize::from(failing_nodes > 0);
+            if counts.first_failure.is_none() {
+                let failed = nodes.values().find(has_failed).and_then(|it| it.last());
+                counts.first_failure = failed.and_then(|(call, _)| {
+                    Some(format!(
+                        "{object}{}: {}",
+                        explain::place(call),
+                        error_of(call)?
+                    ))
+                });
+            }
             continue;
         }
         let failures = attempts.rsplit(|read| !is_failure(read)).next();
@@ -105,9 +114,11 @@ fn verdict(
     if counts.read < counts.written {
         caveats.push(format!("only {summary}"));
     }
-    if counts.partly_read > 0 {
+    if let Some(first) = &counts.first_failure {
         let objects = explain::count(counts.partly_read, "object");
-        caveats.push(format!("the final reads of {objects} failed at some nodes"));
+        caveats.push(format!(
+            "the final reads of {objects} failed at some nodes, first {first}"
+        ));
     }
     let verdict = Verdict::valid(NAME, summary);
     if caveats.is_empty() {
@@ -117,6 +128,19 @@ fn verdict(
     }
 }
 
+fn error_of(call: &Call) -> Option<String> {
+    let (Outcome::Fail(error) | Outcome::Info(error)) = &call.outcome else {
+        return None;
+    };
+    Some(
+        error
+            .to_string()
+            .chars()
+            .take(explain::ERROR_LENGTH_MAX)
+            .collect(),
+    )
+}
+
 /// Describes consecutive failed reads of an object; `None` if there are none.
 fn describe(
     reads: &FinalReads<'_>,
@@ -124,10 +148,7 @@ fn describe(
     failures: &[FinalRead<'_>],
 ) -> Option<Anomaly> {
     let (last, _) = failures.last()?;
-    let (Outcome::Fail(error) | Outcome::Info(error)) = &last.outcome else {
-        return None;
-    };
-    let error: String = error.to_string().chars().take(ERROR_LENGTH_MAX).collect();
+    let error = error_of(last)?;
     let since = failures.iter().map(|(call, _)| call.invoked.time).min()?;
     let until = explain::ended(last);
     let state = if object.is_lock() {

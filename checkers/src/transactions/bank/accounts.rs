@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tribunal_results::{Call, Operation, Scalar};
 
 use super::BalanceRead;
+use super::halves::HalfSeenTransfer;
 use crate::findings::tally;
 
 /// What transfers may have added to an account: at least, and at most.
@@ -26,55 +27,127 @@ impl BalanceChange {
     }
 }
 
-/// The accounts that are wrong in a read, in words; `None` if that cannot be said.
-pub(super) fn explain(read: &BalanceRead<'_>, calls: &[&Call], total: i128) -> Option<String> {
-    let (began, ended) = (read.call.invoked.index, tally::end(read.call));
-    let earlier = calls.iter().filter(|call| tally::end(call) < began);
-    let right =
-        earlier.filter_map(|call| BalanceRead::of(call).filter(|read| read.total() == total));
-    let right = right.max_by_key(|read| tally::end(read.call))?;
-    let (since, until) = (right.call.invoked.index, tally::end(right.call));
+/// The most transfers that are tried as the one that was applied by half.
+const SUSPECTS_MAX: usize = 200;
 
-    let mut changes: BTreeMap<&Scalar, BalanceChange> = BTreeMap::new();
-    for call in calls.iter().filter(|call| !call.is_fail()) {
-        let Operation::Transfer {
-            from, to, amount, ..
-        } = &call.operation
-        else {
-            continue;
-        };
-        let done = if call.is_ok() {
-            tally::end(call)
-        } else {
-            u64::MAX
-        };
-        if done < since || call.invoked.index > ended {
-            continue;
-        }
-        let certain = call.invoked.index > until && done < began;
-        let amount = i128::from(*amount);
-        changes.entry(to).or_default().add(amount, certain);
-        changes.entry(from).or_default().add(-amount, certain);
+/// A read with a wrong total, and the last read with the right one that ended before it began.
+struct ReadPair<'r, 'a> {
+    right: BalanceRead<'a>,
+    wrong: &'r BalanceRead<'a>,
+    /// The transfers that may have taken effect between them, each with whether that is certain.
+    transfers: Vec<(&'a Call, bool)>,
+}
+
+impl<'r, 'a> ReadPair<'r, 'a> {
+    fn of(wrong: &'r BalanceRead<'a>, calls: &[&'a Call], total: i128) -> Option<Self> {
+        let (began, ended) = (wrong.call.invoked.index, tally::end(wrong.call));
+        let earlier = calls.iter().filter(|call| tally::end(call) < began);
+        let right =
+            earlier.filter_map(|call| BalanceRead::of(call).filter(|read| read.total() == total));
+        let right = right.max_by_key(|read| tally::end(read.call))?;
+        let (since, until) = (right.call.invoked.index, tally::end(right.call));
+        let transfers = calls.iter().copied().filter_map(|call| {
+            let is_transfer = matches!(call.operation, Operation::Transfer { .. });
+            let done = tally::end(call);
+            let is_between = !call.is_fail() && done >= since && call.invoked.index < ended;
+            (is_transfer && is_between)
+                .then_some((call, call.invoked.index > until && done < began))
+        });
+        Some(Self {
+            right,
+            wrong,
+            transfers: transfers.collect(),
+        })
     }
 
-    let before: BTreeMap<_, _> = right.balances.iter().map(|(of, held)| (of, held)).collect();
-    let wrong = read.balances.iter().filter_map(|(account, held)| {
-        let change = i128::from((*held)?) - i128::from((**before.get(account)?)?);
-        let allowed = changes.get(account).copied().unwrap_or_default();
-        match allowed.excess(change) {
-            0 => None,
-            more if more > 0 => Some(format!("account {account} has {more} too much")),
-            less => Some(format!("account {account} has {} too little", -less)),
+    /// How much each account has beyond what the transfers can explain, if that is not 0. `half` is
+    /// taken to have been applied to one account only.
+    fn excesses(&self, half: Option<&HalfSeenTransfer<'_>>) -> Vec<(&'a Scalar, i128)> {
+        let mut changes: BTreeMap<&Scalar, BalanceChange> = BTreeMap::new();
+        for (call, is_certain) in &self.transfers {
+            let Operation::Transfer {
+                from, to, amount, ..
+            } = &call.operation
+            else {
+                continue;
+            };
+            let half = half.filter(|half| half.transfer.invoked == call.invoked);
+            let is_certain = *is_certain || half.is_some();
+            let amount = i128::from(*amount);
+            if half.is_none_or(|half| half.arrived) {
+                changes.entry(to).or_default().add(amount, is_certain);
+            }
+            if half.is_none_or(|half| !half.arrived) {
+                changes.entry(from).or_default().add(-amount, is_certain);
+            }
         }
+        let before: BTreeMap<_, _> = self
+            .right
+            .balances
+            .iter()
+            .map(|(of, held)| (of, held))
+            .collect();
+        let excesses = self.wrong.balances.iter().filter_map(|(account, held)| {
+            let change = i128::from((*held)?) - i128::from((**before.get(account)?)?);
+            let excess = changes
+                .get(account)
+                .copied()
+                .unwrap_or_default()
+                .excess(change);
+            (excess != 0).then_some((account, excess))
+        });
+        excesses.collect()
+    }
+}
+
+/// The accounts that are wrong in a read, in words; `None` if that cannot be said.
+pub(super) fn explain<'a>(
+    read: &BalanceRead<'a>,
+    calls: &[&'a Call],
+    total: i128,
+) -> Option<String> {
+    let pair = ReadPair::of(read, calls, total)?;
+    let wrong = pair.excesses(None).into_iter().map(|(account, excess)| {
+        let direction = if excess > 0 { "much" } else { "little" };
+        format!("account {account} has {} too {direction}", excess.abs())
     });
     let wrong: Vec<String> = wrong.collect();
     (!wrong.is_empty()).then(|| {
         format!(
             "{} and found {total}. After the transfers since then, {}.",
-            tally::read(right.call),
+            tally::read(pair.right.call),
             wrong.join(", ")
         )
     })
+}
+
+/// The transfer that explains every balance of a read if only one side of it was applied.
+///
+/// Several may. A crash between the two sides leaves the outcome unknown, so such a transfer is
+/// preferred, and then the latest: an earlier one would probably have shown in the right read.
+pub(super) fn half_applied<'a>(
+    read: &BalanceRead<'a>,
+    calls: &[&'a Call],
+    total: i128,
+) -> Option<HalfSeenTransfer<'a>> {
+    let pair = ReadPair::of(read, calls, total)?;
+    let difference = read.total() - total;
+    let has_amount = |call: &&Call| matches!(call.operation, Operation::Transfer { amount, .. } if i128::from(amount) == difference.abs());
+    let transfers = pair.transfers.iter().rev().map(|(call, _)| *call);
+    let mut suspects: Vec<&Call> = transfers.filter(has_amount).collect();
+    let is_recent = |call: &Call| {
+        call.completed
+            .is_none_or(|end| end.index > pair.right.call.invoked.index)
+    };
+    suspects.sort_by_key(|call| (!is_recent(call), call.is_ok()));
+    let mut halves = suspects
+        .into_iter()
+        .take(SUSPECTS_MAX)
+        .map(|transfer| HalfSeenTransfer {
+            transfer,
+            arrived: difference > 0,
+        });
+    halves.find(|half| pair.excesses(Some(half)).is_empty())
 }
 
 #[cfg(test)]
@@ -90,6 +163,19 @@ mod tests {
         transfers: &[(u8, u8, i64, &str)],
         after: [i64; 2],
     ) -> Option<String> {
+        examine(before, transfers, after, explain_in_words)
+    }
+
+    fn explain_in_words<'a>(read: &BalanceRead<'a>, calls: &[&'a Call]) -> Option<String> {
+        explain(read, calls, 20)
+    }
+
+    fn examine<T>(
+        before: [i64; 2],
+        transfers: &[(u8, u8, i64, &str)],
+        after: [i64; 2],
+        examine: for<'a> fn(&BalanceRead<'a>, &[&'a Call]) -> T,
+    ) -> T {
         let mut events = Vec::new();
         let mut call = |process: usize, what: &str, asked: &str, end: &str, answer: &str| {
             let who = format!(r#""process":{process},"f":"{what}","key":"b""#);
@@ -111,7 +197,20 @@ mod tests {
         let history = journal::read(text.as_bytes()).unwrap().history;
         let calls: Vec<&Call> = history.calls().iter().collect();
         let read = calls.last().and_then(|call| BalanceRead::of(call)).unwrap();
-        explain(&read, &calls, 20)
+        examine(&read, &calls)
+    }
+
+    #[test]
+    fn of_transfers_with_the_same_amount_the_one_that_fits_the_balances_is_blamed() {
+        let transfers = [(1, 2, 4, "ok"), (2, 1, 4, "ok")];
+        let blamed = |after| {
+            examine([10, 10], &transfers, after, |read, calls| {
+                half_applied(read, calls, 20).map(|half| half.transfer.process)
+            })
+        };
+        assert_eq!(blamed([10, 6]), Some(1));
+        assert_eq!(blamed([6, 10]), Some(2));
+        assert_eq!(blamed([8, 8]), None);
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use tribunal_results::{Call, Nanos};
 
-use super::BalanceRead;
 use super::halves::{self, HalfSeenTransfer};
+use super::{BalanceRead, accounts};
 use crate::findings::explain;
 use crate::findings::tally;
 
@@ -26,7 +26,7 @@ pub(super) enum Aftermath<'a> {
         /// The last read that found it, if any did.
         right: Option<BalanceRead<'a>>,
         last: BalanceRead<'a>,
-        /// Transfers of unknown outcome that explain it if half of each was executed.
+        /// The transfer that explains it if half of it was executed, if there is one.
         halves: Vec<HalfSeenTransfer<'a>>,
         /// The totals that several reads in a row found, each with the time of the first of them.
         levels: Vec<(i128, Nanos)>,
@@ -75,11 +75,12 @@ impl<'a> Aftermath<'a> {
                 if let Some(alone) = first {
                     return alone;
                 }
-                let halves = halves::explain(last.call, calls, last.total() - due);
+                // Only this read's own past can be its cause, whatever happened afterwards.
+                let half = accounts::half_applied(read, calls, due);
                 Self::Lasting {
                     right: right.copied(),
                     last,
-                    halves: halves.unwrap_or_default(),
+                    halves: half.into_iter().collect(),
                     levels: levels(&reads),
                 }
             }
@@ -141,7 +142,7 @@ impl<'a> Aftermath<'a> {
         let end = format!("The last read, at {}, found {}", ended(last), last.total());
         let course = (!levels.is_empty()).then_some(course);
         let halves = halves.iter().map(HalfSeenTransfer::sentence);
-        course.into_iter().chain([end]).chain(halves).collect()
+        halves.chain(course).chain([end]).collect()
     }
 
     pub(super) fn calls(&self) -> Vec<&'a Call> {

@@ -14,22 +14,26 @@ const TRANSFERS_MAX: usize = 20;
 pub(super) struct HalfSeenTransfer<'a> {
     pub(super) transfer: &'a Call,
     /// Whether it saw the money arrive; else it saw it leave.
-    arrived: bool,
+    pub(super) arrived: bool,
 }
 
 impl HalfSeenTransfer<'_> {
     pub(super) fn sentence(&self) -> String {
         let side = if self.arrived {
-            "arrived but not left"
+            "arrived without leaving"
         } else {
-            "left but not arrived"
+            "left without arriving"
         };
-        let state = match self.transfer.outcome {
-            Outcome::Info(_) => "its outcome is unknown",
-            _ => "was under way",
+        let end = match self.transfer.outcome {
+            Outcome::Info(_) => "its outcome is unknown".to_owned(),
+            Outcome::Fail(_) => "was refused".to_owned(),
+            Outcome::Ok(_) => format!(
+                "returned at {}",
+                explain::seconds(explain::ended(self.transfer))
+            ),
         };
         format!(
-            "{} and {state}: had the money {side}, the total would differ so",
+            "{} and {end}: the total is explained if its money {side}",
             explain::invoked(self.transfer)
         )
     }

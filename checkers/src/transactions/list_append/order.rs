@@ -29,7 +29,9 @@ impl<'t> ListHistory<'t> {
             strays.retain(|read| !self.order.starts_with(read.seen));
             for read in &strays {
                 self.elements(txns, read, anomalies);
-                anomalies.extend(self.incompatible(txns, &longest, read));
+                anomalies.add_with("incompatible-order", || {
+                    self.incompatible(txns, &longest, read)
+                });
                 self.broken = true;
             }
         }
@@ -51,42 +53,43 @@ impl<'t> ListHistory<'t> {
         let mut met: FxHashSet<u32> = FxHashSet::default();
         let mut aborted: Option<(u32, &Call)> = None;
         let mut last: Option<(u32, u32)> = None;
+        // Describing a finding takes time linear in the list, so a read has one of each kind.
+        let mut findings: Vec<(&str, u32, Vec<&Call>)> = Vec::new();
+        let mut note = |name, element, others: &[_]| {
+            if findings.iter().all(|(known, ..)| *known != name) {
+                findings.push((name, element, others.to_vec()));
+            }
+        };
         for &element in read.seen {
             let origin = txns.origin(NOBODY, self.key, Some(element));
             if !met.insert(element) && origin != ReadOrigin::Several {
                 self.broken = true;
-                anomalies.extend(self.tell("duplicate-elements", txns, read, element, &[]));
+                note("duplicate-elements", element, &[]);
                 continue;
             }
             let writer = txns.writer(self.key, element);
             let call = writer.and_then(|writer| txns.call(writer.0));
             if writer.is_some_and(|(txn, step)| last.is_some_and(|l| l.0 == txn && l.1 > step)) {
                 self.broken = true;
-                anomalies.extend(self.tell(
-                    "incompatible-order",
-                    txns,
-                    read,
-                    element,
-                    call.as_slice(),
-                ));
+                note("incompatible-order", element, call.as_slice());
             }
             last = writer;
             match (origin, call) {
-                (ReadOrigin::Nobody, _) => {
-                    anomalies.extend(self.tell("phantom-value", txns, read, element, &[]));
-                }
+                (ReadOrigin::Nobody, _) => note("phantom-value", element, &[]),
                 (ReadOrigin::Failed(_), _) => {
-                    anomalies.extend(self.tell("G1a", txns, read, element, call.as_slice()));
+                    note("G1a", element, call.as_slice());
                     aborted = call.map(|call| (element, call)).or(aborted);
                 }
                 (_, Some(call)) => {
                     if let Some((under, failed)) = aborted.take() {
-                        let calls = [failed, call];
-                        anomalies.extend(self.tell("dirty-update", txns, read, under, &calls));
+                        note("dirty-update", under, &[failed, call]);
                     }
                 }
                 _ => {}
             }
+        }
+        for (name, element, others) in findings {
+            anomalies.add_with(name, || self.tell(name, txns, read, element, &others));
         }
     }
 
@@ -131,9 +134,19 @@ impl<'t> ListHistory<'t> {
         let calls = [longest, read].map(|read| txns.call(read.txn));
         let calls: Vec<&Call> = calls.into_iter().flatten().collect();
         let names: Vec<String> = calls.iter().map(|call| name(call)).collect();
+        let mut pairs = longest.seen.iter().zip(read.seen);
+        let fork = pairs
+            .find(|(one, other)| one != other)
+            .and_then(|(one, other)| {
+                let (one, other) = (txns.value(*one)?, txns.value(*other)?);
+                Some(format!(
+                    ": the first has {one} where the second has {other}"
+                ))
+            });
+        let (names, fork) = (names.join(" and "), fork.unwrap_or_default());
         let finding = AnomalyFinding {
             name: "incompatible-order",
-            sentence: format!("{} read {key} in different orders", names.join(" and ")),
+            sentence: format!("{names} read {key} in different orders{fork}"),
             calls,
             remarks: Vec::new(),
         };

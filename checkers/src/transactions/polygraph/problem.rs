@@ -116,15 +116,19 @@ impl Transactions {
             value: read.seen.unwrap_or(INITIAL),
         }));
         all.reads.sort_by_key(|read| read.txn);
-        // A write of the initial value restores the initial state, so a read of it has both sources.
-        let reads = all.reads.iter_mut().map(|it| (it.key, &mut it.value));
-        let writes = all.writes.iter_mut().map(|it| (it.key, &mut it.value));
+        all.merge_initial_values(txns);
+        all.sorted()
+    }
+
+    /// A write of the initial value restores the initial state, so a read of it has both sources.
+    fn merge_initial_values(&mut self, txns: &TransactionHistory<'_>) {
+        let reads = self.reads.iter_mut().map(|it| (it.key, &mut it.value));
+        let writes = self.writes.iter_mut().map(|it| (it.key, &mut it.value));
         for (key, value) in reads.chain(writes) {
             if txns.is_rewritten_initial(key, *value) {
                 *value = INITIAL;
             }
         }
-        all.sorted()
     }
 
     /// The same with the places of each transaction's reads and writes.

@@ -129,6 +129,8 @@ impl<'a> BehaviourTracker<'a> {
             (1, true, _) => "the leader",
             (_, true, _) => "the leader and others",
             (_, _, true) => "a former leader",
+            (1, ..) if self.led.is_empty() => "a node",
+            _ if self.led.is_empty() => "some nodes",
             (1, ..) => "a follower",
             _ => "followers",
         }

@@ -139,40 +139,50 @@ fn options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, String> 
     Ok(options)
 }
 
+/// The workload of the suite, with the sizes from the command line.
 fn workload(test: &MaelstromTestArgs) -> Json {
     let settle_ms = (test.settle * 1e3).round() as u64;
+    let mut workload = equivalent_workload(test.workload, settle_ms, test.consistency_models);
+    let sizes = [
+        ("keys", test.key_count),
+        ("steps", test.max_txn_length),
+        ("writes_per_key", test.max_writes_per_key),
+    ];
+    let supported = match test.workload {
+        MaelstromWorkload::TxnListAppend | MaelstromWorkload::TxnRwRegister => sizes.len(),
+        MaelstromWorkload::Kafka => 1,
+        _ => 0,
+    };
+    for (name, size) in sizes.into_iter().take(supported) {
+        if let Some(size) = size {
+            workload[name] = json!(size);
+        }
+    }
+    workload
+}
+
+/// Our workload for one of Maelstrom's. It decides how both a run and a saved history are judged.
+pub(super) fn equivalent_workload(
+    workload: MaelstromWorkload,
+    settle_ms: u64,
+    level: &str,
+) -> Json {
     let counter = |falls| {
         json!({ "type": "counter", "objects": 1, "falls": falls, "eventual": true,
                 "settle_ms": settle_ms, "catch_up_ms": 0 })
     };
-    let with = |mut workload: Json, options: &[(&str, Option<u64>)]| {
-        let given = options
-            .iter()
-            .filter_map(|(name, value)| Some((*name, (*value)?)));
-        given.for_each(|(name, value)| workload[name] = json!(value));
-        workload
-    };
-    let judged = |name: &str| {
-        let workload = json!({ "type": name, "level": test.consistency_models });
-        let keys = ("keys", test.key_count);
-        let (steps, writes) = (test.max_txn_length, test.max_writes_per_key);
-        with(
-            workload,
-            &[keys, ("steps", steps), ("writes_per_key", writes)],
-        )
-    };
-    match test.workload {
-        MaelstromWorkload::Echo => json!("echo"),
-        MaelstromWorkload::UniqueIds => json!("unique-ids"),
+    match workload {
+        MaelstromWorkload::Echo => json!({ "type": "echo" }),
+        MaelstromWorkload::UniqueIds => json!({ "type": "unique-ids" }),
         MaelstromWorkload::Broadcast | MaelstromWorkload::GSet => {
             json!({ "type": "set", "objects": 1, "settle_ms": settle_ms })
         }
         MaelstromWorkload::GCounter => counter(false),
         MaelstromWorkload::PnCounter => counter(true),
         MaelstromWorkload::LinKv => json!({ "type": "register", "values": 5 }),
-        MaelstromWorkload::TxnListAppend => judged("list-append"),
-        MaelstromWorkload::TxnRwRegister => judged("rw-register"),
-        MaelstromWorkload::Kafka => with(json!({ "type": "log" }), &[("keys", test.key_count)]),
+        MaelstromWorkload::TxnListAppend => json!({ "type": "list-append", "level": level }),
+        MaelstromWorkload::TxnRwRegister => json!({ "type": "rw-register", "level": level }),
+        MaelstromWorkload::Kafka => json!({ "type": "log" }),
     }
 }
 
@@ -282,6 +292,30 @@ pub(super) fn level(model: &str) -> Result<&'static str, String> {
         ),
         false => format!("unknown isolation level {model:?}; the levels are {names}"),
     })
+}
+
+/// The levels of comma-separated models, without those that the strictest one implies.
+pub(super) fn strictest_levels(models: &str) -> Vec<&'static str> {
+    let named: Vec<&str> = models
+        .split(',')
+        .filter_map(|model| level(model).ok())
+        .collect();
+    let levels = LEVELS.iter().map(|(level, _)| *level);
+    let mut levels = levels.filter(|level| named.contains(level));
+    let Some(first) = levels.next() else {
+        return Vec::new();
+    };
+    // Apart from these pairs, a level implies those after it in `LEVELS`.
+    let is_independent = |other: &&str| match *other {
+        "strong-snapshot-isolation" => first != "strict-serializable",
+        "strong-session-snapshot-isolation" => first == "serializable",
+        "repeatable-read" => first.ends_with("snapshot-isolation"),
+        _ => false,
+    };
+    [first]
+        .into_iter()
+        .chain(levels.filter(is_independent))
+        .collect()
 }
 
 #[cfg(test)]

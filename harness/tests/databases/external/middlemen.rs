@@ -89,6 +89,11 @@ fn the_queue_of_a_pooler_is_no_lock_wait() {
     check_read_committed(idle.port, 1, READ_COMMITTED, "allows PMP");
 }
 
+#[expect(clippy::disallowed_methods, reason = "the delay is what is tested")]
+fn delay(ms: u64) {
+    std::thread::sleep(Duration::from_millis(ms));
+}
+
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn network_jitter_is_no_lock_wait() {
@@ -96,7 +101,7 @@ fn network_jitter_is_no_lock_wait() {
     let requests = AtomicUsize::new(0);
     let port = start_proxy(server.port, move |_| {
         if requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(7) {
-            std::thread::sleep(Duration::from_millis(250));
+            delay(250);
         }
         true
     });
@@ -109,7 +114,7 @@ fn a_statement_that_is_always_slow_is_no_lock_wait() {
     let server = DatabaseServer::postgres(false);
     let port = start_proxy(server.port, |request| {
         if request.contains("values (3, 30)") {
-            std::thread::sleep(Duration::from_millis(700));
+            delay(700);
         }
         true
     });

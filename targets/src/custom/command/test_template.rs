@@ -195,6 +195,10 @@ impl TestCommandClient {
         let Some(command) = TestCommand::of(operation) else {
             return Failure::unsupported(operation).outcome(operation);
         };
+        if command.within().is_zero() {
+            let text = "it may only run if every driver completed; raise `limit` if one was killed";
+            return Outcome::Fail(Reason::new("not-run", text));
+        }
         self.done += 1;
         let name = format!("{}-{}-{}.log", command.command, self.process, self.done);
         let path = self.output.join(name);

@@ -155,7 +155,7 @@ impl MaelstromWorkload {
             Operation::Custom { .. } if self == Self::Echo => {
                 Ok(Answer::Custom(field(body, "echo")?))
             }
-            Operation::Custom { .. } => check_logs(body).map(|()| Answer::Custom(said(body))),
+            Operation::Custom { .. } => operation.parse_answer(Some(said(body))),
             Operation::Generate { .. } => identifier(text).map(|id| Answer::Value(Some(id))),
             Operation::Members { .. } if self == Self::Broadcast => value("messages"),
             Operation::Members { .. } | Operation::Count { .. } => value("value"),
@@ -213,33 +213,6 @@ fn transaction(operation: &Operation, micros: &[MicroOp], done: &Json) -> Result
     operation.parse_answer(Some(Json::Array(named)))
 }
 
-/// Checks the form of an answer about logs. Null is empty, since Go writes nil ones so.
-fn check_logs(body: &MessageBody) -> Result<(), String> {
-    let is_placed = |one: &Json| one.get(0).is_some_and(Json::is_u64) && one.get(1).is_some();
-    let is_log = |log: &Json| log.as_array().is_some_and(|log| log.iter().all(is_placed));
-    let by_log = |map: &Json, is_right: &dyn Fn(&Json) -> bool| match map {
-        Json::Object(map) => map.values().all(|one| one.is_null() || is_right(one)),
-        other => other.is_null(),
-    };
-    let (name, expected) = match body.kind() {
-        "send_ok" => ("offset", "a number"),
-        "poll_ok" => ("msgs", "lists of [offset, message], by the names of logs"),
-        "list_committed_offsets_ok" => ("offsets", "numbers, by the names of logs"),
-        _ => return Ok(()),
-    };
-    let told = field(body, name)?;
-    let is_right = match name {
-        "offset" => told.is_u64(),
-        "msgs" => by_log(&told, &is_log),
-        _ => by_log(&told, &Json::is_i64),
-    };
-    if is_right {
-        Ok(())
-    } else {
-        Err(format!("{name:?} must be {expected}"))
-    }
-}
-
 /// All fields of a body except those that every body has.
 fn said(body: &MessageBody) -> Json {
     let mut body = body.clone();
@@ -260,12 +233,10 @@ fn identifier(text: &str) -> Result<Scalar, String> {
         id: &'a RawValue,
     }
     let read: IdField<'_> = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if let Ok(scalar) = serde_json::from_str::<Scalar>(read.id.get()) {
-        return Ok(scalar);
-    }
-    match read.id.get() {
-        "null" => Err("an identifier that is null".into()),
-        other => Ok(Scalar::Text(format!("json:{other}").into())),
+    match (read.id.get(), serde_json::from_str::<Scalar>(read.id.get())) {
+        ("null", _) => Err("an identifier that is null".into()),
+        (_, Ok(scalar)) if scalar.document().is_none() => Ok(scalar),
+        (other, _) => Ok(Scalar::Text(format!("json:{other}").into())),
     }
 }
 

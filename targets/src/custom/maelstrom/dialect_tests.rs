@@ -144,15 +144,15 @@ fn an_answer_in_another_form_is_told_as_the_node_wrote_it() {
         txn-list-append txn - [["r","k9",null]]
         {"type":"txn_ok","txn":[["append",9,[1]]]}
         ["append",9,[1]] as the answer to ["r",9,null]
-        kafka custom - {"name":"send","value":{}}
+        kafka custom - {"name":"send","value":{"key":"1","msg":7}}
         {"type":"send_ok","offset":"1"}
-        a number
-        kafka custom - {"name":"poll","value":{}}
+        {"offset": NUMBER}
+        kafka custom - {"name":"poll","value":{"offsets":{}}}
         {"type":"poll_ok","msgs":{"1":[1]}}
-        [offset, message]
-        kafka custom - {"name":"poll","value":{}}
+        [OFFSET, MESSAGE]
+        kafka custom - {"name":"poll","value":{"offsets":{}}}
         {"type":"poll_ok"}
-        without "msgs""#;
+        expected {"msgs""#;
     for [operation, answer, why] in rows(table) {
         let (dialect, operation) = asked(operation);
         let outcome = dialect.outcome(&operation, answer);

@@ -105,13 +105,14 @@ pub(super) struct RabbitQueue(String);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum QueueMessage {
-    Element(Scalar),
     Mark {
         /// The reader, by a unique name that the server gave it.
         reader: String,
         /// Whether the reader has everything that precedes this mark.
         last: bool,
     },
+    // After `Mark`, since any JSON value is a scalar.
+    Element(Scalar),
 }
 
 /// Opens the channel for publishing, on which the server confirms messages.

@@ -77,9 +77,9 @@ pub(super) fn isolated<'a>(
             format!("{after}, and nobody was writing {old} in between")
         }
         _ => format!(
-            "{}, which is impossible in every order of these {} on {name}, whatever others wrote",
+            "{}, {}, whatever others wrote",
             explain::done(last.call),
-            explain::count(calls.len(), "operation"),
+            explain::impossible_in_any_order(calls.len(), name),
         ),
     };
     Some(AnomalyFinding {

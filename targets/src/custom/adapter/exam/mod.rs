@@ -2,20 +2,23 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `trial` | the adapter under test, servers that fail in known ways, and tests with answers |
+//! | `operations` | an example of every operation, and the tests of each that the adapter supports |
+//! | `trial` | the adapter under test, servers that fail in known ways, and tests with nonsense |
 //!
 //! No real system is needed. What matters most is how an adapter reports errors: an operation that
 //! may have arrived must never be reported as failed.
 
+mod operations;
 mod trial;
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tribunal_results::Operation;
+use tribunal_results::{Operation, OperationKind};
 
 use self::AdapterCheckOutcome::{Fault, Pass, Warn};
+use self::operations::changes;
 use self::trial::{AdapterUnderTest, FaultyServer, LATE, ServerBehaviour, fault};
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 
@@ -50,27 +53,6 @@ pub struct AdapterTestOptions {
     pub server: Option<SocketAddr>,
 }
 
-/// One change for each kind of adapter: the first one that it supports is used.
-#[rustfmt::skip]
-fn changes() -> Vec<Operation> {
-    let key = || "k1".into();
-    let value = || 5.into();
-    vec![
-        Operation::Write { key: key(), value: value() },
-        Operation::Add { key: key(), value: value() },
-        Operation::Append { key: key(), value: value() },
-        Operation::Enqueue { key: key(), value: value() },
-        Operation::Increment { key: key(), by: 1 },
-        Operation::Push { key: key(), value: value() },
-        Operation::Request { lock: key() },
-        Operation::TryAcquire { lock: key() },
-        Operation::AcquirePermits { key: key(), permits: 1 },
-        Operation::Transfer { key: key(), from: 1.into(), to: 2.into(), amount: 1 },
-        Operation::Generate { key: key() },
-        Operation::Txn { micros: Vec::new() },
-    ]
-}
-
 impl AdapterTestOptions {
     /// Runs every check in order, and passes each result to `each`.
     ///
@@ -89,7 +71,27 @@ impl AdapterTestOptions {
         mark: &[(String, String)],
         each: impl FnMut(&AdapterCheck),
     ) -> io::Result<Vec<AdapterCheck>> {
-        AdapterTest { exam: self, mark }.hold(each).await
+        self.hold_declared(mark, &[], each).await
+    }
+
+    /// Like [`hold_marked`](Self::hold_marked), for an adapter that must support these operations.
+    ///
+    /// # Errors
+    /// As for [`hold`](Self::hold).
+    pub async fn hold_declared(
+        &self,
+        mark: &[(String, String)],
+        declared: &[OperationKind],
+        each: impl FnMut(&AdapterCheck),
+    ) -> io::Result<Vec<AdapterCheck>> {
+        let exam = self;
+        AdapterTest {
+            exam,
+            mark,
+            declared,
+        }
+        .hold(each)
+        .await
     }
 }
 
@@ -106,6 +108,8 @@ struct AdapterTest<'a> {
     exam: &'a AdapterTestOptions,
     /// Variables for the environment of every adapter.
     mark: &'a [(String, String)],
+    /// The operations that the adapter must support. If there are none, all are tried.
+    declared: &'a [OperationKind],
 }
 
 impl AdapterTest<'_> {
@@ -134,6 +138,10 @@ impl AdapterTest<'_> {
         );
         note("calls it `info` when the connection breaks", hung_up);
         note("calls it `info` when the answer is nonsense", nonsense);
+        note(
+            "does so for each of its operations",
+            self.each_operation().await,
+        );
         note(
             "never calls a read `ok` that was answered nonsense",
             misread,
@@ -187,7 +195,7 @@ impl AdapterTest<'_> {
 
     /// Tests the adapter with a silent server. Also returns an operation that it supports.
     async fn silence(&self) -> (Operation, AdapterCheckResult) {
-        for change in changes() {
+        for change in changes().filter(|it| self.is_tried(it)) {
             match self.asked(&change, ServerBehaviour::Silent).await {
                 Ok(answer) if is_unsupported(&answer) => {}
                 Ok(answer) => {
@@ -197,12 +205,8 @@ impl AdapterTest<'_> {
                 Err(mark) => return (change, Err(mark)),
             }
         }
-        let kinds: Vec<&str> = changes().iter().map(|c| c.kind().name()).collect();
         let change = Operation::Read { key: "k1".into() };
-        let mark = format!(
-            "it supports none of {}: nothing was tried",
-            kinds.join(", ")
-        );
+        let mark = "it supports no operation that changes anything: nothing was tried".into();
         (change, Ok(Warn(mark)))
     }
 

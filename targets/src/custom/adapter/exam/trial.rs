@@ -1,5 +1,5 @@
 //! The adapter under test, with a timeout for every request, and servers that fail in known ways;
-//! and the tests with answers: nonsense, and those of a running server.
+//! and the test of reads that are answered with nonsense.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
-use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
+use tribunal_results::{Operation, Reason};
 
-use super::AdapterCheckOutcome::{self, Fault, Pass, Warn};
-use super::{AdapterCheckResult, AdapterTest, changes, is_unsupported};
+use super::AdapterCheckOutcome::{self, Fault, Pass};
+use super::{AdapterCheckResult, AdapterTest, is_unsupported};
 use crate::custom::adapter::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 use crate::custom::adapter::process::Adapter;
 use crate::target::ClientSpec;
@@ -206,103 +206,6 @@ async fn serve(mut stream: TcpStream, manner: ServerBehaviour, heard: Arc<Atomic
 
 pub(super) async fn unused_address() -> io::Result<SocketAddr> {
     TcpListener::bind("127.0.0.1:0").await?.local_addr()
-}
-
-impl AdapterTest<'_> {
-    /// Requests all that the adapter supports from a running server without other clients.
-    pub(super) async fn served(&self, server: SocketAddr) -> Result<AdapterCheckOutcome, String> {
-        let mut trial = self.start(server).map_err(|e| e.to_string())?;
-        ask(&mut trial, None).await?;
-        let mut answered = Vec::new();
-        for change in changes() {
-            let Some(given) = ask(&mut trial, Some(&change)).await? else {
-                continue;
-            };
-            answered.push(change.kind().name());
-            // Otherwise the lock would not be free for the next test.
-            if let Some(back) = back(&change, &given) {
-                let answer = ask(&mut trial, Some(&back)).await?;
-                answered.extend(answer.map(|_| back.kind().name()));
-            }
-            let Some((look, written)) = observation(&change) else {
-                continue;
-            };
-            match ask(&mut trial, Some(&look)).await? {
-                Some(seen) if shows(&seen, written) => answered.push(look.kind().name()),
-                Some(seen) => {
-                    return Err(format!(
-                        "after {change} was answered ok, {look} says {seen:?}: nobody else should \
-                         have changed it"
-                    ));
-                }
-                None => {}
-            }
-        }
-        Ok(match answered.is_empty() {
-            true => Warn("the adapter supports nothing that was tried".into()),
-            false => Pass(format!("{}: ok", answered.join(", "))),
-        })
-    }
-}
-
-/// Requests an operation, or opens a connection if there is none. Returns `None` if the adapter
-/// does not support the operation. Any answer but `ok` is an error.
-async fn ask(
-    trial: &mut AdapterUnderTest,
-    operation: Option<&Operation>,
-) -> Result<Option<Answer>, String> {
-    let what = operation.map_or("open", |operation| operation.kind().name());
-    let answered = match operation {
-        Some(operation) => trial.ask(&AdapterRequest::invoke(operation)).await,
-        None => trial.open().await,
-    };
-    let answer = answered.map_err(|why| match fault(what, &why) {
-        Fault(text) | Pass(text) | Warn(text) => text,
-    })?;
-    let Some(operation) = operation else {
-        return match answer.ending {
-            AdapterOutcome::Ok => Ok(None),
-            _ => Err(format!("open is answered {}", answer.reason())),
-        };
-    };
-    if is_unsupported(&answer) {
-        return Ok(None);
-    }
-    match answer.outcome(operation) {
-        Outcome::Ok(answer) => Ok(Some(answer)),
-        Outcome::Fail(reason) => Err(format!("{what} is answered fail: {reason}")),
-        Outcome::Info(reason) => Err(format!("{what} is answered info: {reason}")),
-    }
-}
-
-/// The release of a lock that the change has acquired.
-fn back(change: &Operation, given: &Answer) -> Option<Operation> {
-    let Operation::TryAcquire { lock } = change else {
-        return None;
-    };
-    let token = match given {
-        Answer::Grant(grant) => grant.token,
-        _ => tribunal_results::LockGrant::NO_TOKEN,
-    };
-    let lock = lock.clone();
-    Some(Operation::Release { lock, token })
-}
-
-/// A read that must show the change, and the value to expect.
-fn observation(change: &Operation) -> Option<(Operation, &Scalar)> {
-    match change {
-        Operation::Write { key, value } => Some((Operation::Read { key: key.clone() }, value)),
-        Operation::Add { key, value } => Some((Operation::Members { key: key.clone() }, value)),
-        _ => None,
-    }
-}
-
-fn shows(seen: &Answer, written: &Scalar) -> bool {
-    match seen {
-        Answer::Value(value) => value.as_ref() == Some(written),
-        Answer::Values(values) => values.contains(written),
-        _ => false,
-    }
 }
 
 /// One read for each kind of adapter. The first one that the adapter supports is used.
