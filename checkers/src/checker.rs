@@ -66,11 +66,10 @@ pub trait Checker: Send + Sync {
     }
 }
 
-/// Defines a checker, with its name of earlier releases if it had another. `check` judges a record,
-/// `fold` a run that is still on.
+/// Defines a checker. `check` judges a finished record, `fold` a run in progress.
 macro_rules! define_checker {
     (
-        $checker:ident $(as $earlier:ident)?, $name:literal;
+        $checker:ident, $name:literal;
         about: $about:literal,
         anomalies: $anomalies:expr,
         blind_to: $blind_to:literal,
@@ -79,11 +78,6 @@ macro_rules! define_checker {
     ) => {
         #[doc = $about]
         pub struct $checker;
-
-        $(
-            #[doc(hidden)]
-            pub use self::$checker as $earlier;
-        )?
 
         const NAME: &str = $name;
 

@@ -88,6 +88,9 @@
 //! Operations that are no part of a history are decided by [`model::linearize`].
 #![forbid(unsafe_code)]
 
+#[macro_use]
+mod compat;
+
 pub mod catalogue;
 pub mod checker;
 pub mod clocks;
@@ -130,39 +133,7 @@ pub use transactions::dependencies::{
     LevelStance, forbids, level_called, levels, other_names, stance, tabled,
 };
 
-// Where these modules were before they had folders.
-#[doc(hidden)]
-pub use catalogue::glossary;
-#[doc(hidden)]
-pub use clocks::{causal_delivery, hybrid_clocks, lamport_clocks, vector_clocks};
-#[doc(hidden)]
-pub use collections::{cache, counter, log, set, set_full, total_queue, unique_ids};
-#[doc(hidden)]
-pub use consistency::{convergence, sequential, staleness};
-#[doc(hidden)]
-pub use history::{normal, stream};
-#[doc(hidden)]
-pub use linearizability::{exact, linearizable};
-#[doc(hidden)]
-pub use locks::{fencing, fifo, leases, mutual_exclusion, reentrancy, semaphore, wakeup};
-#[doc(hidden)]
-pub use run::{crash_log, echo, evidence, protocol, recovery, stats};
-#[doc(hidden)]
-pub use transactions::{bank, causal_reverse, list_append, long_fork, monotonic, rw_register};
-
-// Names of earlier releases, for programs that use them.
-#[doc(hidden)]
-pub use catalogue::checkers_for_calls as suited;
-#[doc(hidden)]
-pub use catalogue::strongest::ModelStatus as Standing;
-#[doc(hidden)]
-pub use findings::explain::meanwhile::FaultsAndLeaders as Meanwhile;
-#[doc(hidden)]
-pub use history::stream::CallEvent as Moment;
-#[doc(hidden)]
-pub use history::stream::HistoryFold as Fold;
-#[doc(hidden)]
-pub use transactions::dependencies::LevelStance as Stance;
+earlier_names!(crate);
 
 #[doc(hidden)]
 pub mod verify {

@@ -16,6 +16,9 @@
 //! | `program` | this program as a process: output, exit code, clock, child processes |
 
 #[macro_use]
+mod compat;
+
+#[macro_use]
 mod program;
 
 pub mod campaign;
@@ -39,19 +42,4 @@ pub use {
     tribunal_results as results, tribunal_targets as targets, tribunal_workloads as workloads,
 };
 
-// Paths that earlier releases offered.
-#[doc(hidden)]
-pub use {
-    campaign::{artifacts, baseline, corpus, known, pool, prove, recorded, replay, shrink, triage},
-    judge::{show, streaming as follow},
-    program::clock,
-    run::{
-        cluster, critical_sections as holds, drive, leftovers, line_journal, logging, messages,
-        recorder, stalls as standstill, status,
-    },
-    suite::{parts, plan, seed, topology},
-};
-
-// Names of earlier releases, for programs that use them.
-#[doc(hidden)]
-pub use test::TestOutcome as Concluded;
+earlier_names!(crate);

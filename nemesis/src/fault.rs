@@ -14,12 +14,7 @@ use tribunal_targets::Pending;
 use crate::fabric;
 use crate::field::FaultContext;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FaultRequirement as Need, HealOutcome as Healed, InjectionChooser as Choose,
-    InjectionOutcome as Injected,
-};
+earlier_names!(fault);
 
 /// Time limit for injecting a fault, and for healing it.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);

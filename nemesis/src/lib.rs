@@ -13,12 +13,14 @@
 // Only TUN devices (`fabric/switch/device.rs`) need it, and say why.
 #![deny(unsafe_code)]
 
+#[macro_use]
+mod compat;
+
 pub mod chance;
 pub mod fabric;
 pub mod fault;
 pub mod faults;
 pub mod field;
-mod former;
 pub mod schedule;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,16 +33,6 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub use fault::{Fault, FaultRequirement, HealOutcome, Injection, InjectionOutcome, Requirement};
 pub use faults::{ALL, find};
 pub use field::{FaultContext, Processes};
-#[doc(hidden)]
-pub use former::*;
 pub use tribunal_targets::{MemberChange, Pending, Status};
 
-// Names of earlier releases, for programs that use them.
-#[doc(hidden)]
-pub use fault::FaultRequirement as Need;
-#[doc(hidden)]
-pub use fault::HealOutcome as Healed;
-#[doc(hidden)]
-pub use fault::InjectionOutcome as Injected;
-#[doc(hidden)]
-pub use field::FaultContext as Field;
+earlier_names!(crate);

@@ -17,6 +17,9 @@
 //! | [`schema`] | the JSON schemas of the files of a run |
 //! | `report` | HTML, JUnit and Markdown reports (feature `report`) |
 
+#[macro_use]
+mod compat;
+
 pub mod assertion;
 pub mod export;
 pub mod history;
@@ -50,28 +53,7 @@ pub use record::{NodeLog, RunRecord};
 pub use verdict::signature::Signature;
 pub use verdict::{Anomaly, Evidence, ResultClass, RunVerdict, Validity, Verdict};
 
-/// Earlier places of these modules.
-#[doc(hidden)]
-pub use {
-    history::{assumptions, event, fault, journal, message, position},
-    operation::{micro, outcome, scalar},
-    statistics::{proof, rate, shift},
-    verdict::{gates, reasons, signature},
-};
-
-// Names of earlier releases, for programs that use them.
-#[doc(hidden)]
-pub use {
-    history::EventStamp as Stamp,
-    history::assumptions::{InitialContent as Held, InitialState as Initial},
-    history::event::{EventBody as Body, HistoryEvent as Event},
-    history::fault::{FaultPhase as Phase, MachineStall as Standstill},
-    history::message::MessageJournal as Messages,
-    operation::OperationKind as Kind,
-    operation::micro::{MicroOp as Micro, ReadObservation as Seen},
-    operation::outcome::{LockGrant as Grant, TableRow as Row},
-    record::RunRecord as Record,
-};
+earlier_names!(crate);
 
 /// Name of a node, such as `n1`.
 pub type NodeId = std::sync::Arc<str>;

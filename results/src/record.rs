@@ -5,9 +5,7 @@ use std::fmt;
 use crate::verdict::EvidenceFloor;
 use crate::{Anomaly, Assumptions, History, MessageJournal, Nanos, NodeId, RunVerdict};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::RunRecord as Record;
+earlier_names!(record);
 
 /// The beginning of a log line that reports a violation of the protocol between node and controller.
 pub const VIOLATION: &str = "protocol violation:";

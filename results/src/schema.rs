@@ -10,9 +10,7 @@ use crate::history::message::{MessageJournalHeader, MessageLine};
 use crate::run::RunInfo;
 use crate::verdict::reasons::{self, ReasonScope};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::PublishedSchema as Published;
+earlier_names!(schema);
 
 /// A published schema.
 #[derive(Clone, Debug)]

@@ -14,6 +14,9 @@
 //! folder's `ALL`.
 #![forbid(unsafe_code)]
 
+#[macro_use]
+mod compat;
+
 pub mod custom;
 pub mod node;
 pub mod reference;
@@ -54,42 +57,4 @@ pub fn find(name: &str) -> Option<&'static dyn Target> {
     ALL.iter().copied().find(|target| target.name() == name)
 }
 
-/// Earlier paths of these modules.
-#[doc(hidden)]
-mod earlier {
-    pub use crate::custom::{adapter, command, http, maelstrom};
-    pub use crate::node::{shape, wire};
-    pub use crate::reference::{
-        cache, causal_kv, clock, database, eventual_kv, lock_lamport, lock_manager, lock_quorum,
-        lock_ring, paxos_kv, primary_backup, quorum_register, semaphore, transaction, twophase_kv,
-    };
-    #[cfg(feature = "etcd")]
-    pub use crate::systems::etcd;
-    #[cfg(feature = "mariadb")]
-    pub use crate::systems::mariadb;
-    #[cfg(feature = "nats")]
-    pub use crate::systems::nats;
-    #[cfg(feature = "postgres")]
-    pub use crate::systems::postgres;
-    #[cfg(feature = "rabbitmq")]
-    pub use crate::systems::rabbitmq;
-    #[cfg(feature = "redis")]
-    pub use crate::systems::redis;
-    #[cfg(feature = "zookeeper")]
-    pub use crate::systems::zookeeper;
-    pub use crate::target::{network, program};
-
-    /// Clients of reference nodes, and sessions of all clients.
-    pub mod client {
-        pub use crate::reference::client::{translate, wire_client};
-        pub use crate::target::{Session, unknown};
-    }
-}
-#[doc(hidden)]
-pub use earlier::*;
-
-// Names of earlier releases, for programs that use them.
-#[doc(hidden)]
-pub use node::StopMethod as Stop;
-#[doc(hidden)]
-pub use node::TopologyShape as Shape;
+earlier_names!(crate);

@@ -13,9 +13,7 @@ use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Seed, Stagger};
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions, until_ok};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::EchoWorkload as Echo;
+earlier_names!(echo);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

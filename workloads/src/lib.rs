@@ -12,6 +12,9 @@
 //! is one file in the folder of its kind, with its `mod` line there, and one row in [`ALL`].
 #![forbid(unsafe_code)]
 
+#[macro_use]
+mod compat;
+
 pub mod choice;
 pub mod collections;
 pub mod consistency;
@@ -25,33 +28,15 @@ pub mod transactions;
 pub mod workload;
 
 pub use choice::{CHOICES, Choice};
-#[doc(hidden)]
-pub use collections::{cache, counter, log, set, unique_ids};
-#[doc(hidden)]
-pub use consistency::{causal, convergence};
 pub use generator::{
     ClientThreads, Completion, Generator, GeneratorContext, GeneratorPath, Offer, Proposal,
 };
-#[doc(hidden)]
-pub use locks::{fenced_mutex, lock, mutex, semaphore};
-#[doc(hidden)]
-pub use transactions::{bank, list_append, rw_register};
 pub use tribunal_checkers::run::read_back::ReadBackGoal;
 pub use workload::{
     ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators, node_of,
 };
 
-// Names of earlier releases, for programs that use them.
-#[doc(hidden)]
-pub use generator::ClientThreads as Threads;
-#[doc(hidden)]
-pub use generator::GeneratorContext as View;
-#[doc(hidden)]
-pub use generator::GeneratorPath as Route;
-#[doc(hidden)]
-pub use workload::WorkloadContext as Setting;
-#[doc(hidden)]
-pub use workload::WorkloadGenerators as Program;
+earlier_names!(crate);
 
 /// Every workload.
 pub static ALL: &[&dyn Workload] = &[

@@ -21,9 +21,7 @@ use crate::workload::{
     check_share, count_readers, until_ok,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::RegisterWorkload as Register;
+earlier_names!(register);
 
 /// The share of a group's threads that only read.
 const READERS_SHARE: f64 = 0.4;

@@ -11,9 +11,7 @@ use tribunal_results::{Assumptions, Nanos, Operation, OperationKind, Scalar};
 use crate::ReadBackGoal;
 use crate::generator::{FromFn, Generator, Seed, Stagger, TimeLimit, UntilOk};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{WorkloadContext as Setting, WorkloadGenerators as Program};
+earlier_names!(workload);
 
 /// What a workload is told about the run.
 #[derive(Clone, Debug)]

@@ -13,9 +13,7 @@ use crate::checker::{Budget, Checker};
 use crate::judge::judge;
 use crate::{clocks, collections, consistency, linearizability, locks, run, transactions};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::checkers_for_calls as suited;
+earlier_names!(catalogue);
 
 /// Every checker.
 pub static ALL: &[&dyn Checker] = &[

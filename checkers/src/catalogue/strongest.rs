@@ -7,9 +7,7 @@ use crate::catalogue::isolation::IsolationJudge;
 use crate::checker::Budget;
 use crate::judge::judge as opinion;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ModelStatus as Standing;
+earlier_names!(catalogue::strongest);
 
 /// What is known of one model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

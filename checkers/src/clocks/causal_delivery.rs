@@ -10,8 +10,10 @@ use crate::checker::{Budget, define_checker};
 use crate::clocks::trace::causes::TrueVectorClocks;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings, EventIndex};
 
+earlier_names!(clocks::causal_delivery);
+
 define_checker! {
-    CausalDeliveryChecker as CausalDelivery, "causal-delivery";
+    CausalDeliveryChecker, "causal-delivery";
     about: "nodes deliver messages in causal order: none before a message on which it depends (Birman \
         and Joseph 1987)",
     anomalies: &["delivered-before-cause"],

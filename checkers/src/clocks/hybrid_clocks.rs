@@ -11,8 +11,10 @@ use crate::clocks::trace::scalar::ScalarClock;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings};
 use crate::findings::explain::milliseconds;
 
+earlier_names!(clocks::hybrid_clocks);
+
 define_checker! {
-    HybridClocksChecker as HybridClocks, "hybrid-clocks";
+    HybridClocksChecker, "hybrid-clocks";
     about: "hybrid logical clocks increase at every event of a node and from send to receipt, are \
         never behind the physical clock, and ahead of it by no more than assumed (Kulkarni et \
         al. 2014)",

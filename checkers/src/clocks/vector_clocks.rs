@@ -13,8 +13,10 @@ use crate::checker::{Budget, define_checker};
 use crate::clocks::trace::causes::TrueVectorClocks;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings, EventIndex};
 
+earlier_names!(clocks::vector_clocks);
+
 define_checker! {
-    VectorClocksChecker as VectorClocks, "vector-clocks";
+    VectorClocksChecker, "vector-clocks";
     about: "vector clocks order two events exactly if one happened before the other (Fidge 1988, \
         Mattern 1989)",
     anomalies: &["missed-causality", "false-causality"],

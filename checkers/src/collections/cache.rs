@@ -20,8 +20,10 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, RankedFindings};
 
+earlier_names!(collections::cache);
+
 define_checker! {
-    CacheChecker as Cache, "cache";
+    CacheChecker, "cache";
     about: "a cache returns nothing unwritten, deleted or expired, keeps its replicas and its \
         capacity, and evicts the least recently used entry (as its nodes report)",
     anomalies: &ANOMALIES,

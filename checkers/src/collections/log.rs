@@ -17,8 +17,10 @@ use crate::findings::tally::RankedFindings;
 use self::speech::shape_error;
 pub(crate) use self::speech::{LogOperation, cross_polls, polled, sent};
 
+earlier_names!(collections::log);
+
 define_checker! {
-    LogChecker as Log, "log";
+    LogChecker, "log";
     about: "each acknowledged message stays in its log at one offset, and no poll skips it \
         (Maelstrom's `kafka`)",
     anomalies: &ANOMALIES,

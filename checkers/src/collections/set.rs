@@ -10,8 +10,10 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
 
+earlier_names!(collections::set);
+
 define_checker! {
-    SetChecker as SetCheck, "set";
+    SetChecker, "set";
     about: "the last read of a set returns what was added, and nothing else (Jepsen's `set`)",
     anomalies: &ANOMALIES,
     blind_to: "all reads except the last; elements that a client may have removed; elements that are \

@@ -22,8 +22,10 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
 
+earlier_names!(collections::set_full);
+
 define_checker! {
-    SetFullChecker as SetFull, "set-full";
+    SetFullChecker, "set-full";
     about: "reads return every element that is known to be in a set (Jepsen's `set-full`); none may \
         be missing for longer than `staleness_ms` (0: linearizable)",
     anomalies: &ANOMALIES,

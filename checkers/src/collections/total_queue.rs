@@ -17,8 +17,10 @@ use crate::findings::explain;
 use crate::findings::tally::{self, ElementListing, RankedFindings};
 use crate::history::intern::ScalarInterner;
 
+earlier_names!(collections::total_queue);
+
 define_checker! {
-    TotalQueueChecker as TotalQueue, "total-queue";
+    TotalQueueChecker, "total-queue";
     about: "each element that is put into a queue is taken out at least once (Jepsen's `total-queue`)",
     anomalies: &ANOMALIES,
     blind_to: "the order of elements; elements that are taken twice (they are only counted); elements \

@@ -13,8 +13,10 @@ use crate::findings::explain;
 use crate::findings::tally::{self, ElementListing, ObjectFold, PerObjectFold, RankedFindings};
 use crate::history::intern::ScalarInterner;
 
+earlier_names!(collections::unique_ids);
+
 define_checker! {
-    UniqueIdsChecker as UniqueIds, "unique-ids";
+    UniqueIdsChecker, "unique-ids";
     about: "no identifier is returned twice (Jepsen's `unique-ids`)",
     anomalies: &ANOMALIES,
     blind_to: "identifiers that no client received; the order of identifiers",

@@ -13,8 +13,10 @@ use crate::consistency::replicas::explained::{Explanation, ExplanationError};
 use crate::consistency::replicas::{ReplicatedObject, monotone, objects, settle};
 use crate::findings::explain;
 
+earlier_names!(consistency::convergence);
+
 define_checker! {
-    ConvergenceChecker as Convergence, "convergence";
+    ConvergenceChecker, "convergence";
     about: "the final reads of all nodes agree on what the updates explain, and replicas of lattice \
         types never go back (strong eventual consistency: Shapiro et al. 2011)",
     anomalies: &[

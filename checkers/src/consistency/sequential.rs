@@ -3,8 +3,10 @@
 use crate::checker::define_checker;
 use crate::consistency::order;
 
+earlier_names!(consistency::sequential);
+
 define_checker! {
-    SequentialChecker as Sequential, "sequential";
+    SequentialChecker, "sequential";
     about: "one order of all operations keeps each session's own (Lamport 1979; Gibbons & Korach 1997)",
     anomalies: &["phantom-read", "aborted-read", "not-sequential"],
     blind_to: "real time; operations on anything but registers",

@@ -14,8 +14,10 @@ use crate::consistency::replicas::{ReplicatedKind, ReplicatedObject, node, objec
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain::{self, milliseconds};
 
+earlier_names!(consistency::staleness);
+
 define_checker! {
-    StalenessChecker as Staleness, "staleness";
+    StalenessChecker, "staleness";
     about: "how many versions and how long reads are behind, for certain, and whether longer than \
         allowed (bounded staleness: Terry 2013)",
     anomalies: &["too-stale"],

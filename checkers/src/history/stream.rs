@@ -9,9 +9,7 @@ use std::collections::BinaryHeap;
 
 use tribunal_results::{History, Verdict};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{CallEvent as Moment, CallEventFeed as Feed, HistoryFold as Fold};
+earlier_names!(history::stream);
 
 /// The call or the return of an operation, which is given by its place in [`History::calls`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

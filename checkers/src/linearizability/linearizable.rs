@@ -33,8 +33,10 @@ use growing::LinearizableFold;
 pub(crate) use tally::together;
 use tally::{LinearizabilityFigures, LinearizabilityTally};
 
+earlier_names!(linearizability::linearizable);
+
 define_checker! {
-    LinearizableChecker as Linearizable, "linearizable";
+    LinearizableChecker, "linearizable";
     about: "each object behaves as one copy, in real time (Herlihy & Wing 1990; Gibbons & Korach 1997; Lowe 2017)",
     anomalies: &[
         "stale-read",

@@ -27,8 +27,10 @@ use crate::locks::holds::{
     self, EndedHolds, HistoryPoint, HoldChange, HoldTracker, LeaseClockDrift, LockHold, LockHolds,
 };
 
+earlier_names!(locks::fencing);
+
 define_checker! {
-    FencingChecker as Fencing, "fencing";
+    FencingChecker, "fencing";
     about: "fencing tokens increase with each grant, and the guarded resource refuses tokens older \
         than it has seen (Lampson; Kleppmann 2016)",
     anomalies: &["token-not-monotonic", "stale-token-accepted"],

@@ -19,8 +19,10 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, HoldChange, HoldTracker, LeaseClockDrift, LeaseLapse, LockHolds};
 
+earlier_names!(locks::leases);
+
 define_checker! {
-    LeasesChecker as Leases, "leases";
+    LeasesChecker, "leases";
     about: "a lease is honoured until it expires, and no longer once another client was granted the \
         lock (Gray & Cheriton 1989)",
     anomalies: &["lease-cut-short", "expired-lease-honoured"],

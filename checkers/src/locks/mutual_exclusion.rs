@@ -18,8 +18,10 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, HoldChange, HoldTracker, LockHolds, ReleaseOutcome};
 
+earlier_names!(locks::mutual_exclusion);
+
 define_checker! {
-    MutualExclusionChecker as MutualExclusion, "mutual-exclusion";
+    MutualExclusionChecker, "mutual-exclusion";
     about: "no two clients certainly hold a lock at the same time, and only its holder releases it \
         (Dijkstra 1965; leases: Gray & Cheriton 1989)",
     anomalies: &["double-hold", "foreign-release"],

@@ -19,8 +19,10 @@ use crate::locks::holds::{
     self, HoldChange, HoldTracker, LeaseClockDrift, LockHolds, ReleaseOutcome,
 };
 
+earlier_names!(locks::reentrancy);
+
 define_checker! {
-    ReentrancyChecker as Reentrancy, "reentrancy";
+    ReentrancyChecker, "reentrancy";
     about: "a client re-enters its lock with the same token, no more often than allowed, and \
         releases it no more often than it entered it",
     anomalies: &["too-many-entries", "excess-release", "token-changed"],

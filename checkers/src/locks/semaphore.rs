@@ -28,8 +28,10 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, LeaseClockDrift};
 
+earlier_names!(locks::semaphore);
+
 define_checker! {
-    SemaphoreChecker as Semaphore, "semaphore";
+    SemaphoreChecker, "semaphore";
     about: "clients never certainly hold more permits than there are, and only a holder releases \
         permits (Dijkstra 1965)",
     anomalies: &["over-grant", "foreign-release"],

@@ -22,8 +22,10 @@ use crate::checker::{Budget, define_checker};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 
+earlier_names!(locks::wakeup);
+
 define_checker! {
-    WakeupChecker as Wakeup, "wakeup";
+    WakeupChecker, "wakeup";
     about: "permits go to the client that has waited longest, and each release wakes a waiting \
         client (starvation freedom of a FIFO semaphore: Dijkstra 1965)",
     anomalies: &["lost-signal", "passed-over"],

@@ -10,8 +10,10 @@ use tribunal_results::{
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
+earlier_names!(run::crash_log);
+
 define_checker! {
-    CrashLogChecker as CrashLog, "crash-log";
+    CrashLogChecker, "crash-log";
     about: "no node logged a crash or ended by itself",
     anomalies: &["crash", "unexpected-exit"],
     blind_to: "crashes that leave no message, or one that matches no pattern",

@@ -8,8 +8,10 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::RankedFindings;
 
+earlier_names!(run::echo);
+
 define_checker! {
-    EchoChecker as Echo, "echo";
+    EchoChecker, "echo";
     about: "each answer to an echo equals the request (Maelstrom's `echo`)",
     anomalies: &ANOMALIES,
     blind_to: "missing answers",

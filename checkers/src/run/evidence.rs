@@ -20,8 +20,10 @@ use crate::findings::explain;
 use crate::locks::holds;
 use crate::run::stats;
 
+earlier_names!(run::evidence);
+
 define_checker! {
-    EvidenceChecker as EvidenceCheck, "evidence";
+    EvidenceChecker, "evidence";
     about: "the run had at least the operations, observations and faults that the plan requires",
     anomalies: &[],
     blind_to: "whether answers are correct; effects of faults that their proof does not count",

@@ -8,8 +8,10 @@ use tribunal_results::{Anomaly, NodeLog, RunRecord, Verdict};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
+earlier_names!(run::protocol);
+
 define_checker! {
-    ProtocolChecker as ProtocolCheck, "protocol";
+    ProtocolChecker, "protocol";
     about: "nodes print nothing but messages to known receivers; anything else is a violation only \
         if the run says so",
     anomalies: &["protocol-violation"],

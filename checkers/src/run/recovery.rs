@@ -11,8 +11,10 @@ use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 use crate::run::evidence::recovery::is_answer;
 
+earlier_names!(run::recovery);
+
 define_checker! {
-    RecoveryChecker as Recovery, "recovery";
+    RecoveryChecker, "recovery";
     about: "after all faults are healed, every node becomes ready and operations are acknowledged \
         (liveness)",
     anomalies: &["not-recovered", "not-serving"],

@@ -10,8 +10,10 @@ use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, Run
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
+earlier_names!(run::stats);
+
 define_checker! {
-    StatsChecker as Stats, "stats";
+    StatsChecker, "stats";
     about: "every kind of operation that was invoked succeeded at least once",
     anomalies: &[],
     blind_to: "whether the answers are correct",

@@ -19,8 +19,10 @@ use crate::findings::explain;
 use crate::findings::tally::{self, ObjectFold, PerObjectFold, RankedFindings};
 use aftermath::Aftermath;
 
+earlier_names!(transactions::bank);
+
 define_checker! {
-    BankChecker as Bank, "bank";
+    BankChecker, "bank";
     about: "every read of all accounts has the same accounts and the same total, and none overdrawn \
         (Jepsen's `bank`)",
     anomalies: &ANOMALIES,

@@ -15,8 +15,10 @@ use crate::findings::explain;
 use crate::findings::tally::{self, GroupReads, RankedFindings, SetCalls};
 use crate::history::normal::TransactionHistory;
 
+earlier_names!(transactions::causal_reverse);
+
 define_checker! {
-    CausalReverseChecker as CausalReverse, "causal-reverse";
+    CausalReverseChecker, "causal-reverse";
     about: "a read that sees a write sees all that were acknowledged before it was invoked (Jepsen's \
         `causal-reverse`)",
     anomalies: &ANOMALIES,

@@ -13,8 +13,10 @@ use crate::history::normal::TransactionHistory;
 use crate::transactions::dependencies::with_cycles;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 
+earlier_names!(transactions::list_append);
+
 define_checker! {
-    ListAppendChecker as ListAppend, "list-append";
+    ListAppendChecker, "list-append";
     about: "transactions on lists are strictly serializable (Kingsbury & Alvaro, Elle, 2020; Adya 1999)",
     anomalies: &ANOMALIES,
     blind_to: "the order of elements that no read returned; elements that were appended twice; reads by \

@@ -16,8 +16,10 @@ use crate::findings::explain;
 use crate::findings::tally::{self, GroupRead, GroupReads, RankedFindings};
 use crate::history::normal::TransactionHistory;
 
+earlier_names!(transactions::long_fork);
+
 define_checker! {
-    LongForkChecker as LongFork, "long-fork";
+    LongForkChecker, "long-fork";
     about: "no two transactions see two writes in opposite orders, as parallel snapshot isolation \
         allows (Sovran et al. 2011; Jepsen's `long-fork`)",
     anomalies: &ANOMALIES,

@@ -15,8 +15,10 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, RankedFindings};
 
+earlier_names!(transactions::monotonic);
+
 define_checker! {
-    MonotonicChecker as Monotonic, "monotonic";
+    MonotonicChecker, "monotonic";
     about: "values that each add one to the largest grow with their timestamps: in all, for each \
         process and for each node (Jepsen's `monotonic` for CockroachDB)",
     anomalies: &ANOMALIES,

@@ -21,8 +21,10 @@ use crate::transactions::registers;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 use order::{SOURCES, VersionDependencies};
 
+earlier_names!(transactions::rw_register);
+
 define_checker! {
-    RwRegisterChecker as RwRegister, "rw-register";
+    RwRegisterChecker, "rw-register";
     about: "transactions on registers are strictly serializable (Kingsbury & Alvaro, Elle, 2020)",
     anomalies: &ANOMALIES,
     blind_to: "the order of overlapping writes by transactions that did not read first; values written \

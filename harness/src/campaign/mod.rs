@@ -34,7 +34,4 @@ pub use self::known::failed;
 pub use self::rounds::{CampaignOptions, CampaignRun, CampaignTotals};
 pub use self::shard::Shard;
 
-/// The path in earlier releases.
-pub mod tally {
-    pub use super::rounds::CampaignTotals;
-}
+earlier_names!(campaign);

@@ -415,8 +415,4 @@ fn miss(subject: &TrialSubject, seed: u64, trial: &Trial, why: String) -> Unexpe
     }
 }
 
-/// The path in earlier releases.
-pub mod trial {
-    pub use super::{Trial, TrialOutcome};
-    pub use crate::campaign::pool::{RunOutput, run_tribunal as tribunal};
-}
+earlier_names!(campaign::prove);

@@ -28,9 +28,7 @@ use tribunal_targets::wire::{Message, MessageBody};
 
 use super::world::node_spec;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::AdversaryOutcome as Undecided;
+earlier_names!(explore::adversary);
 
 const NODES: usize = 3;
 /// Clocks advance by this much between deliveries.

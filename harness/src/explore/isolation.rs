@@ -10,9 +10,7 @@ use tribunal_targets::database;
 
 use super::Case;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::AnomalyMatrix as Matrix;
+earlier_names!(explore::isolation);
 
 /// The isolation levels, the weakest first.
 pub const LEVELS: [&str; 6] = [

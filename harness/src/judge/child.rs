@@ -23,9 +23,7 @@ use crate::record::client_log;
 use crate::suite::catalogue::ALWAYS;
 use crate::suite::plan::{JudgePlan, Plan};
 
-// Paths that earlier releases offered.
-#[doc(hidden)]
-pub use crate::record::{history, log, messages, messages_of};
+earlier_names!(judge::child);
 
 /// The variable that tells the judging process how much memory it may use, in MiB.
 pub const MEMORY_VARIABLE: &str = "TRIBUNAL_JUDGE_MEMORY_MIB";

@@ -25,6 +25,4 @@ pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;
 
-// A path that earlier releases offered.
-#[doc(hidden)]
-pub use crate::record as show;
+earlier_names!(judge);

@@ -65,8 +65,4 @@ pub use self::load::program;
 pub use crate::judge::{ExecutionOutcome, FrozenRun};
 pub use crate::suite::plan::node_names;
 
-// A path that earlier releases offered.
-#[doc(hidden)]
-pub mod line_journal {
-    pub use super::messages::LineJournal;
-}
+earlier_names!(run);

@@ -15,13 +15,6 @@ use tribunal_results::{NodeId, OperationKind};
 use tribunal_targets::{PlantedBug, Target, TopologyShape};
 use tribunal_workloads::{Workload, WorkloadContext};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FaultOptionsCheck as CheckOptions, TargetOptionsCheck as CheckTarget,
-    WorkloadOptionsCheck as CheckWorkload,
-};
-
 /// The checkers that judge every run, besides those of its workload.
 pub const ALWAYS: [&str; 4] = ["recovery", "crash-log", "stats", "evidence"];
 
@@ -203,9 +196,7 @@ fn anomalies(own: &[&str], parts: &PlanParts) -> Vec<&'static str> {
     names
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::PlanParts as Parts;
+earlier_names!(suite::catalogue);
 
 /// Parts that a test adds to the built-in ones.
 #[derive(Clone, Default)]

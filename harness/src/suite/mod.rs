@@ -63,10 +63,4 @@ pub(crate) use self::naming::selected;
 pub use self::schema::schema;
 pub use self::write::plan_to_yaml;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub mod parts {
-    pub use super::catalogue::{Parts, PlanParts};
-}
-#[doc(hidden)]
-pub use self::{BuiltInSuite as BuiltIn, SuiteSource as Source};
+earlier_names!(suite);

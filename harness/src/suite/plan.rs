@@ -25,9 +25,7 @@ use super::size::MemoryFormat;
 use super::topology::Topology;
 pub use super::versions::SystemVersions;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::PublishedAnomaly as Finding;
+earlier_names!(suite::plan);
 
 /// One run of a suite. Two runs of equal plans make the same choices.
 ///

@@ -14,9 +14,7 @@ use super::document::{check_keys, mapping, read_file};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::locate::{EntryPart, ValuePath};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ProfileOption as Setting;
+earlier_names!(suite::profiles);
 
 /// The file's name.
 pub const FILE: &str = ".tribunal.yaml";

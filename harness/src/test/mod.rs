@@ -33,6 +33,4 @@ mod outcome;
 pub use self::builder::{OwnPart, TargetPart, Test, WorkloadPart, own};
 pub use self::outcome::TestOutcome;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{OwnPart as Own, TestOutcome as Concluded, WorkloadPart as LoadPart};
+earlier_names!(test);

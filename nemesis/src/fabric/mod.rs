@@ -20,8 +20,6 @@ mod proxy;
 #[cfg_attr(not(target_os = "linux"), path = "switch/absent.rs")]
 pub mod switch;
 
-#[doc(hidden)]
-pub use control::FabricOptions as Nature;
 pub use control::{Fabric, FabricOptions, LinkSpec};
 pub use links::link::Counters;
 pub use links::rule::{
@@ -31,13 +29,7 @@ pub use links::spread::{DelayDistribution, DelayRule};
 pub use links::tap::{Tap, TapSetup};
 pub use proxy::listener::SocketOwners;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CorruptionKinds as Lies, DelayDistribution as Distribution, DelayRule as Delay,
-    FabricKind as Kind, LinkRule as Rule, MessageRule as Messages, PacketRule as Packets,
-    StallRule as Stall, TapSetup as Listener,
-};
+earlier_names!(fabric);
 
 use std::fmt;
 

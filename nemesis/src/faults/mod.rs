@@ -24,10 +24,7 @@ pub mod members;
 pub mod network;
 pub mod process;
 
-#[doc(hidden)]
-pub mod options {
-    pub use super::NoOptions;
-}
+earlier_names!(faults);
 
 use clock::ClockFaultWrapper;
 use network::LinkFaultWrapper;

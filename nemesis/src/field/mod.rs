@@ -4,16 +4,7 @@ pub mod clocks;
 pub mod disk;
 pub(crate) mod fake;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClusterRoles as Roles, FaultContext as Field, FaultTasks as Tasks, NodeResults as Answers,
-};
-
-#[doc(hidden)]
-pub mod clients {
-    pub use super::{ClientPause, Clients, LockHolder};
-}
+earlier_names!(field);
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -23,12 +23,7 @@ use crate::history::event::{EventBody, HistoryEvent, Process};
 use crate::history::journal::{JournalHeader, JournalWriter};
 use crate::{Call, FaultEvent, History, LeaderEvent, Nanos, NodeEvent};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ExportEvent as Moment, ExportEvents as Moments, ExportFormat as Format,
-    ExportedHistory as Exported,
-};
+earlier_names!(export);
 
 /// A file format for histories.
 #[derive(Debug)]

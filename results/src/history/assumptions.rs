@@ -7,9 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Scalar;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{InitialContent as Held, InitialState as Initial, ProtocolErrorPolicy as Protocol};
+earlier_names!(history::assumptions);
 
 /// What is taken for granted of the objects and of the clocks. Part of a history's header, so
 /// that a history is judged the same wherever it is read.

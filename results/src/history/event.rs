@@ -9,11 +9,7 @@ use crate::history::fault::{FaultEvent, FaultPhase, LeaderEvent, MachineStall, N
 use crate::operation::{Answer, EventValue, Operation, OperationKind, Outcome, Reason};
 use crate::{Nanos, NodeId, Scalar};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EventBody as Body, EventLine as Line, EventType as LineType, HistoryEvent as Event,
-};
+earlier_names!(history::event);
 
 /// The process that an event belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -7,9 +7,7 @@ use serde_json::Value as Json;
 
 use crate::{Nanos, NodeId};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{FaultPhase as Phase, MachineStall as Standstill};
+earlier_names!(history::fault);
 
 /// The four events of a fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

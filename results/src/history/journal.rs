@@ -6,10 +6,6 @@
 
 pub mod index;
 mod plain;
-#[doc(hidden)]
-pub mod skim {
-    pub use super::index::{SkimmedClientEvent, SkimmedLine, skim};
-}
 
 use std::io::{BufRead, Read};
 
@@ -23,9 +19,7 @@ use crate::history::long::LongHistory;
 use crate::history::{History, HistoryBuilder};
 use plain::FastLineReader;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::JournalHeader as Header;
+earlier_names!(history::journal);
 
 /// The `format` in the first line.
 pub const FORMAT: &str = "tribunal-history";

@@ -16,14 +16,7 @@ use crate::history::journal::{
 };
 use crate::{Nanos, NodeId};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClockReadings as Clocks, HybridTimestamp as Hybrid, MessageAction as Act,
-    MessageAlteration as Alteration, MessageJournal as Messages,
-    MessageJournalHeader as MessagesHeader, MessageJournalWriter as MessagesWriter,
-    MessageKinds as Kinds, MessageLoss as Loss,
-};
+earlier_names!(history::message);
 
 /// The `format` in the first line.
 pub const FORMAT: &str = "tribunal-messages";

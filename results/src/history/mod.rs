@@ -25,13 +25,7 @@ use crate::operation::{Answer, Operation, Outcome};
 use crate::{Nanos, NodeId, Scalar};
 pub use builder::HistoryBuilder;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::EventStamp as Stamp;
-#[doc(hidden)]
-pub mod position {
-    pub use super::{EventPosition, EventPosition as Position};
-}
+earlier_names!(history);
 
 /// Higher times are positions of events. As a time, this is the 146th year of a run.
 const EVENTS: Nanos = 1 << 62;

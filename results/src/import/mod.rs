@@ -43,12 +43,7 @@ pub use input::FORM_BYTES_MAX;
 pub use objects::ImportedObjectKind;
 pub(crate) use value::is_word;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EventPositions as Places, FileLocation as Where, ImportFormat as Format,
-    ImportedHistory as Imported, ImportedObjectKind as Object,
-};
+earlier_names!(import);
 
 /// A file format for histories.
 #[derive(Debug)]

@@ -11,9 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Scalar;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{MicroOp as Micro, ReadObservation as Seen};
+earlier_names!(operation::micro);
 
 /// What a read in a transaction returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]

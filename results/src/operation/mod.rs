@@ -23,9 +23,7 @@ pub use crate::operation::outcome::{Answer, LockGrant, Outcome, Reason, TableRow
 use crate::operation::table::TableStep;
 pub(crate) use form::{EventValue, FastParse};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{LockGrant as Grant, OperationKind as Kind, TableRow as Row};
+earlier_names!(operation);
 
 /// Declares all operations: [`OperationKind`], [`Operation`], and what follows from their fields. Each row
 /// has the field that names the object, the arguments, and the name in suites, histories and reports.

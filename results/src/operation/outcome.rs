@@ -9,9 +9,7 @@ use crate::Scalar;
 use crate::operation::micro::{MicroOp, separated};
 use crate::operation::table::TableStep;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{LockGrant as Grant, TableRow as Row};
+earlier_names!(operation::outcome);
 
 /// A grant of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

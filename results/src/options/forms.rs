@@ -14,13 +14,7 @@ use serde_json::Value as Json;
 
 use super::{DurationRange, HumanDuration};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DurationFormat as Moment, DurationRangeFormat as Range, FileNameFormat as Name,
-    IntegerFormat as Whole, PositiveDurationFormat as Length, RateFormat as PerSecond,
-    ShareFormat as Share, ValueFormat as Form,
-};
+earlier_names!(options::forms);
 
 /// The longest duration that is accepted.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);

@@ -8,9 +8,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{ByteRate as Rate, DurationRange as TimeRange, HumanDuration as Time};
+earlier_names!(options);
 
 pub mod forms;
 

@@ -48,9 +48,7 @@ use futures::FutureShare;
 
 use crate::{Anomaly, History, MessageJournal, NodeLog, RunVerdict, Verdict};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::RunReport as Report;
+earlier_names!(report);
 
 /// The data for the page about a run.
 #[derive(Clone, Copy, Debug)]

@@ -5,14 +5,7 @@
 //! Trials must be independent.
 
 pub mod proof;
-#[doc(hidden)]
-pub mod rate {
-    pub use super::{CONFIDENCE, MeasuredRate, MeasuredRate as Rate, trials_for};
-}
-#[doc(hidden)]
-pub mod shift {
-    pub use super::{interval, median};
-}
+earlier_names!(statistics);
 
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::statistics::MeasuredRate;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ControlResult as Control, MeasuredRate as Rate, ProofReport as Proof, UnexpectedTrial as Miss,
-};
+earlier_names!(statistics::proof);
 
 /// A trial with an unexpected result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

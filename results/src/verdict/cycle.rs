@@ -8,9 +8,7 @@ use serde_json::Value as Json;
 use super::Verdict;
 use crate::{Anomaly, Scalar};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::DependencyEdge as Edge;
+earlier_names!(verdict::cycle);
 
 /// The name of the figure: a list of [`Cycle`]s.
 pub const FIGURE: &str = "cycles";

@@ -9,9 +9,7 @@ use serde_json::Value as Json;
 use crate::options::HumanDuration;
 use crate::verdict::{Evidence, RecoveryTimes};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{GateMetric as Figure, GateOutcome as Judged, MetricUnit as Unit};
+earlier_names!(verdict::gates);
 
 /// The unit of a metric, which defines how thresholds are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Verdict;
 use crate::Nanos;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{HoldTimes as Held, PermitUsage as Permits};
+earlier_names!(verdict::held);
 
 /// The name of the figure with [`HoldTimes`].
 pub const FIGURE: &str = "held";

@@ -20,12 +20,7 @@ use crate::verdict::gates::GateOutcome;
 use crate::verdict::proof::{Proof, ProvenAnomaly};
 use crate::{Nanos, Scalar};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AnswerCounts as Answered, LatencySummary as Latency, OutcomeCounts as Counts,
-    RecoveryTimes as Recovery,
-};
+earlier_names!(verdict);
 
 /// How many anomalies a verdict lists in full; the rest are counted.
 pub const ANOMALIES_LISTED_MAX: usize = 16;

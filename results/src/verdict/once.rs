@@ -5,9 +5,7 @@
 
 use super::RunVerdict;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{CorroboratingChecker as Finder, DeduplicatedVerdict as Once};
+earlier_names!(verdict::once);
 
 /// A verdict without duplicate anomalies.
 #[derive(Clone, Debug, PartialEq)]

@@ -3,9 +3,7 @@
 //! The `reason` of a run is one of [`REASONS`], or the name of an anomaly, which the checkers define.
 //! Codes are never reused; new ones may be added.
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ReasonScope as Of;
+earlier_names!(verdict::reasons);
 
 /// A code with its meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

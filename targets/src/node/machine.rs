@@ -10,9 +10,7 @@ use tribunal_results::{Assumptions, NodeId, OperationKind};
 use super::wire::{Message, MessageBody, WireError};
 use super::{MemberChange, NodeSpec, PlantedBug, Status, TopologyShape};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{BodyHandler as Handler, MessageHandler as Part};
+earlier_names!(node::machine);
 
 /// Nanoseconds of one monotonic clock that starts with the node's process.
 pub type Nanos = u64;

@@ -32,20 +32,4 @@ pub use spec::{
     StopMethod, TopologyShape,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BodyHandler as Handler, MessageHandler as Part, ReferenceTarget as Reference,
-    StopMethod as Stop, TopologyShape as Shape,
-};
-
-/// An earlier path.
-#[doc(hidden)]
-pub mod reference {
-    pub use super::{NodeOptions, Reference, ReferenceTarget, configure};
-}
-/// An earlier path.
-#[doc(hidden)]
-pub mod shape {
-    pub use super::{Shape, TopologyShape};
-}
+earlier_names!(node);

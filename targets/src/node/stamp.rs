@@ -21,9 +21,7 @@ use tribunal_results::NodeId;
 
 use crate::node::wire::MessageBody;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{MessageStamp as Stamp, StampedEvent as Kept};
+earlier_names!(node::stamp);
 
 /// The field of a message's body.
 pub const FIELD: &str = "clocks";

@@ -19,16 +19,7 @@ use crate::target::{
     Client, ClientSpec, Failure, Pending, Probe, error_outcome, peek, unknown, write_request,
 };
 
-/// An earlier path.
-#[doc(hidden)]
-pub mod translate {
-    pub use super::{CONTEXT, in_context, outcome, request};
-}
-/// An earlier path.
-#[doc(hidden)]
-pub mod wire_client {
-    pub use super::{demand, open, status};
-}
+earlier_names!(reference::client);
 
 /// The request that asks for an operation. `timeout` is how long the client waits for the answer.
 pub fn request(operation: &Operation, timeout: Duration) -> MessageBody {

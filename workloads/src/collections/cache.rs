@@ -17,9 +17,7 @@ use crate::workload::{
     check_range, until_ok,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::CacheWorkload as Cache;
+earlier_names!(collections::cache);
 
 /// Number of keys whose owners are asked for: few lie at the boundaries of a ring.
 const KEYS_INSPECTED: u64 = 2_000;

@@ -9,9 +9,7 @@ use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options};
 use crate::generator::Seed;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::CounterWorkload as Counter;
+earlier_names!(collections::counter);
 
 /// The counter workload.
 pub struct CounterWorkload;

@@ -20,9 +20,7 @@ use crate::workload::{
     check_share,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::LogWorkload as Log;
+earlier_names!(collections::log);
 
 /// Pause before the last polls, in nanoseconds.
 const SETTLE: u64 = 500_000_000;

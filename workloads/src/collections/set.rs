@@ -8,9 +8,7 @@ use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options};
 use crate::generator::Seed;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::SetWorkload as Set;
+earlier_names!(collections::set);
 
 /// The set workload.
 pub struct SetWorkload;

@@ -10,9 +10,7 @@ use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Seed, Stagger};
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions, until_ok};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::UniqueIdsWorkload as UniqueIds;
+earlier_names!(collections::unique_ids);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

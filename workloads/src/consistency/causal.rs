@@ -18,9 +18,7 @@ use crate::workload::{
     check_range, check_share, until_ok,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::CausalWorkload as Causal;
+earlier_names!(consistency::causal);
 
 /// How many keys are worked on at once.
 const AT_ONCE: u64 = 4;

@@ -12,9 +12,7 @@ use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options, has_opera
 use crate::generator::Seed;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ConvergenceWorkload as Convergence;
+earlier_names!(consistency::convergence);
 
 /// The convergence workload.
 pub struct ConvergenceWorkload;

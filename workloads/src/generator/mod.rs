@@ -45,12 +45,7 @@ pub use limits::{LazyGenerator, Limit, Stagger, StartDelay, TimeLimit, UntilOk};
 pub use per_key::{KeyAssignment, PerKey, RecentKeys};
 pub use random::{FromFn, Seed, TurnRng};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClientThreads as Threads, GeneratorContext as View, GeneratorPath as Route,
-    KeyAssignment as KeyTurn, LazyGenerator as Deferred, StartDelay as Rest, TurnRng as Chance,
-};
+earlier_names!(generator);
 
 use smallvec::SmallVec;
 use tribunal_results::{Nanos, Operation, Outcome};

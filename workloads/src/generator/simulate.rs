@@ -23,12 +23,7 @@ use tribunal_results::{Answer, Nanos, Operation, Outcome};
 
 use super::{ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    SimulatedOperation as Step, SimulatedRequest as Asked, SimulatedSystem as System,
-    SimulationOutcome as End, SimulationTrace as Trace,
-};
+earlier_names!(generator::simulate);
 
 /// How many operations are simulated at most.
 pub const STEPS_MAX: usize = 2_000_000;

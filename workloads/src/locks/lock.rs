@@ -28,9 +28,7 @@ use crate::workload::{
     check_share,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::LockWorkload as Lock;
+earlier_names!(locks::lock);
 
 /// Locks are named by letters.
 const LOCKS_MAX: usize = 26;

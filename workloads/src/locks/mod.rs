@@ -3,6 +3,4 @@
 pub mod lock;
 pub mod semaphore;
 
-// The places of the mutexes in earlier releases.
-#[doc(hidden)]
-pub use self::{lock as fenced_mutex, lock as mutex};
+earlier_names!(locks);

@@ -26,9 +26,7 @@ use crate::workload::{
     check_range, check_share,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::SemaphoreWorkload as Semaphore;
+earlier_names!(locks::semaphore);
 
 /// More permits than this are never taken at once.
 const PERMITS_MAX: u32 = 1_000;

@@ -15,9 +15,7 @@ use crate::workload::{
     check_share, count_readers, until_ok,
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::BankWorkload as Bank;
+earlier_names!(transactions::bank);
 
 const BANK: &str = "bank";
 const FINAL_READERS: usize = 3;

@@ -10,9 +10,7 @@ use super::{Options, TransactionDataType, program};
 use crate::ReadBackGoal;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ListAppendWorkload as ListAppend;
+earlier_names!(transactions::list_append);
 
 /// The list-append workload.
 pub struct ListAppendWorkload;

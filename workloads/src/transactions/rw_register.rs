@@ -9,9 +9,7 @@ use super::{IsolationLevelEntry, Options, TransactionDataType, program};
 use crate::ReadBackGoal;
 use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::RwRegisterWorkload as RwRegister;
+earlier_names!(transactions::rw_register);
 
 /// The rw-register workload.
 pub struct RwRegisterWorkload;

@@ -115,9 +115,7 @@ macro_rules! example {
 }
 use {example, left_before};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{AnomalyEntry as Entry, AnomalyExample as Example, AnomalyOrder as Order};
+earlier_names!(catalogue::glossary);
 
 /// The order that an anomaly of transactions depends on, besides the values that were read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,9 +42,7 @@ use clocks::MessagesByNode;
 use facts::FactCheck;
 use index::{IndexedObject, ObjectIndex};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::PreservedOrder as Kept;
+earlier_names!(judge::verify);
 
 /// Why an anomaly was not derived again.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,9 +8,7 @@ use tribunal_results::NodeId;
 
 use crate::fabric::links::link::Link;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{NetworkNamespace as Namespace, NodeNetwork as Home, PrivateNetwork as Private};
+earlier_names!(fabric::switch::absent);
 pub use super::control::NodeNetwork;
 
 /// Proves that this process has its own network namespace: impossible here.

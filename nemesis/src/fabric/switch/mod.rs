@@ -32,6 +32,4 @@ pub use device::loopback_up;
 pub(super) use start::Switch;
 pub use start::{NetworkNamespace, PrivateNetwork, Refusal, enter};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{NetworkNamespace as Namespace, NodeNetwork as Home, PrivateNetwork as Private};
+earlier_names!(fabric::switch);

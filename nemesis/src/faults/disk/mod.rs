@@ -10,10 +10,7 @@ pub mod tear;
 pub mod truncate;
 pub mod wipe;
 
-#[doc(hidden)]
-pub mod damage {
-    pub use super::bit_flip::{files, flip, matches};
-}
+earlier_names!(faults::disk);
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};

@@ -1,9 +1,7 @@
 //! Faults that change the members of the system while it runs, one at a time. A leader must confirm
 //! each change before the next.
 
-// The places of the faults in earlier releases.
-#[doc(hidden)]
-pub use super::{members as add_node, members as remove_node, members as replace_node};
+earlier_names!(faults::members);
 
 use std::time::Duration;
 

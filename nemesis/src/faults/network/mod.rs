@@ -14,12 +14,7 @@ pub mod slow_close;
 pub mod stall;
 pub mod throttle;
 
-// The places of the faults in earlier releases.
-#[doc(hidden)]
-pub use self::{
-    packets as packet_corruption, packets as packet_duplication, packets as packet_loss,
-    packets as packet_reordering,
-};
+earlier_names!(faults::network);
 pub use partition::{
     PartitionCut, PartitionShape, bridge, halves, lone, majorities_ring, majority, one_way, part,
     primaries, ring_cut, separate,

@@ -16,9 +16,7 @@ use crate::history::event::{EventBody, EventLine, EventType, HistoryEvent, Proce
 use crate::history::{EventStamp, History, HistoryBuilder};
 use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{IndexedOperation as Entry, JournalIndex as Index, NameInterner as Names};
+earlier_names!(history::journal::index);
 
 /// The highest number of operations in an index.
 pub const OPERATIONS_MAX: usize = 4_000_000;

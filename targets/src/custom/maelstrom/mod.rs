@@ -25,11 +25,7 @@ mod hosted;
 pub mod options;
 mod service;
 
-/// An earlier path.
-#[doc(hidden)]
-pub mod neighbours {
-    pub use super::options::BroadcastTopology;
-}
+earlier_names!(custom::maelstrom);
 
 pub use self::dialect::MaelstromWorkload;
 pub use self::hosted::Maelstrom;

@@ -4,9 +4,7 @@ use tribunal_results::{Outcome, Reason};
 
 use super::MessageBody;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ErrorCode as Code;
+earlier_names!(node::wire::error);
 
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,9 +4,7 @@ use std::io;
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::NextLine as Line;
+earlier_names!(node::wire::lines);
 
 /// The longest line, in bytes, with its end. A longer one ends the connection.
 pub const LINE_BYTES_MAX: usize = 1 << 20;

@@ -23,9 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::NodeId;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{ErrorCode as Code, MessageBody as Body, NextLine as Line};
+earlier_names!(node::wire);
 
 /// One message between two nodes, or between a client and a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -36,11 +36,7 @@ use crate::node::{Launch, NodeSpec, Status, StopMethod};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed};
 
-/// The earlier path of the options.
-#[doc(hidden)]
-pub mod options {
-    pub use super::{EtcdReadMode, LockProof, Options, SetUpdateMode};
-}
+earlier_names!(systems::etcd);
 
 /// The target.
 pub static TARGET: Typed<Etcd> = Typed::unconfigured();

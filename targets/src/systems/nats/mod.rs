@@ -41,11 +41,7 @@ use crate::node::{Launch, MemberChange, NodeSpec, Status};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
-/// The earlier path of the options.
-#[doc(hidden)]
-pub mod options {
-    pub use super::Options;
-}
+earlier_names!(systems::nats);
 
 /// The target.
 pub static TARGET: Typed<Nats> = Typed::unconfigured();

@@ -39,11 +39,7 @@ use crate::systems::name_of;
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
-/// The earlier path of the options.
-#[doc(hidden)]
-pub mod options {
-    pub use super::{Options, PartitionHandling, QueueKind};
-}
+earlier_names!(systems::rabbitmq);
 
 /// The target.
 pub static TARGET: Typed<RabbitMq> = Typed::unconfigured();

@@ -40,11 +40,7 @@ use crate::node::{Launch, NodeSpec, Status};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, locked};
 
-/// The earlier path of the options.
-#[doc(hidden)]
-pub mod options {
-    pub use super::{AppendFsync, MasterLookup, Options, RedisDeployment};
-}
+earlier_names!(systems::redis);
 
 /// The target.
 pub static TARGET: Typed<Redis> = Typed::unconfigured();

@@ -1,0 +1,100 @@
+//! Names and paths of earlier releases. Nothing in this workspace uses them.
+//!
+//! Rust ignores `#[deprecated]` on a re-export, and a type alias cannot stand for a trait, a tuple or
+//! unit struct, or the variants of an enum in `use`. So only some names are deprecated.
+
+/// Expands to the earlier names of the calling module, since an alias has to be declared there.
+macro_rules! earlier_names {
+    (crate) => {
+        #[doc(hidden)]
+        pub use {
+            campaign::{
+                artifacts, baseline, corpus, known, pool, prove, recorded, replay, shrink, triage,
+            },
+            judge::{show, streaming as follow},
+            program::clock,
+            run::{
+                cluster, critical_sections as holds, drive, leftovers, line_journal, logging,
+                messages, recorder, stalls as standstill, status,
+            },
+            suite::{parts, plan, seed, topology},
+        };
+        #[doc(hidden)]
+        #[deprecated = "use `TestOutcome`"]
+        pub type Concluded = test::TestOutcome;
+    };
+    (campaign) => {
+        #[doc(hidden)]
+        pub mod tally {
+            pub use super::rounds::CampaignTotals;
+        }
+    };
+    (campaign::prove) => {
+        #[doc(hidden)]
+        pub mod trial {
+            pub use super::{Trial, TrialOutcome};
+            pub use crate::campaign::pool::{RunOutput, run_tribunal as tribunal};
+        }
+    };
+    (explore::adversary) => {
+        #[doc(hidden)]
+        #[deprecated = "use `AdversaryOutcome`"]
+        pub type Undecided = AdversaryOutcome;
+    };
+    (explore::isolation) => {
+        #[doc(hidden)]
+        #[deprecated = "use `AnomalyMatrix`"]
+        pub type Matrix = AnomalyMatrix;
+    };
+    (judge) => {
+        #[doc(hidden)]
+        pub use crate::record as show;
+    };
+    (judge::child) => {
+        #[doc(hidden)]
+        pub use crate::record::{history, log, messages, messages_of};
+    };
+    (run) => {
+        #[doc(hidden)]
+        pub mod line_journal {
+            pub use super::messages::LineJournal;
+        }
+    };
+    (suite) => {
+        #[doc(hidden)]
+        pub use self::SuiteSource as Source;
+        #[doc(hidden)]
+        #[deprecated = "use `BuiltInSuite`"]
+        pub type BuiltIn = BuiltInSuite;
+        #[doc(hidden)]
+        pub mod parts {
+            pub use super::catalogue::{Parts, PlanParts};
+        }
+    };
+    (suite::catalogue) => {
+        #[doc(hidden)]
+        pub use self::{
+            FaultOptionsCheck as CheckOptions, TargetOptionsCheck as CheckTarget,
+            WorkloadOptionsCheck as CheckWorkload,
+        };
+        #[doc(hidden)]
+        #[deprecated = "use `PlanParts`"]
+        pub type Parts = PlanParts;
+    };
+    (suite::plan) => {
+        #[doc(hidden)]
+        #[deprecated = "use `PublishedAnomaly`"]
+        pub type Finding = PublishedAnomaly;
+    };
+    (suite::profiles) => {
+        #[doc(hidden)]
+        pub use self::ProfileOption as Setting;
+    };
+    (test) => {
+        #[doc(hidden)]
+        pub use self::{OwnPart as Own, WorkloadPart as LoadPart};
+        #[doc(hidden)]
+        #[deprecated = "use `TestOutcome`"]
+        pub type Concluded = TestOutcome;
+    };
+}
