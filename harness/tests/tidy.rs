@@ -56,7 +56,7 @@ const TOP_LEVEL: [&str; 17] = [
     "target",
     "targets",
     "workloads",
-    "CHANGELOG.md",
+    "CONTRIBUTING.md",
 ];
 
 fn root() -> PathBuf {
@@ -588,13 +588,64 @@ fn the_readmes_name_the_same_commands_and_each_other() {
     assert!(read("README.zh-CN.md").contains("(README.md)"));
 }
 
+#[test]
+fn the_readmes_have_the_same_links_and_figures() {
+    let facts = |page: &str| {
+        let text = std::fs::read_to_string(root().join(page)).unwrap();
+        let links = text
+            .split("](")
+            .skip(1)
+            .filter_map(|it| it.split(')').next());
+        let numbers = text.split(|it: char| !it.is_ascii_digit());
+        let facts = links
+            .chain(numbers)
+            .filter(|it| !it.is_empty() && !it.starts_with("README"));
+        facts.map(str::to_owned).collect::<Vec<_>>()
+    };
+    assert_eq!(facts("README.md"), facts("README.zh-CN.md"));
+}
+
+#[test]
+fn the_docs_count_and_list_the_planted_bugs_that_exist() {
+    let read = |page: &str| std::fs::read_to_string(root().join(page)).unwrap();
+    let targets = read("docs/targets.md");
+    let (usual, hard) = targets.split_once("### Hard bugs").unwrap();
+    let (mut systems, mut usual_bugs, mut hard_bugs) = (0, 0, 0);
+    for target in tribunal_targets::ALL {
+        let start = format!("| `{}` |", target.name());
+        let row = usual.lines().find(|line| line.starts_with(&start));
+        systems += usize::from(!target.bugs().is_empty());
+        for bug in target.bugs() {
+            let name = format!("`{}`", bug.name);
+            if row.is_some_and(|row| row.contains(&name)) {
+                usual_bugs += 1;
+            } else {
+                assert!(hard.contains(&name), "docs/targets.md lacks {name}");
+                hard_bugs += 1;
+            }
+        }
+    }
+    let readme = read("README.md");
+    for words in [
+        format!("{systems} reference systems contain {usual_bugs} planted bugs"),
+        format!("Another {hard_bugs} [hard bugs]"),
+    ] {
+        assert!(readme.contains(&words), "README.md lacks {words:?}");
+    }
+}
+
 /// Every Markdown page that people read.
 fn pages() -> Vec<PathBuf> {
     let mut pages = Vec::new();
-    for name in ["README.md", "README.zh-CN.md", "ARCHITECTURE.md"] {
+    for name in [
+        "README.md",
+        "README.zh-CN.md",
+        "ARCHITECTURE.md",
+        "CONTRIBUTING.md",
+    ] {
         pages.push(root().join(name));
     }
-    for folder in ["docs", "results"] {
+    for folder in ["docs", "results", "harness/findings"] {
         pages.extend(files_with_extension(&root().join(folder), "md"));
     }
     pages

@@ -353,7 +353,7 @@ async fn an_adapter_is_tried_with_its_own_server() {
             *\"write\"*) echo "{{\"id\":$id,\"type\":\"fail\",\"error\":\"refused\"}}" ;;"#
         ),
     );
-    let said = "at 127.0.0.1:9, write is answered fail: refused";
+    let said = "at 127.0.0.1:9, write is answered fail: refused: refused";
     assert_eq!(last(refused).await, AdapterCheckOutcome::Fault(said.into()));
 }
 

@@ -55,21 +55,6 @@ pub(crate) fn sentences<'a>(proof: &Proof, find: impl Fn(u64) -> Option<&'a Call
     sentences
 }
 
-fn describe_difference(calls: &[&Call]) -> String {
-    let answers: Vec<String> = calls.iter().map(|call| returned(call)).collect();
-    match answers.as_slice() {
-        [answer] => format!("{answer}: a correct system cannot give this answer."),
-        // The steps of transactions are listed before the facts.
-        _ if calls.iter().all(|call| is_transaction(call)) => {
-            "These answers contradict each other.".to_owned()
-        }
-        _ => format!(
-            "{}: these answers contradict each other.",
-            answers.join("; ")
-        ),
-    }
-}
-
 const fn is_transaction(call: &Call) -> bool {
     call.operation.kind().is_transaction()
 }
@@ -222,7 +207,19 @@ fn describe_impossible(fact: &Fact, calls: &[&Call]) -> Option<String> {
                 )
             }
             (FactKind::Repeated, ..) => format!("{}: the same token.", all().join("; ")),
-            (FactKind::Differ, ..) => describe_difference(calls),
+            (FactKind::Differ, [_], _) => {
+                format!(
+                    "{}: a correct system cannot give this answer.",
+                    all().join("")
+                )
+            }
+            // The steps of transactions are listed before the facts.
+            (FactKind::Differ, ..) if calls.iter().all(|call| is_transaction(call)) => {
+                "These answers contradict each other.".to_owned()
+            }
+            (FactKind::Differ, ..) => {
+                format!("{}: these answers contradict each other.", all().join("; "))
+            }
             (FactKind::TooMuch | FactKind::TooLittle, [_, others @ ..], [shown, limit]) => {
                 let more = others.len().saturating_sub(OTHERS_MAX);
                 let others = others.get(..others.len() - more).unwrap_or_default();
