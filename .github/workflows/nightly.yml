@@ -12,6 +12,8 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # cargo semver-checks compares with an earlier commit
       - name: Allow namespaces for ordinary users
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # The tests use Debian's packages, and need namespaces, FUSE and TUN devices.

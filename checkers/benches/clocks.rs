@@ -14,7 +14,9 @@ mod measure;
 use std::collections::VecDeque;
 
 use tribunal_checkers::{Budget, find};
-use tribunal_results::message::{ClockReadings, MessageAction, MessageEvent, MessageJournal};
+use tribunal_results::history::message::{
+    ClockReadings, MessageAction, MessageEvent, MessageJournal,
+};
 use tribunal_results::{RunRecord, Validity};
 
 const SIZES: [u64; 4] = [1_000, 10_000, 100_000, 1_000_000];

@@ -21,7 +21,7 @@ use std::path::Path;
 use simulation::{Mix, simulate};
 use tribunal_checkers::{Budget, applicable};
 use tribunal_results::export::{self, ExportedHistory};
-use tribunal_results::journal::JournalHeader;
+use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::{History, RunRecord, import};
 
 /// Registers with five values, which are compared and set.

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use simulation::{Mix, simulate, spoil};
-use tribunal_checkers::{Budget, linearizable};
+use tribunal_checkers::{Budget, linearizability::linearizable};
 use tribunal_results::{Assumptions, EventBody, History, HistoryEvent, Outcome, Validity, Verdict};
 
 /// The shortest of so many times on the wall is told: the machine may be busy with others.

@@ -11,10 +11,10 @@ mod measure;
 
 use std::collections::VecDeque;
 
-use tribunal_checkers::exact::{ExactOutcome, decide};
-use tribunal_checkers::normal::{
+use tribunal_checkers::history::normal::{
     DONE, NO, NONE, OPEN, ObjectHistory, ObjectKind, ObjectOperation, YES,
 };
+use tribunal_checkers::linearizability::exact::{ExactOutcome, decide};
 use tribunal_results::{Assumptions, OperationKind};
 
 const CLIENTS: usize = 10;

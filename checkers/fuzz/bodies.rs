@@ -4,8 +4,8 @@
 //! fixed seeds; the package beside this file runs them under a fuzzer.
 
 use tribunal_checkers::{ALL, Budget, strongest};
-use tribunal_results::event::{EventBody, HistoryEvent, Process};
-use tribunal_results::journal::{self, JournalHeader, JournalWriter};
+use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
+use tribunal_results::history::journal::{self, JournalHeader, JournalWriter};
 use tribunal_results::operation::OperationKind;
 use tribunal_results::{
     Answer, History, LockGrant, MicroOp, Operation, Outcome, ReadObservation, Reason, RunRecord,

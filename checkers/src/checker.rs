@@ -1,4 +1,4 @@
-//! What a checker is, and what it may spend.
+//! The [`Checker`] trait and its resource [`Budget`].
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use tribunal_results::{Assumptions, RunRecord, Verdict};
 
 use crate::history::stream::HistoryFold;
 
-/// What a checker may spend on a search. Exhausted, it says *unknown*, and what it verified until
-/// then. Work that only grows with the history is not counted.
+/// Resource limits for a search. A checker that exhausts them returns *unknown*, and reports how
+/// much it had verified. Work that is proportional to the history size is not counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Elementary steps, such as configurations explored.
+    /// The maximum number of elementary search steps, such as configurations explored.
     pub steps: u64,
-    /// Bytes of memory for its own structures.
+    /// The maximum memory for the checker's own data structures, in bytes.
     pub bytes: u64,
 }
 
@@ -27,46 +27,50 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The budget for searches that last about so long, but never less than the default.
+    /// A budget with enough steps for a search that runs for about `time`. It is never smaller than
+    /// the default budget.
     #[must_use]
     pub fn lasting(time: Duration) -> Self {
-        /// Steps in a millisecond.
-        const PACE: u128 = 5_000;
-        let steps = u64::try_from(time.as_millis() * PACE).unwrap_or(u64::MAX);
-        let usual = Self::default();
+        /// Approximate search speed.
+        const STEPS_PER_MILLISECOND: u128 = 5_000;
+        let steps = u64::try_from(time.as_millis() * STEPS_PER_MILLISECOND).unwrap_or(u64::MAX);
+        let default = Self::default();
         Self {
-            steps: steps.max(usual.steps),
-            ..usual
+            steps: steps.max(default.steps),
+            ..default
         }
     }
 }
 
-/// Judges one property of a record. What users see comes from [`judge`](crate::judge::judge).
+/// Checks one property of a record. Call it through [`judge`](crate::judge::judge), which verifies
+/// its findings.
 pub trait Checker: Send + Sync {
-    /// Its name in suites and verdicts.
+    /// The name of the checker, as it appears in suites and verdicts.
     fn name(&self) -> &'static str;
 
-    /// What it checks, in one line, with its source.
+    /// A one-line description of the property, with a reference.
     fn about(&self) -> &'static str;
 
-    /// The names of the anomalies that it can find.
+    /// The names of the anomalies that the checker can find.
     fn anomalies(&self) -> &'static [&'static str];
 
-    /// What it cannot find, in one line.
+    /// A one-line description of the violations that the checker cannot detect.
     fn blind_to(&self) -> &'static str;
 
-    /// Judges the record. Never panics, never searches beyond the budget; where nothing can be said
-    /// (nothing read, nothing acknowledged) the verdict is unknown, with code `vacuous`.
+    /// Checks the record. Never panics and never exceeds the budget. If there is nothing to check
+    /// (no reads, no acknowledged operations), the verdict is unknown, with code `vacuous`.
     fn check(&self, record: &RunRecord, budget: Budget) -> Verdict;
 
-    /// The same as a fold, to judge a run that is still on; `None` if it needs the whole record.
+    /// Starts an incremental check of a run in progress; `None` if the checker needs the whole
+    /// record.
     fn fold(&self, assume: &Assumptions, budget: Budget) -> Option<Box<dyn HistoryFold>> {
         let _ = (assume, budget);
         None
     }
 }
 
-/// Defines a checker. `check` judges a finished record, `fold` a run in progress.
+/// Defines a type that implements [`Checker`]. The argument `check` is the function that judges a
+/// finished record. The argument `fold` starts an incremental check of a run in progress.
 macro_rules! define_checker {
     (
         $checker:ident, $name:literal;
@@ -125,23 +129,26 @@ pub(crate) use define_checker;
 
 pub(crate) type RecordCheck = fn(&RunRecord, Budget) -> Verdict;
 
-/// Begins to judge a run that is still on.
+/// Starts an incremental check of a run in progress.
 pub(crate) type FoldStart = fn(&Assumptions, Budget) -> Box<dyn HistoryFold>;
 
-/// A checker as a row of a table: its words, and the rule by which it judges.
+/// A checker that is defined by data instead of its own type: its name and descriptions, and the
+/// rule that it checks.
 #[derive(Debug)]
 pub(crate) struct CheckerEntry<R: 'static> {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     pub(crate) blind_to: &'static str,
-    /// The names of the anomalies that it can find, the clearest first.
+    /// The names of the anomalies that the checker can find, with the easiest to understand first.
     pub(crate) anomalies: &'static [&'static str],
     pub(crate) rule: R,
 }
 
-/// By what the checkers of a table judge.
+/// The checking logic that several [`CheckerEntry`] checkers share. Each entry supplies its own
+/// parameters as a value of this type.
 pub(crate) trait CheckerRule: Send + Sync + Sized {
-    fn judge(row: &CheckerEntry<Self>, record: &RunRecord, budget: Budget) -> Verdict;
+    /// Checks a record against the rule of `entry`.
+    fn judge(entry: &CheckerEntry<Self>, record: &RunRecord, budget: Budget) -> Verdict;
 }
 
 impl<R: CheckerRule> Checker for CheckerEntry<R> {

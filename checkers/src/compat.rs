@@ -3,7 +3,7 @@
 //! Rust ignores `#[deprecated]` on a re-export, and a type alias cannot stand for a trait, a tuple or
 //! unit struct, or the variants of an enum in `use`. So only some names are deprecated.
 
-/// Expands to the earlier names of the calling module, since an alias has to be declared there.
+/// Expands to the earlier names of the calling module, because an alias must be declared there.
 macro_rules! earlier_names {
     (crate) => {
         #[doc(hidden)]
@@ -23,7 +23,7 @@ macro_rules! earlier_names {
         };
         #[doc(hidden)]
         #[deprecated = "use `FaultsAndLeaders`"]
-        pub type Meanwhile<'a> = findings::explain::meanwhile::FaultsAndLeaders<'a>;
+        pub type Meanwhile<'a> = findings::explain::context::FaultsAndLeaders<'a>;
     };
     (catalogue) => {
         #[doc(hidden)]
@@ -190,4 +190,12 @@ macro_rules! earlier_names {
         #[doc(hidden)]
         pub use self::RwRegisterChecker as RwRegister;
     };
+}
+
+impl crate::FaultsAndLeaders<'_> {
+    #[doc(hidden)]
+    #[deprecated = "use `annotate`"]
+    pub fn tell(&self, verdict: &mut tribunal_results::Verdict) {
+        self.annotate(verdict);
+    }
 }

@@ -1,19 +1,20 @@
-//! History in, verdict out.
+//! Checkers: each takes the record of a run and returns a verdict.
 //!
-//! A [`Checker`] is a pure function of a [`Record`](tribunal_results::Record) and a [`Budget`]: no
-//! I/O, no clock, no randomness, so the same record gets the same verdict for ever.
+//! A [`Checker`] is a pure function of a [`RunRecord`](tribunal_results::RunRecord) and a
+//! [`Budget`]: no I/O, no clock, no randomness, so the same record always gets the same verdict.
 //!
-//! Checkers stand in folders by what they judge: [`linearizability`], [`consistency`] (weaker
-//! models of registers and replicas), [`transactions`], [`locks`], [`collections`], [`clocks`] and
-//! [`run`] (the run as a whole). They read a history through [`history`], look for
-//! cycles in a `graph`, put what they find into words with `findings`, and [`judge`] has their contradictions confirmed by a second opinion. A
-//! new checker is one file in its folder, one `pub mod` and one row in [`ALL`].
+//! Checkers are grouped by subject: [`linearizability`], [`consistency`] (weaker models of
+//! registers and replicas), [`transactions`], [`locks`], [`collections`], [`clocks`] and [`run`]
+//! (the run as a whole). They read a history through [`history`], search for cycles with `graph`,
+//! and describe anomalies with `findings`. [`judge`] runs a checker and verifies its anomalies
+//! independently. To add a checker, write one file in its folder, one `pub mod` and one row in
+//! [`ALL`].
 //!
-//! # Models of your own
+//! # Custom models
 //!
-//! [`linearizable`] knows registers, lists, sets, counters, queues, stacks and semaphores. Any
-//! other data type is a [`model::Model`]: what it does when nothing is concurrent. Here a register
-//! that keeps the largest number that was ever put there, in histories of `custom` operations:
+//! The checker `linearizable` supports registers, lists, sets, counters, queues, stacks and
+//! semaphores. For any other data type, implement [`model::Model`], its sequential specification.
+//! This example checks a max-register in a history of `custom` operations:
 //!
 //! ```
 //! use tribunal_checkers::{Budget, model};
@@ -42,13 +43,13 @@
 //!         }
 //!     }
 //!
-//!     // Optional, and makes the search faster: it never changes anything.
+//!     // Optional: marking read-only steps speeds up the search.
 //!     fn observes(&self, step: &Step) -> bool {
 //!         matches!(step, Step::Largest(_))
 //!     }
 //! }
 //!
-//! /// On which object a call worked, and what it did there.
+//! /// Parses a call into its object and its step.
 //! fn read(call: &Call) -> Option<(Scalar, Step)> {
 //!     let Operation::Custom { name, value } = &call.operation else {
 //!         return None;
@@ -82,10 +83,10 @@
 //! assert_eq!(verdict.validity, Validity::Invalid);
 //! assert_eq!(verdict.anomalies[0].name, "not-linearizable");
 //! let calls = &verdict.anomalies[0].calls;
-//! assert!(calls.contains(&0) && calls.contains(&3), "7 was put before anybody asked");
+//! assert!(calls.contains(&0) && calls.contains(&3), "7 was put before the read began");
 //! ```
 //!
-//! Operations that are no part of a history are decided by [`model::linearize`].
+//! To check operations that are not part of a history, use [`model::linearize`].
 #![forbid(unsafe_code)]
 
 #[macro_use]
@@ -109,9 +110,9 @@ mod judge;
 #[path = "../tests/random/rounds.rs"]
 mod rounds;
 
-/// Sequential data types of your own, and judging by them.
+/// Linearizability checking against a custom sequential specification.
 pub mod model {
-    // Names of earlier releases.
+    // Aliases that keep the names from earlier releases working.
     #[doc(hidden)]
     pub use crate::linearizability::custom::LinearizationOutcome as Decision;
     #[doc(hidden)]
@@ -125,7 +126,7 @@ pub use catalogue::isolation::IsolationJudge;
 pub use catalogue::strongest::{ModelStatus, ModelVerdict, strongest, strongest_isolation};
 pub use catalogue::{ALL, applicable, checkers_for_calls, find, is_moot, judge_parts, of_messages};
 pub use checker::{Budget, Checker};
-pub use findings::explain::meanwhile::FaultsAndLeaders;
+pub use findings::explain::context::FaultsAndLeaders;
 pub use history::stream::{CallEvent, HistoryFold};
 pub use judge::{confirmed, has_special_values, judge, with_initial};
 pub use run::evidence::gather;
@@ -142,21 +143,21 @@ pub mod verify {
     pub use crate::judge::verify::*;
     use crate::{ALL, Budget};
 
-    /// Confirms an anomaly that was found in a record, though its proof is not at hand: by the proof of
-    /// a checker that finds the same.
+    /// Confirms an anomaly whose proof is not available. If it cannot be derived from its calls,
+    /// the proof of a checker that finds the same anomaly is used.
     ///
     /// # Errors
-    /// Why the calls do not contradict each other, or why that cannot be decided.
+    /// If the calls do not contradict each other, or that cannot be decided.
     pub fn witness(record: &RunRecord, anomaly: &Anomaly) -> Result<(), VerificationError> {
-        let derived = crate::judge::verify::witness(record, anomaly);
+        let derived = verify_without_proof(record, anomaly);
         let has_calls = |found: &Anomaly| {
             let mut calls = anomaly.calls.iter();
             found.name == anomaly.name && calls.all(|call| found.calls.contains(call))
         };
-        let knows = |name: &[&str]| name.contains(&anomaly.name.as_str());
+        let can_report = |name: &[&str]| name.contains(&anomaly.name.as_str());
         let checkers = ALL
             .iter()
-            .filter(|it| derived.is_err() && knows(it.anomalies()));
+            .filter(|it| derived.is_err() && can_report(it.anomalies()));
         for verdict in checkers.map(|checker| checker.check(record, Budget::default())) {
             let found = verdict.anomalies.iter().zip(&verdict.proofs);
             let mut proofs = found.filter(|(found, proof)| has_calls(found) && proof.is_some());

@@ -2,7 +2,7 @@
 
 use crate::random::{Lcg, check, rounds};
 use tribunal_checkers::verify;
-use tribunal_results::message::{
+use tribunal_results::history::message::{
     ClockReadings, HybridTimestamp, MessageAction, MessageEvent, MessageJournal,
 };
 use tribunal_results::{RunRecord, Validity, Verdict};

@@ -4,8 +4,8 @@
 use crate::collision::{Data, SUBJECTS, Subject, history_of, long_history_of};
 use crate::object_oracle::linearizable;
 use crate::random::{Lcg, Timed, history, only, prefix, rounds, written};
-use tribunal_checkers::stream::moments;
-use tribunal_checkers::{Budget, find, linearizable::check, verify};
+use tribunal_checkers::history::stream::moments;
+use tribunal_checkers::{Budget, find, linearizability::linearizable::check, verify};
 use tribunal_results::history::HistoryBuilder;
 use tribunal_results::{
     Answer, Call, History, Operation, Outcome, RunRecord, Scalar, Validity, Verdict,

@@ -2,7 +2,7 @@
 
 use crate::random::{part, rounds};
 use crate::simulation::{Mix, simulate};
-use tribunal_checkers::linearizable::LinearizableChecker;
+use tribunal_checkers::linearizability::linearizable::LinearizableChecker;
 use tribunal_checkers::verify::{self, VerificationError};
 use tribunal_checkers::{Budget, Checker};
 use tribunal_results::{

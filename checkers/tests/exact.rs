@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::exact_oracle::{linearizable, perform, searched};
 use crate::random::{Lcg, Timed, check, failed, history, only, part, rounds, unknown};
-use tribunal_checkers::exact::{self, ExactOutcome};
-use tribunal_checkers::normal::by_object;
-use tribunal_checkers::stream::moments;
+use tribunal_checkers::history::normal::by_object;
+use tribunal_checkers::history::stream::moments;
+use tribunal_checkers::linearizability::exact::{self, ExactOutcome};
 use tribunal_checkers::{Budget, find, verify};
 use tribunal_results::{
     Answer, Assumptions, Call, Operation, Outcome, RunRecord, Scalar, Validity,

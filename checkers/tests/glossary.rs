@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_checkers::glossary::{self, AnomalyOrder};
+use tribunal_checkers::catalogue::glossary::{self, AnomalyOrder};
 use tribunal_checkers::{ALL, Budget, find};
 
 #[test]

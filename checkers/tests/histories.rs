@@ -182,7 +182,7 @@ fn anomalies_are_told_in_the_words_of_the_domain() {
         ),
         (
             "linearizable/not-linearizable-two-cas-from-one-version",
-            "p3's cas x from 1 to 3 was acknowledged at 0.045 s (n1) although p2's cas x from 1 to 2 was acknowledged at 0.040 s (n3) too: both found 1, which was written only once",
+            "p3's cas x from 1 to 3 was acknowledged at 0.045 s (n1) although p2's cas x from 1 to 2 was acknowledged at 0.040 s (n3) too: both replaced the value 1, which was written only once",
         ),
         (
             "set/unexpected-element-of-refused-add",
@@ -190,11 +190,11 @@ fn anomalies_are_told_in_the_words_of_the_domain() {
         ),
         (
             "set-full/lost-element-after-it-was-read",
-            "element 1 of s is lost: p2 read s at 0.030 s (n3) and got 1, and p3 read s at 0.050 s (n1) without it",
+            "element 1 of s is lost: p2 read s at 0.030 s (n3) and got 1, but p3 read s at 0.050 s (n1) and did not find it",
         ),
         (
             "counter/out-of-bounds-lost-increment",
-            "p3's count c → 1 returned at 0.050 s (n1), but the counter was 3",
+            "p3's count c → 1 returned at 0.050 s (n1), but the counter must have been 3",
         ),
         (
             "counter/non-monotonic-count-within-bounds",
@@ -202,11 +202,11 @@ fn anomalies_are_told_in_the_words_of_the_domain() {
         ),
         (
             "bank/wrong-total-seen-by-half",
-            "p1 read b at 0.050 s (n2) and found 15 in all, 5 too little, as if 1 transfer under way had been seen by half",
+            "p1 read b at 0.050 s (n2) and found a total of 15, which is 5 too little, as if 1 transfer in progress had been only half visible",
         ),
         (
             "crash-log/unexpected-exit-with-status",
-            "n2 ended by itself at 1.234 s: exit status: 101",
+            "n2 exited unexpectedly at 1.234 s: exit status: 101",
         ),
     ];
     for (path, expected) in told {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::random::{Lcg, Timed, history, part, rounds, unknown};
 use tribunal_checkers::{Budget, IsolationJudge, applicable, levels};
+use tribunal_results::history::journal;
 use tribunal_results::{
     Answer, MicroOp, Operation, Outcome, ReadObservation, RunRecord, Scalar, Validity, Verdict,
-    journal,
 };
 
 /// The number of the initial state among the transactions.

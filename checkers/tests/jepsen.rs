@@ -6,7 +6,7 @@ use crate::random;
 use crate::jepsen_oracle::world::{Mix, Theme, simulate, spoil};
 use crate::jepsen_oracle::{Said, Step};
 use crate::random::{Lcg, Timed, history, part, rounds};
-use tribunal_checkers::stream::moments;
+use tribunal_checkers::history::stream::moments;
 use tribunal_checkers::{Budget, CallEvent, find, verify};
 use tribunal_results::verdict::proof::FactKind;
 use tribunal_results::{

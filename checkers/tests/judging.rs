@@ -84,7 +84,11 @@ fn nobody_is_accused_of_what_a_second_check_refutes() {
     assert_eq!(verdict.unknown.expect("a reason").code, "self-check");
     assert!(verdict.anomalies.is_empty());
     assert!(verdict.summary.contains("there is a stale-read"));
-    assert!(verdict.summary.contains("an order explains these calls"));
+    assert!(
+        verdict
+            .summary
+            .contains("there is an order of the listed calls")
+    );
     assert!(verdict.figures.contains_key("unconfirmed"));
 
     let verdict = told(&[("stale-read", &wrong), ("stale-read", &right)]);

@@ -2,7 +2,9 @@
 
 use crate::random::{Lcg, Timed, failed, history, only, part, plan, rounds, unknown, verdict};
 use crate::simulation;
-use tribunal_checkers::{Budget, Checker, linearizable::LinearizableChecker, verify};
+use tribunal_checkers::{
+    Budget, Checker, linearizability::linearizable::LinearizableChecker, verify,
+};
 use tribunal_results::{Answer, Call, History, Operation, Outcome, RunRecord, Scalar, Validity};
 
 fn key() -> Scalar {

@@ -5,7 +5,7 @@ use crate::service;
 use std::collections::BTreeMap;
 
 use crate::random::{Lcg, Timed, failed, part, rounds, timeline, unknown};
-use tribunal_checkers::{Budget, find, stream, verify};
+use tribunal_checkers::{Budget, find, history::stream, verify};
 use tribunal_results::{
     Anomaly, Answer, Assumptions, History, HistoryEvent, LockGrant, Operation, Outcome, Process,
     RunRecord, Validity, Verdict,

@@ -1,10 +1,10 @@
 //! The normal form: what is kept of a history, and in which order.
 
 use crate::random::{Timed, failed, history, unknown};
-use tribunal_checkers::exact::GroupPrecedence;
-use tribunal_checkers::normal::{
+use tribunal_checkers::history::normal::{
     DONE, NONE, OPEN, ObjectEvent, ObjectHistory, ObjectKind, ObjectOperation, YES, by_object,
 };
+use tribunal_checkers::linearizability::exact::GroupPrecedence;
 use tribunal_results::{Answer, Operation, OperationKind, Outcome, Scalar};
 
 fn timed(process: u64, (call, ret): (u64, u64), operation: Operation, outcome: Outcome) -> Timed {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::random::{Lcg, Timed, failed, history, part, rounds, unknown};
-use tribunal_checkers::exact::{self, ExactOutcome};
-use tribunal_checkers::normal::by_object;
+use tribunal_checkers::history::normal::by_object;
+use tribunal_checkers::linearizability::exact::{self, ExactOutcome};
 use tribunal_checkers::{Budget, find, judge, verify};
 use tribunal_results::{Answer, Assumptions, Operation, Outcome, RunRecord, Validity};
 

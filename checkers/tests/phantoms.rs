@@ -122,3 +122,23 @@ fn selects_are_judged_as_by_brute_force() {
         assert!(names.contains_key(name), "{names:?}");
     }
 }
+
+#[test]
+fn read_uncommitted_forbids_no_anomaly_of_reads() {
+    let at = |name: &str| {
+        let path = crate::files::root().join(format!("phantoms/{name}.jsonl"));
+        let journal =
+            tribunal_results::history::journal::read(&*std::fs::read(path).unwrap()).unwrap();
+        let mut record = RunRecord {
+            history: journal.history,
+            ..RunRecord::default()
+        };
+        record.assume.isolation = Some("read-uncommitted".into());
+        let checker = tribunal_checkers::find("phantoms").unwrap();
+        checker
+            .check(&record, tribunal_checkers::Budget::default())
+            .validity
+    };
+    assert_eq!(at("G-single-half-of-a-transaction"), Validity::Valid);
+    assert_eq!(at("G1a-of-a-failed-insert"), Validity::Unknown);
+}

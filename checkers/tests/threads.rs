@@ -3,7 +3,7 @@
 use crate::random::rounds;
 use crate::simulation::{Mix, simulate, spoil};
 use std::collections::BTreeSet;
-use tribunal_checkers::{Budget, find, judge, judge_parts, linearizable::check};
+use tribunal_checkers::{Budget, find, judge, judge_parts, linearizability::linearizable::check};
 use tribunal_results::history::long::LongHistory;
 use tribunal_results::{
     Answer, Assumptions, EventBody, History, HistoryEvent, Operation, Outcome, Process, RunRecord,

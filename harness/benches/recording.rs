@@ -11,15 +11,15 @@ use std::time::Duration;
 use serde_json::Value as Json;
 use tokio::sync::watch;
 use tribunal::clock::RunClock;
-use tribunal::drive::ClientDriver;
-use tribunal::recorder::Recorder;
 use tribunal::run::critical_sections::CriticalSections;
-use tribunal_results::journal::{JournalHeader, JournalWriter};
+use tribunal::run::drive::ClientDriver;
+use tribunal::run::recorder::Recorder;
+use tribunal_results::history::journal::{JournalHeader, JournalWriter};
 use tribunal_results::options::OptionError;
 use tribunal_results::{
     Answer, EventBody, HistoryEvent, Operation, OperationKind, Outcome, Process, Reason,
 };
-use tribunal_targets::client::Session;
+use tribunal_targets::target::Session;
 use tribunal_targets::{
     Client, ClientSpec, Launch, NodeSpec, Pending, PlantedBug, Status, System, Target,
 };

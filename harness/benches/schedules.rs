@@ -10,7 +10,7 @@
 use nix::time::{ClockId, clock_gettime};
 use tribunal::explore::Case;
 use tribunal_results::RunRecord;
-use tribunal_results::statistics::shift;
+use tribunal_results::statistics;
 
 /// A way to choose the schedule of a seed.
 type Way = fn(&Case, u64) -> anyhow::Result<RunRecord>;
@@ -61,15 +61,15 @@ fn main() {
         let [random, search] = ways.map(|way| campaigns(&case, way, longest));
         let told = |times: &[f64]| {
             let found = times.iter().filter(|time| **time < longest);
-            let median = shift::median(times).unwrap_or_default();
+            let median = statistics::median(times).unwrap_or_default();
             format!("{} in {median:.2} s", found.count())
         };
         let logarithms = |times: &[f64]| times.iter().map(|time| time.ln()).collect::<Vec<_>>();
         let (slow, quick) = (logarithms(&random), logarithms(&search));
-        let medians = [&slow, &quick].map(|times| shift::median(times).unwrap_or_default());
+        let medians = [&slow, &quick].map(|times| statistics::median(times).unwrap_or_default());
         let times = medians[0] - medians[1];
         shifts.push(times);
-        let (low, high) = shift::interval(&quick, &slow).unwrap_or_default();
+        let (low, high) = statistics::interval(&quick, &slow).unwrap_or_default();
         println!(
             "{:<18} {:>14} {:>14}   {:.1} ({:.1} to {:.1})",
             bug.name,

@@ -12,10 +12,9 @@ macro_rules! earlier_names {
                 artifacts, baseline, corpus, known, pool, prove, recorded, replay, shrink, triage,
             },
             judge::{show, streaming as follow},
-            program::clock,
             run::{
-                cluster, critical_sections as holds, drive, leftovers, line_journal, logging,
-                messages, recorder, stalls as standstill, status,
+                critical_sections as holds, drive, leftovers, line_journal, logging, messages,
+                recorder, stalls as standstill, status,
             },
             suite::{parts, plan, seed, topology},
         };
@@ -56,6 +55,8 @@ macro_rules! earlier_names {
     };
     (run) => {
         #[doc(hidden)]
+        pub use crate::cluster;
+        #[doc(hidden)]
         pub mod line_journal {
             pub use super::messages::LineJournal;
         }
@@ -68,7 +69,7 @@ macro_rules! earlier_names {
         pub type BuiltIn = BuiltInSuite;
         #[doc(hidden)]
         pub mod parts {
-            pub use super::catalogue::{Parts, PlanParts};
+            pub use super::catalogue::{PlanParts, PlanParts as Parts};
         }
     };
     (suite::catalogue) => {
@@ -97,4 +98,42 @@ macro_rules! earlier_names {
         #[deprecated = "use `TestOutcome`"]
         pub type Concluded = TestOutcome;
     };
+}
+
+impl crate::cluster::StarvationTracker {
+    #[doc(hidden)]
+    #[deprecated = "use `measure`"]
+    pub fn look(&mut self, now: u64) -> u64 {
+        self.measure(now)
+    }
+}
+
+impl crate::run::critical_sections::CriticalSections {
+    #[doc(hidden)]
+    #[deprecated = "use `invoked`"]
+    pub fn begun(&self, process: u64, operation: &tribunal_results::Operation) {
+        self.invoked(process, operation);
+    }
+}
+
+impl crate::run::recorder::Recorder {
+    #[doc(hidden)]
+    #[deprecated = "use `subscribe`"]
+    pub fn tell(&self, triggers: std::sync::Arc<tribunal_nemesis::schedule::StepTriggers>) {
+        self.subscribe(triggers);
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `cluster_state`"]
+    pub fn scene(&self) -> std::sync::MutexGuard<'_, crate::run::recorder::ClusterState> {
+        self.cluster_state()
+    }
+}
+
+impl crate::run::stalls::StallMonitor {
+    #[doc(hidden)]
+    #[deprecated = "use `elapsed_since`"]
+    pub fn had(&self, from: u64) -> std::time::Duration {
+        self.elapsed_since(from)
+    }
 }

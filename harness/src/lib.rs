@@ -2,17 +2,18 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`Test`] | a test written in Rust, with parts of one's own |
+//! | [`Test`] | a test written in Rust, optionally with custom parts |
 //! | [`suite`] | YAML in, plans out, with errors that point at the line |
 //! | [`run`] | one run from its plan to its report |
+//! | [`cluster`] | node processes: addresses, spawning, guarding, readiness |
 //! | [`judge`] | verdicts from what is on disk, in a bounded child process |
 //! | [`record`] | the files of a run directory, read and written |
 //! | [`campaign`] | many runs: repeated, proved, replayed, shrunk, compared |
-//! | [`explore`] | reference nodes in virtual time, thousands of schedules |
-//! | [`init`] | the files that a test of one's own system begins with |
-//! | `serve` | pages on loopback that browse runs (feature `serve`) |
+//! | [`explore`] | runs reference nodes in virtual time, through thousands of schedules |
+//! | [`init`] | generates the first files for a test of your own system |
+//! | `serve` | local web pages for browsing runs (feature `serve`) |
 //! | [`cli`] | the command line and its exit codes |
-//! | `vm` | an emulated computer in which everything repeats |
+//! | `vm` | the emulated machine for deterministic runs |
 //! | `program` | this program as a process: output, exit code, clock, child processes |
 
 #[macro_use]
@@ -23,6 +24,7 @@ mod program;
 
 pub mod campaign;
 pub mod cli;
+pub mod cluster;
 pub mod explore;
 pub mod init;
 mod isolation;
@@ -36,10 +38,14 @@ pub mod test;
 mod vm;
 
 pub use test::{Test, TestOutcome, own};
-// What parts of one's own are made with.
+// Re-exported for writing custom targets, workloads, checkers and faults.
 pub use {
     rand_pcg, tribunal_checkers as checkers, tribunal_nemesis as nemesis,
     tribunal_results as results, tribunal_targets as targets, tribunal_workloads as workloads,
 };
+
+// For benchmarks and tests.
+#[doc(hidden)]
+pub use program::clock;
 
 earlier_names!(crate);

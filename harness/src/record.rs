@@ -11,37 +11,40 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tribunal_nemesis::Fault;
 use tribunal_results::assertion::{AssertionLine, AssertionTally};
-use tribunal_results::journal::{self, Journal};
+use tribunal_results::history::journal::{self, Journal};
+use tribunal_results::history::message;
 use tribunal_results::report::futures::FutureShare;
 use tribunal_results::report::{self, RunReport};
 use tribunal_results::run::{RunDir, RunInfo};
-use tribunal_results::{History, MessageJournal, NodeLog, RunVerdict, message};
+use tribunal_results::{History, MessageJournal, NodeLog, RunVerdict};
 
 use crate::suite;
 use crate::suite::plan::Plan;
 
 const CHUNK_BYTES: usize = 1 << 18;
-/// The file with what `replay --when` found.
-pub(crate) const FUTURES: &str = "futures.json";
-/// The directory of a run with what the programs of its clients write.
+/// The name of the file with the results of `replay --when`, which forks many runs from instants of
+/// a recorded run.
+pub(crate) const FUTURES_FILE: &str = "futures.json";
+/// The subdirectory for the output of client programs.
 const CLIENTS: &str = "clients";
-/// How reports call these programs.
-const A_CLIENT: &str = "a client";
-/// The file with what the assertions of a node or of all clients said.
+/// The name of client programs in reports.
+const CLIENT_NAME: &str = "a client";
+/// The file with the assertion records of one node, or of all clients.
 pub(crate) const ASSERTIONS: &str = "assertions.jsonl";
 /// How much of the end of a node's output is read, in bytes.
 pub(crate) const LOG_BYTES_MAX: u64 = 1 << 20;
-/// Log lines of each node in the report.
+/// The maximum number of log lines per node in the report.
 const LOG_LINES_MAX: usize = 4_000;
-/// The largest history that is read for one line on the terminal, in bytes.
+/// The size in bytes above which a history is not read if only a summary line needs it.
 const HISTORY_READ_MAX: u64 = 64 << 20;
 
 /// Reads a history file.
 ///
 /// # Errors
-/// If it cannot be opened, or is not a history: then the line and the reason.
+/// If the file cannot be opened or is not a history. The error includes the line number.
 pub fn history(path: &Path) -> anyhow::Result<Journal> {
-    journal::read(open(path)?).with_context(|| format!("{} is not a history", path.display()))
+    journal::read(open_buffered(path)?)
+        .with_context(|| format!("{} is not a history", path.display()))
 }
 
 /// Reads the message journal of a run; an empty one if it has none.
@@ -56,23 +59,22 @@ pub fn messages_of(dir: &RunDir) -> anyhow::Result<MessageJournal> {
 /// Reads a message journal.
 ///
 /// # Errors
-/// If it cannot be opened, or is not a message journal: then the line and the reason.
+/// If the file cannot be opened or is not a message journal. The error includes the line number.
 pub fn messages(path: &Path) -> anyhow::Result<MessageJournal> {
-    message::read(open(path)?)
+    message::read(open_buffered(path)?)
         .with_context(|| format!("{} is not a message journal", path.display()))
 }
 
-fn open(path: &Path) -> anyhow::Result<BufReader<File>> {
+fn open_buffered(path: &Path) -> anyhow::Result<BufReader<File>> {
     let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
     Ok(BufReader::with_capacity(CHUNK_BYTES, file))
 }
 
-/// Reads the end of what a node printed: first standard error, then standard output, then what its
-/// assertions said.
+/// Reads the end of a node's logs: standard error, standard output, and its assertion records.
 pub fn log(dir: &RunDir, node: &str) -> NodeLog {
     let mut lines = Vec::new();
     for name in ["stderr", "stdout", ASSERTIONS] {
-        if let Ok(text) = read_end(&dir.node(node).join(name), 0, LOG_BYTES_MAX) {
+        if let Ok(text) = read_tail(&dir.node(node).join(name), 0, LOG_BYTES_MAX) {
             lines.extend(text.lines().map(str::to_owned));
         }
     }
@@ -82,47 +84,48 @@ pub fn log(dir: &RunDir, node: &str) -> NodeLog {
     }
 }
 
-/// The directory of a run with what the programs of its clients write.
-pub(crate) fn clients(dir: &RunDir) -> PathBuf {
+/// The directory for the output of a run's client programs.
+pub(crate) fn clients_dir(dir: &RunDir) -> PathBuf {
     dir.path().join(CLIENTS)
 }
 
-/// The files with what assertions said in a run, and who wrote them.
+/// The assertion files of a run, each with the name of its writer.
 pub(crate) fn assertion_files(dir: &RunDir) -> Vec<(String, PathBuf)> {
     let nodes = std::fs::read_dir(dir.nodes()).into_iter().flatten();
     let nodes = nodes.flatten().map(|node| {
         let name = node.file_name().to_string_lossy().into_owned();
         (name, node.path())
     });
-    let all = nodes.chain([(A_CLIENT.to_owned(), clients(dir))]);
-    let files = all.map(|(name, place)| (name, place.join(ASSERTIONS)));
+    let sources = nodes.chain([(CLIENT_NAME.to_owned(), clients_dir(dir))]);
+    let files = sources.map(|(name, directory)| (name, directory.join(ASSERTIONS)));
     files.filter(|(_, file)| file.exists()).collect()
 }
 
-/// What assertions said in a run, by who wrote it.
+/// The assertion records of a run, grouped by writer.
 pub(crate) fn assertion_logs(dir: &RunDir) -> Vec<NodeLog> {
     let files = assertion_files(dir).into_iter();
     files
-        .map(|(name, file)| assertion_log(name, &file))
+        .map(|(name, file)| read_assertion_log(name, &file))
         .collect()
 }
 
-/// What the assertions of the clients said, if they have any.
+/// The assertion records of the clients, if there are any.
 pub(crate) fn client_log(dir: &RunDir) -> Option<NodeLog> {
-    let log = assertion_log(A_CLIENT.into(), &clients(dir).join(ASSERTIONS));
+    let log = read_assertion_log(CLIENT_NAME.into(), &clients_dir(dir).join(ASSERTIONS));
     (!log.lines.is_empty()).then_some(log)
 }
 
-fn assertion_log(name: String, file: &Path) -> NodeLog {
+fn read_assertion_log(name: String, file: &Path) -> NodeLog {
     NodeLog {
         node: name.into(),
-        lines: assertion_lines(file),
+        lines: read_assertion_lines(file),
     }
 }
 
-/// Reads a whole file of collected assertions, whose size the collector limits. If the file is
-/// unreadable or damaged, a line with a `problem` says so.
-pub(crate) fn assertion_lines(file: &Path) -> Vec<String> {
+/// Reads all lines of a file of collected assertions. The collector has already limited the file's
+/// size. If the file is unreadable or damaged, the result includes an extra JSON line whose
+/// `problem` field describes the damage.
+pub(crate) fn read_assertion_lines(file: &Path) -> Vec<String> {
     let problem = |text: String| {
         let text = serde_json::Value::from(text);
         format!(r#"{{"time":0,"start":0,"problem":{text}}}"#)
@@ -145,7 +148,7 @@ pub(crate) fn assertion_lines(file: &Path) -> Vec<String> {
     lines
 }
 
-/// Adds what all assertions of a run said to the tally.
+/// Adds all assertion records of a run to the tally.
 pub(crate) fn tally_assertions(dir: &RunDir, tally: &mut AssertionTally) {
     for log in assertion_logs(dir) {
         let lines = log.lines.iter().filter_map(|line| AssertionLine::of(line));
@@ -153,13 +156,15 @@ pub(crate) fn tally_assertions(dir: &RunDir, tally: &mut AssertionTally) {
     }
 }
 
-/// Reads the end of a file: what comes after `since`, but at most the last `max` bytes.
-pub(crate) fn read_end(path: &Path, since: u64, max: u64) -> std::io::Result<String> {
+/// Reads a file from the offset `since`, but at most its last `max` bytes.
+pub(crate) fn read_tail(path: &Path, start_offset: u64, max_bytes: u64) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(since.max(length.saturating_sub(max))))?;
+    file.seek(SeekFrom::Start(
+        start_offset.max(length.saturating_sub(max_bytes)),
+    ))?;
     let mut bytes = Vec::new();
-    file.take(max).read_to_end(&mut bytes)?;
+    file.take(max_bytes).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -179,7 +184,7 @@ pub fn read(dir: &RunDir) -> anyhow::Result<(RunInfo, RunVerdict)> {
 /// Reads a JSON file of a run.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    serde_json::from_slice(&text).with_context(|| format!("cannot understand {}", path.display()))
+    serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
 
 /// Writes `run.json`.
@@ -187,8 +192,8 @@ pub fn write_info(dir: &RunDir, info: &RunInfo) -> anyhow::Result<()> {
     write_json(dir, &dir.info(), info)
 }
 
-/// Writes `verdict.json` and `run.json`, and draws the reports from the record. If the history
-/// cannot be read, the report shows none.
+/// Writes `verdict.json` and `run.json`, and renders the reports. If the history cannot be read,
+/// the report omits it.
 pub fn write_all(
     dir: &RunDir,
     info: &RunInfo,
@@ -208,12 +213,17 @@ pub fn write_all(
         tracing::warn!("the report shows no messages: {e:#}");
         MessageJournal::default()
     });
-    let logs: Vec<NodeLog> = info.nodes.iter().map(|it| last_lines(dir, it)).collect();
-    let plan_yaml = suite::plan_to_yaml(plan).context("cannot put the plan into YAML")?;
+    let logs: Vec<NodeLog> = info
+        .nodes
+        .iter()
+        .map(|node| last_lines(dir, node))
+        .collect();
+    let plan_yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
     let mut colours = colours();
-    colours.extend(plan.parts.faults.iter().map(colour));
-    let futures: Vec<FutureShare> = read_json(&dir.path().join(FUTURES)).unwrap_or_default();
-    // The keys in proofs must match those of the history.
+    colours.extend(plan.parts.faults.iter().map(fault_colour_entry));
+    let futures: Vec<FutureShare> = read_json(&dir.path().join(FUTURES_FILE)).unwrap_or_default();
+    // The report shows the history without the run's key suffix, so remove the suffix from the
+    // verdict's proofs too.
     let shown = serde_json::from_str(&without_key_suffix(info, &serde_json::to_string(verdict)?))?;
     let report = RunReport {
         futures: &futures,
@@ -226,19 +236,20 @@ pub fn write_all(
         colours: &colours,
         cutting: &cutting(&plan.parts.faults),
     };
-    let html = report::html::render(&report).context("cannot draw the report")?;
-    write(dir, &dir.report(), html.as_bytes())?;
+    let html = report::html::render(&report).context("cannot render the report")?;
+    write_file(dir, &dir.report(), html.as_bytes())?;
     let runs = [(info, verdict)];
-    let junit = report::junit::render(&runs).context("cannot write JUnit")?;
-    write(dir, &dir.junit(), junit.as_bytes())?;
+    let junit = report::junit::render(&runs).context("cannot render the JUnit report")?;
+    write_file(dir, &dir.junit(), junit.as_bytes())?;
     let summary = report::markdown::render(&runs);
-    write(dir, &dir.summary(), summary.as_bytes())
+    write_file(dir, &dir.summary(), summary.as_bytes())
 }
 
-/// The fact in `run.json` with the random text that follows all keys of the run, after a hyphen.
+/// The key in `run.json` for the run's random key suffix. The run appends a hyphen and this suffix
+/// to every key.
 pub(crate) const KEY_SUFFIX: &str = "key suffix";
 
-/// A text with the keys as the workload names them. The suffix only keeps runs apart.
+/// Removes the run's key suffix from a text. The suffix only separates the data of different runs.
 pub(crate) fn without_key_suffix<'a>(info: &RunInfo, text: &'a str) -> Cow<'a, str> {
     match info.machine.get(KEY_SUFFIX) {
         Some(suffix) => text.replace(&format!("-{suffix}"), "").into(),
@@ -251,7 +262,7 @@ fn history_for_display(dir: &RunDir, info: &RunInfo) -> anyhow::Result<Journal> 
         return history(&dir.history());
     }
     let mut reader = journal::JournalReader::default();
-    let (mut file, mut line) = (open(&dir.history())?, Vec::new());
+    let (mut file, mut line) = (open_buffered(&dir.history())?, Vec::new());
     while file.read_until(b'\n', &mut line)? > 0 {
         reader.take(without_key_suffix(info, &String::from_utf8_lossy(&line)).as_bytes())?;
         line.clear();
@@ -262,16 +273,18 @@ fn history_for_display(dir: &RunDir, info: &RunInfo) -> anyhow::Result<Journal> 
 fn write_json(dir: &RunDir, path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     let mut json = serde_json::to_vec_pretty(value)?;
     json.push(b'\n');
-    write(dir, path, &json)
+    write_file(dir, path, &json)
 }
 
-fn write(dir: &RunDir, path: &Path, content: &[u8]) -> anyhow::Result<()> {
+fn write_file(dir: &RunDir, path: &Path, content: &[u8]) -> anyhow::Result<()> {
     dir.write(path, content)
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Describes what all anomalies of a run have in common, if that is striking. `verdict` must hold
-/// each anomaly [once](RunVerdict::once). Returns `None` for a large history; its report says it.
+/// Describes what all anomalies of a run have in common. Returns `None` if nothing is notable, or
+/// if the history is too large to read quickly.
+///
+/// `verdict` must list each anomaly only [once](RunVerdict::once).
 pub fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
     let path = dir.history();
     let is_small = || std::fs::metadata(&path).is_ok_and(|file| file.len() <= HISTORY_READ_MAX);
@@ -280,18 +293,22 @@ pub fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
     report::common::of(verdict, &journal.history)
 }
 
-/// The names of the faults that let nothing through their links. `own` are those that a test added.
-pub fn cutting(own: &[&'static dyn Fault]) -> Vec<&'static str> {
-    let all = own.iter().chain(tribunal_nemesis::ALL);
-    let cutting = all.filter(|fault| fault.cuts_links());
+/// The names of the faults that partition the network completely, among the built-in faults and
+/// `custom_faults`.
+pub fn cutting(custom_faults: &[&'static dyn Fault]) -> Vec<&'static str> {
+    let faults = custom_faults.iter().chain(tribunal_nemesis::ALL);
+    let cutting = faults.filter(|fault| fault.cuts_links());
     cutting.map(|fault| fault.name()).collect()
 }
 
 /// The colour in which reports show each built-in fault.
 pub fn colours() -> BTreeMap<String, String> {
-    tribunal_nemesis::ALL.iter().map(colour).collect()
+    tribunal_nemesis::ALL
+        .iter()
+        .map(fault_colour_entry)
+        .collect()
 }
 
-fn colour(fault: &&'static dyn Fault) -> (String, String) {
+fn fault_colour_entry(fault: &&'static dyn Fault) -> (String, String) {
     (fault.name().into(), fault.colour().into())
 }

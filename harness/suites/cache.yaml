@@ -11,7 +11,7 @@ defaults:
 runs:
   - nemesis: none
 
-  # One run for each of these; see lock.yaml for what they do.
+  # One run for each fault; lock.yaml describes them.
   - matrix:
       nemesis: [kill, pause, delay, partition, reset]
 

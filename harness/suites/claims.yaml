@@ -1,5 +1,5 @@
-# What each target says that it survives, all of it in one run. With many seeds this is what stands
-# behind the words "survives" of `tribunal list targets`.
+# Each target under all the faults that it claims to survive, in one run. With many seeds, this backs the
+# "survives" entries of `tribunal list targets`.
 suite: claims
 about: Every correct target under all the faults that it claims to survive, together
 
@@ -15,13 +15,13 @@ runs:
   - { target: lock-manager, workload: lock }
   - { target: lock-lamport, workload: lock }
   - { target: lock-ring, workload: fenced-mutex }
-  # Redlock's scheme claims nothing once anything is slow.
+  # Redlock guarantees nothing once anything is slow.
   - { target: lock-quorum, workload: mutex, nemesis: none }
   - { target: semaphore, workload: semaphore }
   - { target: quorum-register, workload: register, nodes: 5 }
   - { target: paxos-kv, workload: register, nodes: 5 }
   - { target: twophase-kv, workload: list-append }
-  # It takes silence for death: that is right only while messages arrive sooner than that.
+  # It treats a silent node as dead, which is safe only while messages arrive within that timeout.
   - target: { type: primary-backup, options: { silence_ms: 1500 } }
     workload: { type: causal, moves_after: 0 }
     nemesis: { faults: [pause], quiet: 500ms..1s, hold: 2s..3s }

@@ -1,7 +1,7 @@
-# Clocks of single nodes jump, drift and go to and fro: who does not mind, and who is shown to.
+# The clocks of single nodes jump, drift and strobe. Some systems tolerate this, and others must fail.
 #
-# Only what a process is told is moved, and only the time of day unless `clocks:` says otherwise.
-# x86-64 Linux; elsewhere the faults are skipped and the runs insufficient.
+# The faults change only the time that a process reads, and only the wall clock unless `clocks:` is set. They
+# need x86-64 Linux; elsewhere they are skipped, and the runs are insufficient.
 suite: clocks
 about: Stores and locks whose nodes disagree on the time of day
 
@@ -10,7 +10,7 @@ defaults:
   time: 6s
 
 runs:
-  # The last writer wins by hybrid logical clocks: who is ahead wins, but all come to agree.
+  # Last writer wins, by hybrid logical clocks: the node that is ahead wins, but all converge.
   - target: eventual-kv
     workload: convergence
     matrix:
@@ -22,14 +22,14 @@ runs:
     nemesis: [clock-jump, clock-strobe, kill, partition]
     time: 10s
 
-  # Leases by a clock that only rises: the time of day is nothing to them.
+  # Leases on a monotonic clock are unaffected by the wall clock.
   - target: lock-manager
     workload: lock
     matrix:
       nemesis: [clock-jump, clock-strobe]
 
-  # Leases that end by the time of day, as keys in Redis do: when the clocks of a majority jump
-  # ahead, they end while their holder believes in them, and another client gets the lock.
+  # Leases on the wall clock, like keys in Redis: when the clocks of a majority jump ahead, a lease expires
+  # while its holder relies on it, and another client gets the lock.
   - name: lock-quorum-is-unsafe-under-clock-jumps
     target: lock-quorum
     workload: { type: mutex, locks: 1, hold: 500ms..900ms, long_share: 0, abandon_share: 0 }

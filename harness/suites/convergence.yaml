@@ -1,4 +1,4 @@
-# The stores that replicate without consensus: what they claim under every fault, and what not.
+# The stores that replicate without consensus: their guarantees under every fault, and their limits.
 suite: convergence
 about: Replicas come to agree and keep causality under every fault
 
@@ -7,12 +7,12 @@ defaults:
   time: 5s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
     target: eventual-kv
     workload: convergence
 
-  # One run for each of these; see lock.yaml for what they do.
+  # One run for each fault; lock.yaml describes them.
   - target: eventual-kv
     workload: convergence
     matrix:
@@ -23,7 +23,7 @@ runs:
       workload: [set, unique-ids]
     nemesis: { faults: [kill, partition], quiet: 200ms..500ms, hold: 300ms..900ms }
 
-  # Clients move from node to node, and their sessions with them.
+  # Clients move from node to node, and keep their sessions.
   - target: causal-kv
     workload: causal
     matrix:
@@ -33,7 +33,7 @@ runs:
     workload: convergence
     nemesis: { faults: [kill, partition, delay], quiet: 200ms..500ms, hold: 300ms..900ms }
 
-  # What gossip does not give: a counter that all nodes count at once, and causality.
+  # Gossip provides neither a linearizable counter nor causal consistency.
   - name: no-instant-counter
     target: eventual-kv
     workload: counter
@@ -46,7 +46,7 @@ runs:
     nemesis: none
     expect: [write-co-read, write-co-init-read, lost-own-write, non-monotonic-read]
 
-  # What the primary acknowledged while its messages were under way is lost when another takes over.
+  # A failover loses writes that the primary acknowledged while their replication was in flight.
   - name: lost-on-failover
     target: { type: primary-backup, options: { silence_ms: 150 } }
     workload: { type: causal, moves_after: 0 }

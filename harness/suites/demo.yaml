@@ -1,37 +1,36 @@
-# The suite that `tribunal run` runs when it is told nothing: about twenty seconds. One system
-# that keeps its promises while its nodes are killed, paused and cut off, and one with a planted
-# bug, which must be found.
+# The default suite of `tribunal run`; it takes about twenty seconds. One system keeps its guarantees while
+# its nodes are killed, paused and partitioned. Another has a planted bug, which must be found.
 #
-# A suite is a name, a line about it, defaults, and a list of runs.
+# A suite has a name, a one-line description, defaults, and a list of runs.
 suite: demo
 about: A correct lock manager passes under faults; a planted bug is found
 
-# What every run says unless it says otherwise itself.
+# Settings for every run, unless the run overrides them.
 defaults:
   nodes: 5       # processes of the system under test
-  clients: 10    # clients that ask at once
-  rate: 400      # operations per second, of all clients together
-  timeout: 800ms # the most that one operation may take; beyond it nobody knows what it did
+  clients: 10    # concurrent clients
+  rate: 400      # operations per second, over all clients
+  timeout: 800ms # after this time, an operation is indeterminate
 
 runs:
   - name: lock-manager-holds
     target: lock-manager
     workload: lock
-    # Each round breaks something of each kind once, in an order of chance.
+    # Each round injects every fault once, in random order.
     nemesis: [kill, pause, partition]
     time: 7s
-    # This is the default: every checker must say valid, or the run fails.
+    # The default: every checker must find the history valid, or the run fails.
     expect: valid
-    # A green run that did little proves nothing. These are the least it must have done.
+    # A pass with little activity proves nothing. This is the minimum evidence.
     evidence:
       ok_operations: 200
       faults_of_each: 1
 
   - name: double-grant-is-found
-    # Reference systems can be told to misbehave in a named way.
+    # Reference systems have named bugs that a suite can enable.
     target: { type: lock-manager, bug: double-grant }
     workload: lock
     nemesis: none
     time: 5s
-    # Here the run passes only if this is found. (Of a list, at least one must be.)
+    # The run passes only if this anomaly is found. With a list, one of them is enough.
     expect: double-hold

@@ -1,7 +1,7 @@
-# Disks that fail, fill up, are slow, or forget what was not synced.
+# Disks that fail, fill up, are slow, or lose unsynced data.
 #
-# Each node sees its directory through a layer in a mount namespace of its own (FUSE; Linux, where
-# /dev/fuse can be opened and root or user namespaces are allowed). Damage to files needs nothing.
+# Each node sees its directory through a FUSE layer in its own mount namespace. This needs Linux, /dev/fuse,
+# and root or user namespaces. File damage has no requirements.
 suite: disk
 about: What was acknowledged stays, whatever the disk does
 
@@ -12,14 +12,14 @@ defaults:
   time: 6s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
 
-  # A node whose log can't be written stops without an answer; the others go on.
+  # A node that cannot write its log stops without answering; the others continue.
   - matrix:
       nemesis: [disk-full, disk-error, slow-fsync, lose-unsynced]
 
-  # The power of all nodes fails at once: what was acknowledged was durable.
+  # The power fails at all nodes at once: acknowledged writes must be durable.
   - matrix:
       target: [quorum-register, paxos-kv]
     nodes: 3
@@ -36,7 +36,7 @@ runs:
       hold: 300ms..900ms
     time: 12s
 
-  # A flipped bit ends a log where it is: what comes after is forgotten, at two of three nodes here.
+  # A flipped bit ends a log at that point, and later records are lost, here at two of three nodes.
   - name: forgets-by-bit-flips
     nodes: 3
     nemesis:

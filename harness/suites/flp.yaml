@@ -1,9 +1,9 @@
-# Fischer, Lynch and Paterson ("Impossibility of Distributed Consensus with One Faulty Process", JACM
-# 1985): whoever only delays messages can keep a deterministic protocol from ever deciding, though
-# no node fails and every message arrives. Here messages take longer than nodes are patient: each
-# node in turn prepares a higher ballot before the promises for the last one are back. Nothing is
-# decided while that lasts, nothing wrong is ever decided, and it goes on as soon as it stops. An
-# adversary that chooses message by message is in `harness/src/explore/adversary.rs`.
+# Fischer, Lynch and Paterson ("Impossibility of Distributed Consensus with One Faulty Process", JACM 1985):
+# message delays alone can keep a deterministic protocol from ever deciding, although no node fails and every
+# message arrives. Here, delays exceed the nodes' timeouts: each node in turn prepares a higher ballot before
+# the promises for the last one arrive. Nothing is decided during the delays, nothing wrong is ever decided,
+# and progress resumes when they end. `harness/src/explore/adversary.rs` has an adversary that schedules each
+# message.
 suite: flp
 about: Paxos decides nothing while messages are slower than its patience, and goes on when they are not
 

@@ -1,6 +1,6 @@
-# Planted bugs that take several steps in the right order, as mistakes in published systems and proofs do.
-# Chance finds them rarely, so a run that finds nothing is no news: they measure how well schedules are
-# chosen. `targets/tests/scripts/raft-kv` shows each of them step by step.
+# Planted bugs that need several steps in the right order, like bugs in published systems and proofs. Random
+# faults rarely trigger them, so runs that find nothing are expected: the suite measures how well schedules
+# are chosen. `targets/tests/scripts/raft-kv` shows each bug step by step.
 suite: hard
 about: Planted bugs that chance rarely finds
 
@@ -24,11 +24,11 @@ runs:
         - { type: raft-kv, bug: snapshot-commits, options: { election_ms: 60, snapshot_every: 10 } }
         - { type: raft-kv, bug: old-snapshot, options: { election_ms: 60, snapshot_every: 10 } }
 
-  # Two nodes that are no members any more ask for votes while a leader trusts its lease.
+  # Two removed nodes request votes while a leader trusts its lease.
   - target: { type: raft-kv, bug: removed-disrupts, options: { election_ms: 60, members: [n1, n2, n3] } }
     nodes: 5
 
-  # Entries that a late message takes away are missing only if their other copies are gone, too.
+  # Entries truncated by a late message are missing only if their other copies are lost too.
   - target: { type: raft-kv, bug: late-truncate, options: { election_ms: 100 } }
     nemesis:
       faults: [reordering, kill]

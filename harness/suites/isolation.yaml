@@ -1,6 +1,6 @@
-# Each isolation level of the database: it keeps what it claims, and shows what it permits.
+# Each isolation level of the database: it must prevent what it forbids, and show what it permits.
 #
-# An answer is judged by the level that the target claims, unless the workload names another one.
+# Histories are checked at the level that the target claims, unless the workload names another.
 suite: isolation
 about: Each isolation level of the database against the anomalies that it forbids and permits
 
@@ -10,7 +10,7 @@ defaults:
   nemesis: none
 
 runs:
-  # No level ever shows what it forbids.
+  # No level shows an anomaly that it forbids.
   - matrix:
       target:
         - { type: database, options: { level: strict-serializable } }
@@ -21,8 +21,8 @@ runs:
         - { type: database, options: { level: read-uncommitted } }
       workload: [list-append, rw-register]
 
-  # Judged by the next stricter level, each shows what tells the two apart.
-  # What the primary tells one node comes late.
+  # Checked at the next stricter level, each shows the anomaly that separates the two. Messages from the
+  # primary to one node are delayed.
   - name: a-serializable-copy-may-be-old
     target: { type: database, options: { level: serializable } }
     workload: { type: list-append, level: strict-serializable }

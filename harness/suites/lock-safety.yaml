@@ -1,5 +1,5 @@
-# Every kind of lock under the faults that it claims to survive; and the one that claims nothing
-# under faults, shown to fail.
+# Every kind of lock under the faults that it claims to survive. The lock that guarantees nothing under faults
+# must fail.
 suite: lock-safety
 about: Mutual exclusion of every lock target under its faults, and where it ends
 
@@ -14,7 +14,7 @@ runs:
     matrix:
       nemesis: [none, [kill, pause, partition]]
 
-  # Permits of a semaphore: one of a mutex, and several.
+  # Semaphores with one permit (a mutex) and with several.
   - workload: semaphore
     target: semaphore
     matrix:
@@ -34,27 +34,26 @@ runs:
     workload: { type: semaphore, permits_at_once: 1, group: 3 }
     nemesis: [kill, partition]
 
-  # Everybody asks everybody, so that any node that is away stops all; but nothing goes wrong.
+  # Every node needs the consent of all others, so one unavailable node blocks all; safety still holds.
   - target: { type: lock-lamport, options: { lease_ms: 600 } }
     workload: { type: lock, abandon_share: 0 }
     time: 8s
     matrix:
       nemesis: [none, kill, pause, delay, partition, reset, refuse]
 
-  # One token on a ring, which waits for whoever is away.
+  # One token on a ring, which waits for any unavailable node.
   - target: { type: lock-ring, options: { lease_ms: 600 } }
     workload: { type: fenced-mutex, locks: 1, hold: 5ms..20ms, long_share: 0.05, abandon_share: 0 }
     time: 8s
     matrix:
       nemesis: [none, kill, pause, delay, partition, reset, refuse]
 
-  # A majority of leases is a lock as long as nothing is slow,
+  # A majority of leases is a lock as long as nothing is slow.
   - target: lock-quorum
     workload: mutex
     nemesis: none
 
-  # but a node that stands still for longer than its leases last knows nothing of their end, and its
-  # client still less.
+  # But a node that is paused for longer than its leases misses their expiry, and so does its client.
   - name: lock-quorum-is-unsafe-under-pause
     target: lock-quorum
     workload: { type: mutex, locks: 1, hold: 500ms..900ms, long_share: 0, abandon_share: 0 }
@@ -64,8 +63,7 @@ runs:
       hold: 600ms..900ms
     expect: [double-hold]
 
-  # And an instance that is killed forgets what it has leased: two of three, and there is a majority
-  # that knows nothing.
+  # A killed instance forgets its leases. With two of three killed, a majority knows of no lease.
   - name: lock-quorum-is-unsafe-under-kill
     target: { type: lock-quorum, options: { ttl_ms: 600 } }
     workload: { type: mutex, locks: 1, hold: 500ms..900ms, long_share: 0, abandon_share: 0 }

@@ -9,15 +9,15 @@ defaults:
   time: 6s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
 
-  # A matrix lists several values for a field and stands for one run with each; of several fields
-  # in a matrix, all combinations are run. Add `seed: [1, 2, 3]` to run each with three seeds.
+  # A matrix lists several values for a field, and expands to one run for each. With several fields, all
+  # combinations run. Add `seed: [1, 2, 3]` to run each with three seeds.
   - matrix:
       nemesis:
-        - kill      # SIGKILL; started again to heal
-        - restart   # SIGTERM; started again at once
+        - kill      # SIGKILL; healed by a restart
+        - restart   # SIGTERM; restarted at once
         - pause     # SIGSTOP; SIGCONT to heal
         - delay     # bytes arrive late
         - partition # bytes between some nodes do not arrive
@@ -25,11 +25,11 @@ runs:
         - refuse    # connections are not accepted
 
   - name: all-faults
-    # In full, a nemesis says how long nothing is broken before each fault, and how long each
-    # fault lasts: lengths are drawn from these stretches of time.
+    # The long form of `nemesis` sets the quiet time before each fault, and the duration of each fault. Both
+    # are drawn at random from these ranges.
     nemesis:
       faults: [kill, restart, pause, delay, partition, reset, refuse]
       quiet: 200ms..500ms
       hold: 300ms..900ms
-    # Time enough for each of the seven faults to come about twice.
+    # Long enough for each of the seven faults to occur about twice.
     time: 16s

@@ -1,5 +1,5 @@
-# Single messages lost, doubled, overtaken and changed, over real sockets: what reference nodes send
-# each other are lines of one protocol, so the fabric between them can take single messages.
+# Single messages are dropped, duplicated, reordered and corrupted, over real sockets. Reference nodes share
+# one line-based protocol, so the fabric can act on single messages.
 suite: messages
 about: Targets under lost, doubled, overtaken and corrupted messages, and under hard links
 
@@ -16,7 +16,7 @@ defaults:
     hold: 400ms..900ms
 
 runs:
-  # All of these say that they survive these faults (`tribunal list targets`).
+  # All of these claim to survive these faults (`tribunal list targets`).
   - { target: paxos-kv, workload: register }
   - { target: causal-kv, workload: causal }
   - { target: eventual-kv, workload: convergence }
@@ -31,11 +31,10 @@ runs:
     workload: { type: fenced-mutex, locks: 1, hold: 5ms..20ms, long_share: 0.05, abandon_share: 0 }
     nodes: 3
 
-  # The same, told message by message: `messages.jsonl` says which were dropped, doubled, held back.
+  # The same with a journal: `messages.jsonl` shows which messages were dropped, duplicated or delayed.
   - { name: journal, target: causal-kv, workload: causal, nodes: 3, messages: true }
 
-  # Paxos supposes that nobody lies. Where nodes say something else than they mean, and to each
-  # other node something else, or in the name of a third, that shows.
+  # Paxos assumes that no node lies. It fails if nodes send false values, equivocate, or forge the sender.
   - name: lies
     target: paxos-kv
     workload: register
@@ -45,8 +44,8 @@ runs:
       hold: 1s..2s
     expect: [not-linearizable, stale-read, phantom-read]
 
-  # Links that are slow, narrow, stop in the middle of a message, or end at one side only; those of
-  # clients too. Each is a fault of the stream, which any target may be run under.
+  # Links, including those of clients, that are slow, throttled, stall within a message, or are half-open.
+  # These faults act on the byte stream, so they work with any target.
   - name: hard-links
     target: lock-manager
     workload: lock
@@ -61,7 +60,7 @@ runs:
       quiet: 200ms..400ms
       hold: 400ms..900ms
 
-  # Nodes far apart, on narrow links.
+  # Distant nodes on low-bandwidth links.
   - name: far-and-narrow
     target: paxos-kv
     workload: register

@@ -9,21 +9,21 @@ defaults:
   time: 6s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
 
-  # One run for each of these; see lock.yaml for what they do.
+  # One run for each fault; lock.yaml describes them.
   - matrix:
       nemesis: [kill, restart, pause, delay, partition, reset, refuse]
 
-  # The lights go out everywhere: what was answered must be on disk.
+  # All nodes go down at once: acknowledged writes must be on disk.
   - name: blackout
     nemesis:
       faults: [{ type: kill, nodes: all }]
       quiet: 400ms..800ms
       hold: 50ms..150ms
 
-  # Replicas that come back after so many slots need a snapshot.
+  # Replicas that miss this many slots need a snapshot.
   - name: snapshots
     target: { type: paxos-kv, options: { snapshot_every: 30 } }
     nodes: 3

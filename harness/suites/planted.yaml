@@ -1,7 +1,7 @@
-# Every planted bug must be found: the proof that a green run of the other suites means something.
+# Every planted bug must be found. This shows that a pass in the other suites means something.
 #
-# A run of a planted bug needs no `expect`: each bug names the anomalies of which at least one must
-# be found (`tribunal list targets` shows them), and the run passes only if it was.
+# A run of a planted bug needs no `expect`. Each bug lists its anomalies (see `tribunal list targets`), and
+# the run passes only if at least one of them is found.
 suite: planted
 about: Every planted bug is found
 
@@ -11,7 +11,7 @@ defaults:
   nemesis: none
 
 runs:
-  # What shows with nothing broken. Several bugs, one run each.
+  # Bugs that need no fault, one run each.
   - workload: lock
     matrix:
       target:
@@ -22,9 +22,9 @@ runs:
         - { type: lock-manager, bug: lease-ignores-renewal }
         - { type: lock-manager, bug: reentrant-leak }
 
-  # A coordinator without a log is right until it dies: n1 is killed while clients stay long in
-  # their critical sections, and is back before these end. Faults take options too; here, whom. Its
-  # queue dies with it, so nothing is to be said of the order of grants.
+  # A coordinator without a log is correct until it dies. n1 is killed during long critical sections, and
+  # restarts before they end. Faults take options too; here, the node. The queue is lost with it, so the order
+  # of grants is not checked.
   - target: { type: lock-manager, bug: forget-on-restart }
     workload: { type: fenced-mutex, hold: 250ms..500ms, try_share: 0, renew_share: 0 }
     time: 9s
@@ -33,10 +33,9 @@ runs:
       quiet: 600ms..900ms
       hold: 50ms..150ms
 
-  # A write whose messages to one replica are late shows to some readers and not yet to others: a
-  # reader that saw it must make sure that later ones do. One directed link is delayed, since a
-  # delay of everything makes all readers wait for the same replicas. Few writes and many reads, so
-  # that the next write doesn't hide what was seen.
+  # A write that is delayed to one replica is visible to some readers before others, so a reader that saw it
+  # must make sure that later readers do. Only one directed link is delayed: delaying all would make all
+  # readers wait for the same replicas. Few writes and many reads keep the next write from hiding the anomaly.
   - target: { type: quorum-register, bug: no-write-back }
     workload: { type: register, keys: 5, read_share: 0.7, operations_per_key: 60 }
     nodes: 3
@@ -50,11 +49,11 @@ runs:
       quiet: 20ms..50ms
       hold: 900ms..1800ms
 
-  # Who asks nobody else knows only what is old.
+  # A node that reads without asking others returns stale data.
   - target: { type: quorum-register, bug: read-one }
     workload: register
 
-  # What was acknowledged before it was durable is gone when the power of all nodes fails at once.
+  # Writes acknowledged before they were durable are lost when the power fails at all nodes.
   - target: { type: quorum-register, bug: no-fsync }
     workload: register
     nodes: 3
@@ -63,18 +62,18 @@ runs:
       quiet: 400ms..700ms
       hold: 20ms..50ms
 
-  # The next version answers in a format that the first one misreads. While all have the same version,
-  # nothing shows; of three nodes, one or two are upgraded most of the time.
+  # The new version answers in a format that the old one misreads. The bug needs mixed versions, so one or two
+  # of the three nodes are upgraded most of the time.
   - target: { type: quorum-register, bug: mixed-formats, options: { format: "{{version}}" } }
     versions: { old: "1", new: "2" }
     workload: { type: register, read_share: 0.7 }
     nodes: 3
     nemesis: { faults: [upgrade], quiet: 100ms..300ms, hold: 400ms..800ms }
 
-  # A leader that is cut off from the others, but not from its clients, does not know that there is
-  # another one; nor does one that trusts its lease. Of five nodes two are cut off, each time others,
-  # and the patience of the rest is short, so that a leader is among them soon and another is elected
-  # before the cut heals. Groups of four on five nodes, so that every node has clients that only read.
+  # A leader that is partitioned from its peers, but not from its clients, does not notice its successor; nor
+  # does one that trusts its lease. Two of five nodes, different each time, are partitioned, so they soon
+  # include the leader. A short election timeout gets a new leader elected before the partition heals. Groups
+  # of four clients on five nodes give every node some read-only clients.
   - matrix:
       target:
         - { type: paxos-kv, bug: stale-read, options: { election_ms: 60 } }
@@ -90,8 +89,7 @@ runs:
       quiet: 100ms..200ms
       hold: 300ms..500ms
 
-  # As long as one acceptor remembers, nothing is lost: so all of them die at once, with much under
-  # way.
+  # Nothing is lost while one acceptor remembers, so all are killed at once, with many operations in flight.
   - matrix:
       target:
         - { type: paxos-kv, bug: forget-promise, options: { election_ms: 100 } }
@@ -105,7 +103,7 @@ runs:
       quiet: 400ms..700ms
       hold: 20ms..50ms
 
-  # A replica that hears late of what was chosen asks again for what was done already.
+  # A replica that learns of a decision late proposes an applied command again.
   - matrix:
       target: [{ type: paxos-kv, bug: apply-twice }, { type: raft-kv, bug: apply-twice }]
     workload: register
@@ -115,13 +113,13 @@ runs:
       quiet: 50ms..100ms
       hold: 600ms..1s
 
-  # Transactions. Few accounts, so that transfers meet: what is decided too early changes the total.
+  # Transactions. With few accounts, transfers conflict, and a premature decision changes the total.
   - target: { type: twophase-kv, bug: commit-before-votes, options: { accounts: 4 } }
     workload: { type: bank, accounts: 4 }
     nodes: 3
 
-  # Whoever is not told of a commit asks after a while, until which nobody reads all accounts; and
-  # who reads them stands in the way of transfers: so there must be little of both.
+  # A node that misses a commit asks for it after a while, and until then no read of all accounts succeeds.
+  # Such reads also block transfers, so the rate of both must be low.
   - target: { type: twophase-kv, bug: partial-commit }
     workload: { type: bank, read_share: 0.4 }
     nodes: 3
@@ -129,7 +127,7 @@ runs:
     time: 9s
     evidence: { ok_operations: 10 }
 
-  # Any node that dies takes back what it had promised and carried out.
+  # A killed node loses what it had promised and applied.
   - target: { type: twophase-kv, bug: no-wal }
     workload: bank
     nodes: 3
@@ -156,7 +154,7 @@ runs:
         # At the strictest level the primary would notice.
         - { type: database, bug: fractured-read, options: { level: serializable } }
 
-  # Semaphores with less time than clients to wait, and more clients than permits.
+  # Semaphores with more clients than permits, and a wait limit shorter than the clients' timeout.
   - workload: semaphore
     nodes: 3
     clients: 12
@@ -167,8 +165,7 @@ runs:
         - { type: semaphore, bug: lost-signal }
         - { type: semaphore, bug: lifo-wakeup }
 
-  # Requests have the same time if nodes make them before they have heard of each other, so messages
-  # are late.
+  # Requests have equal timestamps if nodes make them before hearing from each other, so messages are delayed.
   - target: { type: lock-lamport, bug: no-tiebreak }
     workload: { type: lock, locks: 4, hold: 5ms..20ms }
     nodes: 3
@@ -184,7 +181,7 @@ runs:
     workload: lock
     nodes: 3
 
-  # Holds that are longer than what the first node takes for the loss of the token.
+  # Holds that outlast the first node's timeout for a lost token.
   - target: { type: lock-ring, bug: two-tokens, options: { lease_ms: 600 } }
     workload: { type: fenced-mutex, locks: 1, hold: 200ms..400ms }
     nodes: 3
@@ -193,12 +190,12 @@ runs:
     workload: mutex
     nodes: 3
 
-  # Whoever keeps its own never agrees.
+  # Nodes that keep their own value never converge.
   - target: { type: eventual-kv, bug: keep-mine }
     workload: convergence
 
-  # A node that was killed finds that nobody gossips with it any more. Always the same one: were
-  # each killed once, all would have forgotten whom they had given up.
+  # After a node is killed, its peers no longer gossip with it. It is always the same node: if each were
+  # killed once, all would forget which peers they had given up on.
   - target: { type: eventual-kv, bug: no-gossip-after-heal }
     workload: convergence
     nodes: 3
@@ -207,7 +204,7 @@ runs:
       quiet: 300ms..600ms
       hold: 300ms..600ms
 
-  # An effect overtakes its cause where links are late by different times.
+  # An effect overtakes its cause when links have different delays.
   - target: { type: causal-kv, bug: ignore-dependencies }
     workload: causal
     nodes: 3
@@ -216,7 +213,7 @@ runs:
       quiet: 100ms..200ms
       hold: 900ms..1800ms
 
-  # A node that is back numbers its writes as it did before, and nobody takes them up.
+  # A restarted node reuses its write numbers, and the others ignore those writes.
   - target: { type: causal-kv, bug: lost-clock }
     workload: causal
     nodes: 3
@@ -225,7 +222,7 @@ runs:
       quiet: 800ms..1200ms
       hold: 100ms..300ms
 
-  # A primary that stands still is succeeded, and takes the others' values back when it wakes.
+  # A paused primary is replaced, and reverts the others' values when it resumes.
   - target: { type: primary-backup, bug: resurrect, options: { silence_ms: 300 } }
     workload: { type: causal, moves_after: 0 }
     nodes: 3
@@ -234,7 +231,7 @@ runs:
       quiet: 400ms..700ms
       hold: 900ms..1300ms
 
-  # A cache that keeps too little, too long or too much.
+  # A cache that keeps too little, keeps entries too long, or keeps too much.
   - workload: cache
     nodes: 3
     matrix:

@@ -1,4 +1,4 @@
-# Faults of processes, of their files, of clients, and of who belongs to the system.
+# Faults of processes, files, clients and membership.
 suite: processes
 about: Ends, restarts, lost files, stopped clients and changing members, and who survives them
 
@@ -9,12 +9,12 @@ defaults:
   time: 5s
 
 runs:
-  # However a process ends and starts again, what was answered stays.
+  # Acknowledged writes survive however a process exits and restarts.
   - matrix:
       nemesis:
-        - terminate     # SIGTERM; started again to heal
-        - kill-starting # killed again and again before it is ready
-        - tear          # killed in the middle of a write: half a record is the last in its log
+        - terminate     # SIGTERM; healed by a restart
+        - kill-starting # killed repeatedly before it is ready
+        - tear          # killed during a write: its log ends in half a record
   - { name: rolling-restart, nemesis: { type: restart, nodes: all, order: rolling } }
   - { name: all-restart, nemesis: { type: restart, nodes: all, signal: kill, down: 50ms..200ms } }
 
@@ -24,7 +24,7 @@ runs:
     versions: { old: "1", new: "2" }
     nemesis: [upgrade, kill]
 
-  # Whom it hits is asked of the nodes when it is injected.
+  # The nodes are asked for their roles when the fault is injected.
   - { name: kill-the-leader, nemesis: { type: kill, nodes: leader } }
   - { name: pause-the-followers, nemesis: { type: pause, nodes: followers } }
   - { name: isolate-primaries, nemesis: { type: partition, shape: primaries } }
@@ -34,13 +34,13 @@ runs:
     nemesis: { type: pause, nodes: holder }
     time: 8s
 
-  # A client that stands still in its critical section finds its lease run out: the lock is free
-  # for others, and a resource that checks tokens refuses it.
+  # A client that is paused in its critical section loses its lease. Others can take the lock, and a resource
+  # that checks tokens rejects its writes.
   - target: lock-manager
     workload: fenced-mutex
     nemesis: { faults: [hold], hold: 800ms..1500ms }
 
-  # What a node has promised and forgets again, nobody survives: not on all nodes, ...
+  # No system survives the loss of acknowledged state: not on all nodes, ...
   - name: truncated-logs-lose-answers
     nemesis: { type: truncate, nodes: all, bytes: 100000 }
     expect: [stale-read, not-linearizable]
@@ -49,13 +49,13 @@ runs:
     target: quorum-register
     nemesis: { type: wipe, nodes: majority }
     expect: [stale-read, not-linearizable]
-  # ... and not even on one, which may elect another leader who knows nothing.
+  # ... and not even on one, which may help to elect a leader that lacks the data.
   - name: wiped-acceptors-lose-answers
     nemesis: { faults: [wipe], quiet: 100ms..300ms, hold: 50ms..200ms }
-    # A node that forgets how far it has counted uses numbers again: answers go to other questions.
+    # A node that loses its counter reuses request numbers, so answers match the wrong requests.
     expect: [stale-read, phantom-read, not-linearizable]
 
-  # Members come, go and are replaced, while others are killed and parted.
+  # Members are added, removed and replaced, while others are killed and partitioned.
   - name: paxos-members
     target: { type: paxos-kv, options: { members: [n1, n2, n3] } }
     nodes: 5

@@ -9,13 +9,13 @@ defaults:
   time: 6s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
 
   - matrix:
       nemesis: [kill, restart, pause, delay, partition, reset, refuse]
 
-  # Leases rest on clocks that run at about the same speed, whatever they show.
+  # Leases need clocks that run at about the same rate, whatever time they show.
   - name: leases
     target: { type: raft-kv, options: { reads: lease } }
     nemesis:
@@ -23,14 +23,14 @@ runs:
       quiet: 200ms..500ms
       hold: 300ms..900ms
 
-  # The lights go out everywhere: what was answered must be on disk.
+  # All nodes go down at once: acknowledged writes must be on disk.
   - name: blackout
     nemesis:
       faults: [{ type: kill, nodes: all }]
       quiet: 400ms..800ms
       hold: 50ms..150ms
 
-  # Nodes that come back after so many entries need a snapshot.
+  # Nodes that miss this many entries need a snapshot.
   - name: snapshots
     target: { type: raft-kv, options: { snapshot_every: 30 } }
     nodes: 3
@@ -39,7 +39,7 @@ runs:
       quiet: 100ms..300ms
       hold: 300ms..900ms
 
-  # Nodes come and go while others are cut off.
+  # Nodes join and leave while others are partitioned.
   - name: members
     target: { type: raft-kv, options: { members: [n1, n2, n3], snapshot_every: 100 } }
     nemesis:

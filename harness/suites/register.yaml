@@ -9,10 +9,10 @@ defaults:
   time: 6s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
 
-  # One run for each of these; see lock.yaml for what they do.
+  # One run for each fault; lock.yaml describes them.
   - matrix:
       nemesis: [kill, restart, pause, delay, partition, reset, refuse]
 

@@ -1,6 +1,6 @@
-# Nodes in network namespaces of their own, with a packet switch between them, instead of proxies:
-# what is lost here are packets, and the kernels of Linux send them again. `tribunal doctor` says
-# whether this machine allows that; where it does not, these runs end as harness errors (70).
+# Each node has its own network namespace, and a packet switch replaces the proxies. Faults drop packets, and
+# the kernel retransmits them. `tribunal doctor` shows whether this machine supports it; if not, these runs
+# end as harness errors (70).
 suite: switch
 about: Registers and Paxos across a packet switch that delays, parts, loses, doubles, reorders and corrupts
 
@@ -22,7 +22,7 @@ runs:
     workload: register
     nemesis: [delay, partition, kill]
 
-  # A faulty network, as cables and switches make it. Clients feel it too.
+  # Packet faults, as from bad cables and switches. They also affect clients.
   - name: packets
     target: quorum-register
     workload: register

@@ -8,16 +8,16 @@ defaults:
   time: 6s
 
 runs:
-  # First without faults: what fails here has nothing to do with them.
+  # A baseline without faults.
   - nemesis: none
     matrix:
       target: [twophase-kv, database]
       workload:
         - list-append
-        # Judged also by the checker that decides this level.
+        # Also checked by the checker of this level.
         - { type: rw-register, level: strict-serializable }
 
-  # One run for each of these; see lock.yaml for what they do.
+  # One run for each fault; lock.yaml describes them.
   - target: twophase-kv
     workload: list-append
     matrix:

@@ -64,7 +64,7 @@ fn a_violated_assertion_is_a_violation_and_all_runs_count_together() {
     let violated = assertion("always", false);
     // The last line has no end, and so is read only when the run is over.
     let (_, said) = test(&[&violated, SET_UP], "", &["--fail-fast"]);
-    let told = "frozen at the first contradiction: n1 violated its assertion";
+    let told = "frozen at the first anomaly: n1 violated its assertion";
     assert!(said.contains(told), "{said}");
     let held = assertion("always", true);
     let (code, said) = test(&[SET_UP, &held, &sometimes], "", &["--require-assertions"]);
@@ -169,7 +169,7 @@ fn the_commands_of_a_test_template_run_in_their_order_and_must_succeed() {
     ];
     let (code, said, _) = own_tests(&broken);
     assert_eq!(code, Some(1), "{said}");
-    for part in ["anytime_read ended with exit code 4", "read 3 instead of 5"] {
+    for part in ["anytime_read exited with code 4", "read 3 instead of 5"] {
         assert!(said.contains(part), "{part}: {said}");
     }
     let (code, said, _) = own_tests(&[("write.sh", "true")]);

@@ -14,11 +14,11 @@ use tokio::time::{sleep, timeout};
 use tribunal::clock::RunClock;
 use tribunal::cluster::{AddressBlock, Cluster, ClusterSetup};
 use tribunal::run::critical_sections::CriticalSections;
+use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
 use tribunal_nemesis::fabric::Fabric;
-use tribunal_nemesis::field::{ClusterRoles, FaultTasks};
 use tribunal_nemesis::{
     Fault, FaultContext, FaultRequirement, HealOutcome, Injection, InjectionOutcome, Processes,
-    chance, find,
+    find, rng,
 };
 use tribunal_results::options::OptionError;
 use tribunal_results::run::RunDir;
@@ -171,7 +171,7 @@ impl Ground {
         let fault = find(name).unwrap();
         fault.check_options(&options).unwrap();
         let injection = fault
-            .resolve(&options, &self.field, &mut chance::stream(1, &[]))
+            .resolve(&options, &self.field, &mut rng::stream(1, &[]))
             .unwrap();
         let injected = fault.inject(&injection, &self.field).await;
         let ground = self;
@@ -304,7 +304,9 @@ async fn faults_of_what_was_not_laid_are_skipped() {
     );
     // An empty file is none, and the script has no other.
     let (fault, injected) = ground.inject("bit-flip", json!({ "down": false })).await;
-    assert!(matches!(&injected, InjectionOutcome::Skipped(why) if why.contains("no file")));
+    assert!(
+        matches!(&injected, InjectionOutcome::Skipped(why) if why.contains("no non-empty file"))
+    );
     fault.heal().await;
     ground.stop().await;
 }

@@ -85,7 +85,7 @@ fn a_failure_is_shown_in_full_once_and_again_at_the_end() {
     // Three runs hardly ever fail in three ways.
     let (shown, repeated) = (
         text.matches("  explain ").count(),
-        text.matches("  as with seed ").count(),
+        text.matches("  same failure as seed ").count(),
     );
     assert!(shown + repeated == 3 && repeated > 0, "{text}");
     assert!(!text.contains("  evidence "), "{text}");
@@ -261,7 +261,7 @@ fn shards_do_each_run_once_and_are_put_together() {
         "{}",
         text_of(&incomplete)
     );
-    let missing = "shard 2/2 left nothing";
+    let missing = "shard 2/2 is missing";
     assert!(
         text_of(&incomplete).contains(missing),
         "{}",

@@ -69,7 +69,7 @@ fn what_two_checkers_find_in_the_same_calls_is_explained_once() {
         1,
         "{text}"
     );
-    let again = "read-your-writes  the contradiction that linearizable found";
+    let again = "read-your-writes  the same anomaly that linearizable found";
     assert!(text.contains(again), "{text}");
     // For programs, both are whole.
     let output = tribunal(&[&["check", "--json", &stale], &models[..]].concat());
@@ -85,10 +85,7 @@ fn what_two_checkers_find_in_the_same_calls_is_explained_once() {
 #[test]
 fn corrupt_histories_are_refused_with_their_place() {
     for (name, place) in [
-        (
-            "corrupt.edn",
-            "line 2, column 2: a map with a key that has no value",
-        ),
+        ("corrupt.edn", "line 2, column 2: map key without a value"),
         ("corrupt.json", "line 2, column 25: expected value"),
         ("corrupt.log", "line 2: unexpected end of file, expected ]"),
         ("no-such-file.edn", "cannot open"),
@@ -131,8 +128,8 @@ fn whatever_has_no_history_is_refused_with_what_to_give() {
     write("store/demo/1/history.jsonl", "");
     write("store/demo/2/history.jsonl", "");
     for (name, said) in [
-        ("empty", "is empty; name the directory of a run"),
-        ("notes", "has no history; name the directory of a run"),
+        ("empty", "is empty; specify a run directory"),
+        ("notes", "has no history; specify a run directory"),
         ("cut", "the run ended before its first operation"),
         ("store", "store/demo/2"),
         ("suite.yaml", "is a suite, not a history: run it with"),
@@ -220,7 +217,7 @@ fn standard_input_may_be_of_any_format() {
 fn what_is_left_out_of_a_history_is_said_beside_the_verdict() {
     let output = tribunal(&["check", &history("valid.log")]);
     let notes = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(notes.contains("unknown outcome: 1\n"), "{notes}");
+    assert!(notes.contains("indeterminate operation: 1\n"), "{notes}");
     assert!(
         notes.contains("skipped lines that are not events: 1\n"),
         "{notes}"
@@ -479,7 +476,7 @@ fn causal_reverse_of_jepsens_is_judged_by_its_name() {
         (
             "causal-reverse.edn",
             1,
-            "saw 2 but not 1, which was acknowledged",
+            "saw 2 but not 1, although the missing write was acknowledged",
         ),
     ] {
         let output = tribunal(&["check", &history(name), "--model", "causal-reverse"]);
@@ -567,7 +564,10 @@ fn a_message_journal_that_is_none_is_refused_with_file_and_line() {
         text.contains("sent.jsonl is not a message journal: line 2"),
         "{text}"
     );
-    assert!(text.contains("the header names no node c"), "{text}");
+    assert!(
+        text.contains("node c is not listed in the header"),
+        "{text}"
+    );
     let (valid, missing) = (history("exchange.jsonl"), history("no-such.jsonl"));
     for (arguments, said) in [
         (vec!["--messages", &missing], "no-such.jsonl"),

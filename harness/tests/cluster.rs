@@ -17,7 +17,8 @@ use tribunal::cluster::{
     AddressBlock, AddressLayout, Cluster, ClusterError, ClusterSetup, ProcfsSocketOwners,
 };
 use tribunal_nemesis::Processes;
-use tribunal_nemesis::fabric::{Fabric, LinkRule, LinkSpec, Nature};
+use tribunal_nemesis::fabric::FabricOptions;
+use tribunal_nemesis::fabric::{Fabric, LinkRule, LinkSpec};
 use tribunal_results::options::OptionError;
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeState, OperationKind, Reason};
@@ -267,7 +268,7 @@ async fn a_killed_node_tells_its_status_and_is_ready_again_after_a_start() {
             .kill("n1")
             .await
             .unwrap_err()
-            .contains("does not run")
+            .contains("is not running")
     );
 
     let after = cluster.start("n1").await.unwrap();
@@ -393,7 +394,7 @@ async fn without_a_guard_no_node_is_started() {
     let options = vec![json!({ "script": IDLE })];
     let (cluster, mut events) = ground.try_start(options, "false").await;
     let error = cluster.err().unwrap().to_string();
-    assert!(error.contains("it ended without a word"), "{error}");
+    assert!(error.contains("it exited without output"), "{error}");
     assert!(events.recv().await.is_none());
 }
 
@@ -666,7 +667,7 @@ async fn an_address_that_is_taken_is_reported_with_its_holder() {
     let error = cluster.err().unwrap().to_string();
     let me = format!("is taken by process {} (", std::process::id());
     assert!(
-        error.contains(&me) && error.contains("end that process"),
+        error.contains(&me) && error.contains("stop that process"),
         "{error}"
     );
 }
@@ -802,12 +803,12 @@ impl OneAddress {
             listen: ground.block.link(3, 3),
             dial: ground.block.node(3),
         });
-        let nature = Nature {
+        let nature = FabricOptions {
             owners: Some(Arc::new(ProcfsSocketOwners::of(
                 &ground.block,
                 "clients".into(),
             ))),
-            ..Nature::default()
+            ..FabricOptions::default()
         };
         let fabric = Fabric::open_as(nature, links.into(), 1).await.unwrap();
         let heard = Arc::new(Mutex::new(BTreeMap::new()));

@@ -204,11 +204,11 @@ fn an_adapter_is_examined_with_clear_lines_and_an_exit_code() {
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(
-        text.contains("write is answered fail although the server never answers"),
+        text.contains("write returned fail although the server never answers"),
         "{text}"
     );
     assert!(
-        text.contains("Answer info to every error after sending"),
+        text.contains("Return info for every error after sending"),
         "{text}"
     );
     let output = tribunal(&["adapter", "test", "no-such-adapter"]);
@@ -230,8 +230,7 @@ fn an_adapter_that_never_begins_ends_the_run_with_its_last_words() {
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");
     assert!(
-        text.contains("no client could begin: the adapter has ended")
-            && text.contains("no-such-file"),
+        text.contains("no client could start: the adapter exited") && text.contains("no-such-file"),
         "{text}"
     );
     assert_eq!(processes_of(&run), [""; 0]);
@@ -275,7 +274,7 @@ fn a_group_that_does_not_exist_is_told_with_those_that_do() {
     };
     let text = refused("", "");
     assert!(
-        text.contains("which group do clients access: api, store?"),
+        text.contains("specify the group that clients connect to: one of api, store"),
         "{text}"
     );
     assert!(

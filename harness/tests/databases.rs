@@ -184,7 +184,12 @@ for line in sys.stdin:
 fn what_was_not_tried_is_no_pass() {
     let right = r#"{"session": session, "rows": rows}"#;
     for (answer, level, code, expected) in [
-        (right, "default", 0, "prevents what serializable forbids"),
+        (
+            right,
+            "default",
+            0,
+            "prevents the anomalies that serializable forbids",
+        ),
         (right, "typo=begin foo", 2, "near \"foo\": syntax error"),
         (
             r#"{"session": session, "rows": []}"#,
@@ -254,8 +259,8 @@ fn what_cannot_be_asked_is_told_in_one_sentence() {
             "cannot read no.pem",
         ),
         ("password=secret host=127.0.0.1", "write a URL"),
-        ("oracle://x", "no database is known at `oracle://`"),
-        ("true", "the program has ended"),
+        ("oracle://x", "unknown database scheme `oracle://`"),
+        ("true", "the database program has exited"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let told = tribunal_in(folder.path(), &["isolation", address])

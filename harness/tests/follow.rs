@@ -116,7 +116,7 @@ runs:
     let output = tribunal(&["run", &path, "--fail-fast", "--out", &run.out()]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(text.contains("frozen at the first contradiction"), "{text}");
+    assert!(text.contains("frozen at the first anomaly"), "{text}");
     let history = std::fs::read_to_string(run.latest("frozen").join("history.jsonl")).unwrap();
     let paused = history
         .lines()

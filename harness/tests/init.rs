@@ -139,10 +139,7 @@ fn a_server_that_listens_elsewhere_is_told_where_it_must() {
     let output = tribunal(&["run", &suite, "--only", "load", "--out", &run.out()]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");
-    assert!(
-        text.contains("given its host as well as its port"),
-        "{text}"
-    );
+    assert!(text.contains("both its host and its port"), "{text}");
     assert_eq!(processes_of(&run), [""; 0]);
 }
 

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use crate::common::{Run, processes_of, tribunal, wait_until};
-use tribunal_results::journal;
+use tribunal_results::history::journal;
 
 const SUITE: &str = "
 suite: killed

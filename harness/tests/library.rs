@@ -147,7 +147,7 @@ fn what_is_wrong_with_a_test_is_said_before_anything_starts() {
         "{said}"
     );
     let said = error(of_the_catalogue("lock"));
-    assert!(said.contains("does not understand"), "{said}");
+    assert!(said.contains("does not support"), "{said}");
     let said = error(of_the_catalogue("register").nemesis(["kil"]));
     assert!(said.contains("kil"), "{said}");
     let said = error(of_the_catalogue("register").set("colour", "red".into()));

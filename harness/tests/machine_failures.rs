@@ -73,7 +73,7 @@ fn a_missing_kernel_is_named_with_what_to_install() {
     let run = Run::new();
     let programs = run.folder().join("programs");
     std::fs::create_dir(&programs).unwrap();
-    let emulator = tribunal_targets::program::find(EMULATOR).unwrap();
+    let emulator = tribunal_targets::target::program::find(EMULATOR).unwrap();
     symlink(emulator, programs.join(EMULATOR)).unwrap();
     let cache = run.folder().join("cache");
     let claim = refusal(&run, &[("PATH", &programs), ("TRIBUNAL_CACHE", &cache)]);
@@ -88,7 +88,7 @@ fn a_cache_that_cannot_be_written_to_is_named() {
     std::fs::write(&file, "").unwrap();
     let claim = refusal(&run, &[("TRIBUNAL_CACHE", &file)]);
     assert!(claim.contains(&file.display().to_string()), "{claim}");
-    assert!(claim.contains("with TRIBUNAL_CACHE"), "{claim}");
+    assert!(claim.contains("set TRIBUNAL_CACHE"), "{claim}");
 }
 
 /// Starts a long run in the machine, and waits until its clients ask, however long the machine takes.

@@ -274,7 +274,7 @@ fn a_bad_line_is_told_with_its_number_and_what_helps_and_the_node_is_heard_on() 
         (lines[0], 2, "not JSON"),
         (lines[1], 3, "a blank line"),
         (lines[2], 4, "unknown field `more`"),
-        (lines[3], 5, "\"nobody\", whom nobody knows"),
+        (lines[3], 5, "unknown destination \"nobody\""),
         (lines[4], 6, "not JSON"),
     ] {
         assert!(
@@ -298,7 +298,7 @@ fn an_answer_that_comes_too_late_is_nobodys() {
     let late = test("echo", "late", &[]);
     assert_eq!(late.code, Some(0), "{}", late.text);
     let log = late.file("nodes/n0/stdout");
-    assert!(log.contains("which is gone"), "{log}");
+    assert!(log.contains("which has disconnected"), "{log}");
 }
 
 #[test]

@@ -74,7 +74,10 @@ fn a_run_that_cannot_be_written_to_is_judged_all_the_same() {
     assert_eq!(judged.status.code(), ran.status.code());
     let text = text_of(&judged);
     assert!(text.contains("linearizable"), "{text}");
-    assert!(text.contains("are not written: "), "{text}");
+    assert!(
+        text.contains("cannot write the verdict and the reports: "),
+        "{text}"
+    );
 }
 
 #[test]

@@ -180,7 +180,13 @@ fn plume_and_polysi() {
             ),
             // The format says so itself.
             ("skew.txt", text, &["--assume", "initial=0"], 1, "G2-item"),
-            ("skew.txt", text, &["--assume", "initial=5"], 64, "holds 0"),
+            (
+                "skew.txt",
+                text,
+                &["--assume", "initial=5"],
+                64,
+                "initial value at 0",
+            ),
         ]);
     }
 }
@@ -209,7 +215,7 @@ fn a_directory_of_jepsens_store_is_judged_by_its_history() {
     let several = check(&store.path().join("etcd"));
     let told = text_of(&several);
     assert_eq!(several.status.code(), Some(64), "{told}");
-    assert!(told.contains("name one, such as"), "{told}");
+    assert!(told.contains("specify one, such as"), "{told}");
 }
 
 #[test]

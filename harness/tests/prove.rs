@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Run, text_of, tribunal};
 use serde_json::Value as Json;
-use tribunal_results::{RunVerdict, Validity, message};
+use tribunal_results::history::message;
+use tribunal_results::{RunVerdict, Validity};
 
 fn suite(run: &Run, body: &str) -> String {
     let path = run.folder().join("suite.yaml");

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Run, text_of, tribunal};
 use serde_json::Value as Json;
-use tribunal_results::{FaultPhase, RunVerdict, Validity, journal};
+use tribunal_results::history::journal;
+use tribunal_results::{FaultPhase, RunVerdict, Validity};
 
 fn suite(run: &Run, body: &str) -> String {
     let path = run.folder().join("suite.yaml");

@@ -232,5 +232,5 @@ fn faults_of_processes_are_refused_where_there_are_none() {
     std::fs::write(&file, suite).unwrap();
     let output = tribunal(&["run", file.to_str().unwrap(), "--dry-run"]);
     assert_eq!(output.status.code(), Some(64));
-    assert!(text_of(&output).contains("the run does not start these nodes"));
+    assert!(text_of(&output).contains("the nodes are managed externally"));
 }

@@ -69,7 +69,7 @@ fn only_the_final_reads_of_maelstroms_counters_count() {
         )
     };
     assert_edn(&counter("3"), 0, "Maelstrom's workload");
-    assert_edn(&counter("0"), 1, "did not come to agree");
+    assert_edn(&counter("0"), 1, "did not converge");
     assert_edn("0 add 3\n1 read nil → 0; :final? true", 1, "convergence");
     // The read before the pause does not take the place of the final one.
     assert_edn(&counter("timeout"), 0, "convergence");
@@ -154,8 +154,8 @@ fn a_poll_of_kafka_continues_where_the_last_one_ended() {
              1 poll [[:poll]] → [[:poll {{\"a\" [[2 2]]}}]]"
         )
     };
-    assert_edn(&polls(""), 1, "without message 1 at offset 1");
-    assert_edn(&polls("1 assign [\"a\" \"b\"]"), 1, "without message 1");
+    assert_edn(&polls(""), 1, "skips message 1 at offset 1");
+    assert_edn(&polls("1 assign [\"a\" \"b\"]"), 1, "skips message 1");
     // Another consumer has committed offset 1 meanwhile.
     let other = "1 assign [\"b\"]\n2 assign [\"a\"]\n2 poll [[:poll]] → [[:poll {\"a\" [[1 1]]}]]\n1 assign [\"a\"]";
     assert_edn(&polls(other), 0, "none lost");
@@ -364,7 +364,7 @@ fn our_own_format_takes_documents_and_other_fields_but_no_misspelled_ones() {
     assert_result(
         with(r#""value":36893488147419103233"#),
         64,
-        "write it as a text",
+        "write it as a string",
     );
 }
 

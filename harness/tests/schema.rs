@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Run, text_of, tribunal};
 use serde_json::Value as Json;
-use tribunal_results::reasons;
+use tribunal_results::verdict::reasons;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

@@ -127,7 +127,7 @@ fn a_system_that_is_missing_is_told_with_how_to_install_it() {
         let said = text_of(&output);
         assert_eq!(output.status.code(), Some(3), "nothing was shown: {said}");
         assert!(said.contains("skipped") && said.contains(package), "{said}");
-        assert!(said.contains("nothing is left to run"), "{said}");
+        assert!(said.contains("all runs were skipped"), "{said}");
     }
 }
 

@@ -139,8 +139,5 @@ fn where_it_is_forbidden_doctor_says_so_and_a_run_is_a_harness_error() {
     let output = forbidden(&["run", &suite, "--out", &run.out()]);
     let said = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{said}");
-    assert!(
-        said.contains("the network switch cannot be used here"),
-        "{said}"
-    );
+    assert!(said.contains("the network switch is unavailable"), "{said}");
 }

@@ -205,7 +205,7 @@ fn wrong_known_issues_are_shown_on_their_line_before_anything_runs() {
         64,
     );
     assert!(text.contains("known-issues.yaml:2"), "{text}");
-    assert!(text.contains("is no signature"), "{text}");
+    assert!(text.contains("is not a valid signature"), "{text}");
     let missing = format!("{file}.none");
     exits(
         &tribunal(&["run", "demo", "--known-issues", &missing, "--dry-run"]),
@@ -399,7 +399,10 @@ fn figures_are_compared_with_a_baseline_and_a_worse_one_exits_4() {
     // One run has no interval.
     let one = latencies(&run, "one", "p", &[15]);
     let text = exits(&tribunal(&["compare", &file, &one]), 4);
-    assert!(text.contains("too few runs for an interval"), "{text}");
+    assert!(
+        text.contains("too few runs for a confidence interval"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -440,10 +443,7 @@ fn a_comparison_that_compares_nothing_is_never_green() {
     exits(&tribunal(&["compare", "--save", &file, &then]), 0);
     let other = latencies(&run, "other", "q", &[10]);
     let text = exits(&tribunal(&["compare", &file, &other]), 3);
-    assert!(
-        text.contains("none of these runs can be compared"),
-        "{text}"
-    );
+    assert!(text.contains("has no comparable run"), "{text}");
     assert!(text.contains("s/q  is not in the baseline"), "{text}");
     // A violation is worse than any figure.
     Fake::violation(7, &["non-linearizable"]).write(&then);
@@ -457,7 +457,7 @@ fn a_comparison_that_compares_nothing_is_never_green() {
         &tribunal(&["compare", &file, &then, "--noise", "latency=1%"]),
         64,
     );
-    assert!(text.contains("there are: ok_operations"), "{text}");
+    assert!(text.contains("available: ok_operations"), "{text}");
     let empty = run.folder().join("empty");
     std::fs::create_dir(&empty).unwrap();
     let empty = empty.display().to_string();

@@ -24,8 +24,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tribunal_nemesis::fabric::{Fabric, FabricOptions};
 use tribunal_results::{NodeId, Operation, Outcome};
-use tribunal_targets::network::{CLIENTS, Fate, Network, Way};
-use tribunal_targets::{ClientSpec, NodeSpec, System, maelstrom};
+use tribunal_targets::custom::maelstrom;
+use tribunal_targets::target::network::{CLIENTS, Fate, Network, Way};
+use tribunal_targets::{ClientSpec, NodeSpec, System};
 
 const TIME: Duration = Duration::from_secs(3);
 /// How many requests are under way at once.

@@ -9,14 +9,16 @@ macro_rules! earlier_names {
         #[doc(hidden)]
         pub use {
             compat::root::*,
+            context as field,
             fault::{FaultRequirement as Need, InjectionOutcome as Injected},
+            rng as chance,
         };
         #[doc(hidden)]
         #[deprecated = "use `HealOutcome`"]
         pub type Healed = fault::HealOutcome;
         #[doc(hidden)]
         #[deprecated = "use `FaultContext`"]
-        pub type Field = field::FaultContext;
+        pub type Field = context::FaultContext;
     };
     (fabric) => {
         #[doc(hidden)]
@@ -92,9 +94,9 @@ macro_rules! earlier_names {
             packets as packet_reordering,
         };
     };
-    (field) => {
+    (context) => {
         #[doc(hidden)]
-        pub use self::{FaultTasks as Tasks, NodeResults as Answers};
+        pub use self::{FaultTasks as Tasks, NodeResults as Answers, query_roles as ask};
         #[doc(hidden)]
         #[deprecated = "use `ClusterRoles`"]
         pub type Roles = ClusterRoles;
@@ -110,6 +112,7 @@ macro_rules! earlier_names {
 
 /// Modules that were at the root of the crate.
 pub(crate) mod root {
+    pub use crate::context::clients as client;
     pub use crate::faults::clients::hold;
     pub use crate::faults::clock::{clock_drift, clock_jump, clock_strobe};
     pub use crate::faults::disk::{
@@ -123,30 +126,69 @@ pub(crate) mod root {
     };
     pub use crate::faults::process::{kill, kill_starting, pause, restart, terminate};
     pub use crate::faults::{members, network};
-    pub use crate::field::clients as client;
 
-    /// See [`crate::faults::aim`] and [`crate::field`].
+    /// See [`crate::faults::aim`] and [`crate::context`].
     pub mod aim {
+        pub use crate::context::{ClusterRoles, ask};
         pub use crate::faults::aim::*;
-        pub use crate::field::{ClusterRoles, ask};
     }
 
-    /// See [`crate::field::disk`] and [`crate::faults::disk`].
+    /// See [`crate::context::disk`] and [`crate::faults::disk`].
     pub mod disk {
+        pub use crate::context::disk::*;
         pub use crate::faults::disk::{DiskFault, damage};
-        pub use crate::field::disk::*;
     }
 
-    /// See [`crate::faults::process`] and [`crate::field`].
+    /// See [`crate::faults::process`] and [`crate::context`].
     pub mod process {
+        pub use crate::context::{NodeResults, on_each, revive};
         pub use crate::faults::disk::files;
         pub use crate::faults::process::*;
-        pub use crate::field::{NodeResults, on_each, revive};
     }
 
-    /// See [`crate::field::clocks`] and [`crate::faults::clock`].
+    /// See [`crate::context::clocks`] and [`crate::faults::clock`].
     pub mod skew {
+        pub use crate::context::clocks::*;
         pub use crate::faults::clock::{ClockFault, ClockFaultWrapper};
-        pub use crate::field::clocks::*;
+    }
+}
+
+impl crate::fabric::Fabric {
+    #[doc(hidden)]
+    #[deprecated = "use `clear_of`"]
+    pub fn lift(&self, by: &str, from: &str, to: &str) {
+        self.clear_of(by, from, to);
+    }
+}
+
+impl crate::context::FaultContext {
+    #[doc(hidden)]
+    #[deprecated = "use `with_current_roles`"]
+    pub async fn look(&self) -> Self {
+        self.with_current_roles().await
+    }
+}
+
+impl crate::context::FaultTasks {
+    #[doc(hidden)]
+    #[deprecated = "use `pending_heals`"]
+    pub fn debts(&self) -> Vec<crate::context::HealDebt> {
+        self.pending_heals()
+    }
+}
+
+impl crate::faults::process::AffectedNode {
+    #[doc(hidden)]
+    #[deprecated = "use `reported_version`"]
+    pub async fn told_version(&self) -> Option<String> {
+        self.reported_version().await
+    }
+}
+
+impl crate::schedule::StepTriggers {
+    #[doc(hidden)]
+    #[deprecated = "use `observe`"]
+    pub fn saw(&self, event: &crate::schedule::TriggerEvent<'_>) {
+        self.observe(event);
     }
 }

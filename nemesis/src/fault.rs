@@ -1,4 +1,5 @@
-//! What a fault is: a way to break something and to heal it again, with proof that it took effect.
+//! The [`Fault`] trait: how a fault is chosen, injected and healed, and how it proves that it took
+//! effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +12,27 @@ use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::Pending;
 
+use crate::context::FaultContext;
 use crate::fabric;
-use crate::field::FaultContext;
 
 earlier_names!(fault);
 
 /// Time limit for injecting a fault, and for healing it.
-pub(crate) const LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const FAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What must be set up when nodes start, so that a fault can be injected later.
+/// A mechanism that must be set up when nodes start, so that a fault can be injected later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultRequirement {
-    /// Access to the clocks that processes read.
+    /// Control over the clocks that node processes read.
     Clocks,
-    /// A layer between processes and their files.
+    /// A file system layer between node processes and their files.
     Disk,
 }
 
-/// What a run must have, besides nodes, for some faults to happen.
+/// A capability that a run needs for certain faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
-    /// Nodes that say who leads.
+    /// Nodes that report the leader.
     Leader,
     /// Clients that take locks.
     Locks,
@@ -41,41 +42,41 @@ pub enum Requirement {
     Members,
     /// Two versions of the system.
     Versions,
-    /// Nodes that the run starts itself.
+    /// Nodes that the harness starts itself, as opposed to externally managed nodes.
     OwnNodes,
 }
 
 impl Requirement {
-    /// The message for a run that lacks it.
+    /// The error message for a run that lacks this capability.
     pub const fn lack(self) -> &'static str {
         match self {
             Self::Leader => {
-                "the target has neither `status` nor `leader`, so the leader is unknown"
+                "the leader is unknown, because the target sets neither `status` nor `leader`"
             }
-            Self::Locks => "the clients take no locks",
+            Self::Locks => "the workload's clients take no locks",
             Self::Messages => {
                 "the target's nodes do not send messages in the wire format of the reference nodes"
             }
             Self::Members => "the target cannot change its members",
-            Self::Versions => "the run has no `versions: {old: …, new: …}`",
+            Self::Versions => "the run has only one version; set `versions: {old: …, new: …}`",
             Self::OwnNodes => {
-                "the run does not start these nodes; describe by the fault `command` how to break them"
+                "the nodes are managed externally; use the fault `command` to inject faults into them"
             }
         }
     }
 }
 
-/// A fault with every choice made. The history keeps it, so that `replay` can inject it again.
+/// A fault with all random choices resolved. The history records it, so that `replay` can repeat it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Injection {
     /// The fault's name.
     pub fault: String,
-    /// The nodes that it hits.
+    /// The affected nodes.
     pub nodes: Vec<NodeId>,
-    /// The directed links that it hits.
+    /// The affected directed links.
     #[serde(default)]
     pub links: Vec<(NodeId, NodeId)>,
-    /// What it does, in a short phrase.
+    /// A short description of the injection for reports, such as `kill n1`.
     #[serde(default)]
     pub what: String,
     /// Everything else that is needed to repeat the injection.
@@ -84,38 +85,39 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// Reads what the fault put into `detail`.
-    pub(crate) fn chosen<T: DeserializeOwned>(&self) -> Result<T, String> {
-        decode(&self.detail).map_err(|e| format!("the recorded injection cannot be read: {e}"))
+    /// Decodes the fault's choices from `detail`.
+    pub(crate) fn decode_detail<T: DeserializeOwned>(&self) -> Result<T, String> {
+        decode(&self.detail).map_err(|e| format!("cannot parse the recorded injection: {e}"))
     }
 }
 
 /// The outcome of injecting a fault.
 #[derive(Clone, Debug, PartialEq)]
 pub enum InjectionOutcome {
-    /// The fault is in force; the proof so far.
+    /// The fault is active. Holds the evidence collected so far.
     Installed(Json),
-    /// Nothing was done; the reason.
+    /// Nothing was injected. Holds the reason.
     Skipped(String),
 }
 
-/// The outcome of healing a fault.
+/// The outcome of healing a fault, including whether the fault had any effect.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HealOutcome {
-    /// Whether the fault took effect while it was in force.
+    /// Whether the fault took effect while it was active.
     pub bit: bool,
-    /// The proof: process ids, bytes, counts.
+    /// The evidence of the fault's effect, such as process ids or byte counts.
     pub proof: Json,
 }
 
-/// Chooses what a fault hits, and how, according to options that are already parsed.
+/// Chooses the targets and parameters of a fault from its parsed options.
 ///
-/// The error is the reason why it can hit nothing now.
+/// The error explains why no node or link is currently eligible for the fault.
 pub type InjectionChooser =
     Arc<dyn Fn(&FaultContext, &mut Pcg64Mcg) -> Result<Injection, String> + Send + Sync>;
 
-/// Makes the answer of [`Fault::configured`] from parsed options and a function that chooses by them.
-pub(crate) fn chooser<T: Send + Sync + 'static>(
+/// Builds the result of [`Fault::configured`] from parsed options and a function that chooses an
+/// injection.
+pub(crate) fn build_chooser<T: Send + Sync + 'static>(
     options: Result<T, OptionError>,
     choose: impl Fn(&T, &FaultContext, &mut Pcg64Mcg) -> Result<Injection, String>
     + Send
@@ -123,75 +125,78 @@ pub(crate) fn chooser<T: Send + Sync + 'static>(
     + 'static,
 ) -> Option<Result<InjectionChooser, OptionError>> {
     Some(options.map(|options| -> InjectionChooser {
-        Arc::new(move |field, rng| choose(&options, field, rng))
+        Arc::new(move |context, rng| choose(&options, context, rng))
     }))
 }
 
-/// A way to break something, and to heal it.
+/// A fault that can be injected and healed.
 ///
-/// Options are those in the suite, as JSON. A fault reads them once a run, in
-/// [`configured`](Self::configured), or whenever it chooses, in [`resolve`](Self::resolve).
+/// Options come from the suite, as JSON. A fault parses them once per run in
+/// [`configured`](Self::configured), or on every call of [`resolve`](Self::resolve).
 pub trait Fault: Send + Sync {
-    /// Its name in suites.
+    /// The fault's name in suites.
     fn name(&self) -> &'static str;
 
-    /// What it does, in one line.
+    /// A one-line description.
     fn about(&self) -> &'static str;
 
-    /// Its colour on reports, as `#rrggbb`.
+    /// The fault's colour in reports, as `#rrggbb`.
     fn colour(&self) -> &'static str;
 
-    /// Reads its options for a run; `None` if [`resolve`](Self::resolve) reads them each time.
+    /// Parses the options once for a run, and returns a function that chooses injections. Returns
+    /// `None` if the fault instead parses its options in [`resolve`](Self::resolve).
     fn configured(&self, _options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
         None
     }
 
-    /// Checks its options before anything starts.
+    /// Validates the options before the run starts.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {
         self.configured(options).transpose().map(drop)
     }
 
-    /// What must be set up when nodes start; for most faults, nothing.
+    /// The setup that the fault needs when nodes start. Most faults need none.
     fn needs(&self) -> Option<FaultRequirement> {
         None
     }
 
-    /// What the run must have besides nodes, if anything.
+    /// The capability that the run must have, if any.
     fn requires(&self) -> Option<Requirement> {
         None
     }
 
-    /// Chooses what it hits, and how; `None` if it can hit nothing now.
+    /// Chooses targets and parameters. Returns `None` if there is no eligible target now.
     fn resolve(
         &self,
         options: &Json,
-        field: &FaultContext,
+        context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Option<Injection> {
         let choose = self.configured(options)?.ok()?;
-        choose(field, rng).ok()
+        choose(context, rng).ok()
     }
 
-    /// Injects it.
+    /// Injects the fault.
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome>;
 
-    /// Heals it. Idempotent: called after each fault, at the end, and on every way out.
+    /// Heals the fault. Must be idempotent: it is called after each fault, at the end, and on every
+    /// exit path.
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome>;
 
-    /// The nodes that cannot serve while it lasts: down, paused, or cut off from most others. A
-    /// budget counts them. By default these are the nodes of the injection.
-    fn disables(&self, injection: &Injection, _field: &FaultContext) -> Vec<NodeId> {
+    /// Returns the nodes that cannot serve requests during the fault, because they are down,
+    /// paused, or partitioned from the majority. They count against the plan's limit on unavailable
+    /// nodes (`budget`). By default these are the injection's nodes, or no nodes for a link fault.
+    fn disables(&self, injection: &Injection, _context: &FaultContext) -> Vec<NodeId> {
         if injection.links.is_empty() {
             injection.nodes.clone()
         } else {
@@ -199,17 +204,17 @@ pub trait Fault: Send + Sync {
         }
     }
 
-    /// Whether the links that it hits carry nothing: reports draw them as cut.
+    /// Whether the affected links carry no traffic. Reports draw such links as cut.
     fn cuts_links(&self) -> bool {
         false
     }
 
-    /// Whether it works on nodes that the run does not start itself.
+    /// Whether the fault works on externally managed nodes, which the harness does not start itself.
     fn works_elsewhere(&self) -> bool {
         false
     }
 
-    /// Whether it works on that fabric.
+    /// Whether the fault works on this kind of fabric.
     fn works_on(&self, _: fabric::FabricKind) -> bool {
         true
     }

@@ -14,10 +14,10 @@ use rand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
-use tribunal_nemesis::chance::stream;
 use tribunal_nemesis::fabric::{
     Counters, Fabric, FabricOptions, LinkRule, LinkSpec, MessageRule, SocketOwners, Tap, TapSetup,
 };
+use tribunal_nemesis::rng::stream;
 use tribunal_results::NodeId;
 use tribunal_targets::Router;
 
@@ -542,7 +542,7 @@ async fn of_an_address_that_all_dial_alike_each_connection_meets_the_rules_of_it
     };
     let error = Fabric::open(specs(), 1).await.unwrap_err();
     assert!(
-        error.to_string().contains("nothing identifies the caller"),
+        error.to_string().contains("cannot be identified"),
         "{error}"
     );
     let noted = Arc::new(Noted::default());
@@ -685,7 +685,7 @@ async fn whoever_listens_is_told_what_became_of_each_message() {
         "sent 1",
         "delivered 1",
         "sent 3",
-        "lost 3: it was omitted",
+        "lost 3: it was dropped by the `omission` fault",
         "sent 44",
         "altered 44: it was duplicated",
         "delivered 44",
@@ -720,7 +720,7 @@ async fn a_message_that_is_held_back_when_its_connection_breaks_is_lost() {
     let expected = [
         "sent 7",
         "altered 7: it was held back",
-        "lost 7: its connection ended",
+        "lost 7: its connection closed",
     ];
     assert_eq!(notes.taken(), expected);
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use tribunal_results::event::{EventBody, HistoryEvent, Process};
-use tribunal_results::fault::{FaultEvent, FaultPhase, NodeEvent, NodeState};
+use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
+use tribunal_results::history::fault::{FaultEvent, FaultPhase, NodeEvent, NodeState};
 use tribunal_results::report::{RunReport, html};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::{Evidence, OutcomeCounts};
@@ -57,7 +57,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Makes up a run, event by event, with a small generator of its own.
+/// Generates a synthetic run event by event, with its own small random number generator.
 struct Synthesis {
     operations: u64,
     state: u64,

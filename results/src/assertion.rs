@@ -1,7 +1,7 @@
-//! What assertions inside the system say, in the format of the SDKs of Antithesis.
+//! Assertions inside the system under test, in the format of the Antithesis SDKs.
 //!
-//! Nodes write it to files, which a run collects into `assertions.jsonl` in the directory of each node,
-//! with the time of each line. `FORMAT.md` describes these files.
+//! Nodes write assertions to files. A run collects them, with a timestamp on each line, into
+//! `assertions.jsonl` in each node's directory. `FORMAT.md` describes these files.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,29 @@ use serde_json::Value as Json;
 
 use crate::Nanos;
 
-/// The environment variable that names the file to which an SDK writes.
+/// The environment variable with the path of the file to which an SDK writes.
 pub const OUTPUT_VARIABLE: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
-/// The field of a collected line that says what was left out, if that cannot hide a violation.
+/// The JSON field in which the collector of assertions reports that it dropped output. It is used
+/// only for output that cannot have contained a violated assertion.
 pub const OMISSION: &str = "omission";
-/// How every collected line begins.
-const BEGINNING: &str = r#"{"time":"#;
+/// The text with which every line of `assertions.jsonl` begins.
+const LINE_PREFIX: &str = r#"{"time":"#;
 
-/// One line that a process wrote.
+/// One line of SDK output that a node's process wrote, with the time at which it was collected.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssertionLine {
-    /// When it was seen, in nanoseconds since the run's origin.
+    /// When the collector read the line, in nanoseconds since the run's origin.
     pub time: Nanos,
-    /// The how-manieth start of the node wrote it, from 1.
+    /// The incarnation of the node that wrote the line: 1 for the first start, 2 after a restart.
     pub start: u32,
-    /// An assertion that was evaluated, or exists.
+    /// The assertion that this line evaluates or declares.
     #[serde(rename = "antithesis_assert", skip_serializing_if = "Option::is_none")]
     pub assertion: Option<Assertion>,
-    /// What was lost or unparsable, if that could hide a violation.
+    /// Describes lost or unparsable output that could hide a violation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// Everything else, such as `antithesis_setup`.
+    /// All other fields, such as `antithesis_setup`.
     #[serde(flatten)]
     pub others: BTreeMap<String, Json>,
 }
@@ -40,28 +41,32 @@ pub struct AssertionLine {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Assertion {
-    /// What identifies it.
+    /// The unique identifier of the assertion.
     pub id: String,
-    /// What it says.
+    /// The description that the developer gave it.
     pub message: String,
     /// `always`, `sometimes` or `reachability`.
     pub assert_type: String,
-    /// Whether it must be evaluated at least once.
+    /// Whether the system must reach this assertion at least once.
     pub must_hit: bool,
-    /// Whether it was evaluated; otherwise the line only says that it exists.
+    /// Whether the system evaluated the assertion. If not, the line only declares that the
+    /// assertion exists.
     pub hit: bool,
-    /// Whether it was true.
+    /// The value of the asserted condition.
     pub condition: bool,
-    /// Where it is.
+    /// The location of the assertion in the source code.
     pub location: SourceLocation,
-    /// What the system says about it.
+    /// Additional data that the system attached.
     pub details: Json,
 }
 
-/// A place in the source of the system.
+/// A location in the source code of the system under test.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs, reason = "the SDKs name these fields")]
+#[allow(
+    missing_docs,
+    reason = "fields need no docs: they are those of the Antithesis SDK format"
+)]
 pub struct SourceLocation {
     pub file: String,
     pub function: String,
@@ -69,39 +74,42 @@ pub struct SourceLocation {
 }
 
 impl AssertionLine {
-    /// Reads a collected line; `None` if it is something else, such as a line of a log.
+    /// Parses a collected line. Returns `None` for any other line, such as log output.
     pub fn of(line: &str) -> Option<Self> {
-        // Structured logs may begin with a time, too.
-        let time = line.strip_prefix(BEGINNING)?;
+        // A structured log line may also begin with a `time` field, so require that the `start`
+        // field follows.
+        let time = line.strip_prefix(LINE_PREFIX)?;
         let rest = time.trim_start_matches(|c: char| c.is_ascii_digit());
         rest.strip_prefix(r#","start":"#)?;
         serde_json::from_str(line).ok()
     }
 
-    /// What the collector left out, if this line reports that.
+    /// The description of the dropped output, if this line reports any.
     pub fn omission(&self) -> Option<&str> {
         self.others.get(OMISSION)?.as_str()
     }
 }
 
 impl Assertion {
-    /// Whether this evaluation is a mistake of the system.
+    /// Whether this evaluation violates the assertion.
     pub fn is_violated(&self) -> bool {
         self.hit
             && match self.assert_type.as_str() {
                 "always" => !self.condition,
+                // The SDKs encode "this code is unreachable" as a reachability assertion with
+                // `must_hit` unset, so reaching it is a violation.
                 "reachability" => !self.must_hit,
                 _ => false,
             }
     }
 
-    /// Whether this evaluation is what the assertion asks for.
-    fn is_met(&self) -> bool {
+    /// Whether this evaluation satisfies the assertion.
+    fn is_satisfied(&self) -> bool {
         self.hit && !self.is_violated() && (self.condition || self.assert_type != "sometimes")
     }
 }
 
-/// What became of all assertions of a system, over many runs.
+/// The results of all assertions of a system, accumulated over many runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AssertionTally {
     by_id: BTreeMap<String, AssertionRecord>,
@@ -116,7 +124,7 @@ struct AssertionRecord {
 }
 
 impl AssertionTally {
-    /// Adds what one line says.
+    /// Records the assertion in `line`, if it has one.
     pub fn add(&mut self, line: &AssertionLine) {
         let Some(assertion) = &line.assertion else {
             return;
@@ -124,39 +132,43 @@ impl AssertionTally {
         let record = self.by_id.entry(assertion.id.clone()).or_default();
         record.message.clone_from(&assertion.message);
         record.must_hit |= assertion.must_hit;
-        record.is_met |= assertion.is_met();
+        // Results accumulate over all evaluations. An assertion stays met once any evaluation has
+        // satisfied it, and stays violated once any evaluation has violated it.
+        record.is_met |= assertion.is_satisfied();
         record.is_violated |= assertion.is_violated();
     }
 
-    /// How many assertions there are.
+    /// The number of distinct assertions.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there are none.
+    /// Whether no assertion was recorded.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// How many were never violated, and met if they must be.
+    /// The number of assertions that held: never violated, and satisfied at least once if required.
     pub fn held(&self) -> usize {
-        let all = self.by_id.values();
-        all.filter(|it| !it.is_violated && (it.is_met || !it.must_hit))
+        let records = self.by_id.values();
+        records
+            .filter(|record| !record.is_violated && (record.is_met || !record.must_hit))
             .count()
     }
 
-    /// What those say that were violated.
+    /// The messages of the violated assertions.
     pub fn violated(&self) -> Vec<&str> {
-        let all = self.by_id.values().filter(|it| it.is_violated);
-        all.map(|it| it.message.as_str()).collect()
+        let records = self.by_id.values().filter(|record| record.is_violated);
+        records.map(|record| record.message.as_str()).collect()
     }
 
-    /// What those say that should have been met in some run, and were not: `sometimes` never true, lines
-    /// never reached, `always` never evaluated.
+    /// The messages of required assertions that no run satisfied: a `sometimes` that was never
+    /// true, a line that was never reached, or an `always` that was never evaluated.
     pub fn never_met(&self) -> Vec<&str> {
-        let all = self.by_id.values();
-        let missing = all.filter(|it| it.must_hit && !it.is_met && !it.is_violated);
-        missing.map(|it| it.message.as_str()).collect()
+        let records = self.by_id.values();
+        let missing =
+            records.filter(|record| record.must_hit && !record.is_met && !record.is_violated);
+        missing.map(|record| record.message.as_str()).collect()
     }
 }
 
@@ -173,7 +185,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_assertion_holds_as_its_sdk_says() {
-        // Kind, whether it must be hit; and after being listed, false or true: violated, held.
+        // Each row: kind, `must_hit`, and (violated, held) when declared, false and true.
         for (kind, must_hit, expected) in [
             (
                 "always",
@@ -201,13 +213,13 @@ mod tests {
                 [(false, true), (true, false), (true, false)],
             ),
         ] {
-            let found = [(false, false), (true, false), (true, true)].map(|(hit, condition)| {
+            let actual = [(false, false), (true, false), (true, true)].map(|(hit, condition)| {
                 let line = line(kind, must_hit, hit, condition);
                 let mut tally = AssertionTally::default();
                 tally.add(&line);
                 (line.assertion.unwrap().is_violated(), tally.held() == 1)
             });
-            assert_eq!(found, expected, "{kind} {must_hit}");
+            assert_eq!(actual, expected, "{kind} {must_hit}");
         }
     }
 

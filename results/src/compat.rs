@@ -192,6 +192,13 @@ macro_rules! earlier_names {
         #[deprecated = "use `RunReport`"]
         pub type Report<'a> = RunReport<'a>;
     };
+    (report::text) => {
+        #[doc(hidden)]
+        #[deprecated = "use `Outcome::to_string`"]
+        pub fn ending(outcome: &crate::Outcome) -> String {
+            outcome.to_string()
+        }
+    };
     (schema) => {
         #[doc(hidden)]
         #[deprecated = "use `PublishedSchema`"]

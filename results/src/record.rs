@@ -7,25 +7,27 @@ use crate::{Anomaly, Assumptions, History, MessageJournal, Nanos, NodeId, RunVer
 
 earlier_names!(record);
 
-/// The beginning of a log line that reports a violation of the protocol between node and controller.
+/// The prefix of a log line that reports a violation of the protocol between node and controller.
 pub const VIOLATION: &str = "protocol violation:";
 
 impl RunVerdict {
-    /// The anomalies that the checkers list, by checker.
+    /// The listed anomalies of all checkers, in checker order.
     pub fn anomalies(&self) -> impl Iterator<Item = &Anomaly> {
         self.verdicts.iter().flat_map(|verdict| &verdict.anomalies)
     }
 }
 
-/// The figure of a verdict that the claim of a pass repeats: something that the user should know.
+/// The name of the entry in a verdict's `figures` that holds a warning for the user. If the run
+/// passes, its summary sentence (`claim`) repeats the warning.
 pub const CAVEAT: &str = "caveat";
 
-/// A line of a [`NodeLog`] that stands for lines that are not in it.
+/// A placeholder in a [`NodeLog`] for lines that were omitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogGap {
-    /// This many lines were examined, and report no crash.
+    /// This many lines were scanned and showed no crash.
     Uneventful(usize),
-    /// Output was not checked, for this reason.
+    /// Some of the node's output was omitted without being scanned for crashes. The string gives
+    /// the reason.
     Unchecked(String),
 }
 
@@ -33,7 +35,7 @@ impl LogGap {
     const UNEVENTFUL: &str = "[tribunal] uneventful lines: ";
     const UNCHECKED: &str = "[tribunal] not checked: ";
 
-    /// Parses a line; `None` if it is an ordinary one.
+    /// Parses a placeholder line of a log; `None` if it is an ordinary log line.
     pub fn parse(line: &str) -> Option<Self> {
         match line.strip_prefix(Self::UNEVENTFUL) {
             Some(count) => count.parse().ok().map(Self::Uneventful),
@@ -51,7 +53,8 @@ impl fmt::Display for LogGap {
     }
 }
 
-/// A node's log: its last lines, and for the checkers also earlier lines that report a failure.
+/// An excerpt of a node's log: its last lines. The excerpt for the checkers also includes earlier
+/// lines that report a failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLog {
     /// The name of the node.
@@ -71,11 +74,12 @@ pub struct RunRecord {
     pub logs: Vec<NodeLog>,
     /// The messages between nodes. Empty if they were not recorded.
     pub messages: MessageJournal,
-    /// The evidence that the run must provide.
+    /// The minimum evidence that the run must provide.
     pub floor: EvidenceFloor,
     /// The names of the planned faults.
     pub faults: Vec<String>,
-    /// How long the system may take to serve again after everything is healed, if there is a limit.
+    /// The maximum time, in nanoseconds, that the system may take to answer requests again after
+    /// all faults are healed; `None` if there is no limit.
     pub recovery: Option<Nanos>,
     /// Whether this is a complete run with nodes, faults and logs, and not only a history.
     pub is_run: bool,

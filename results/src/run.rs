@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ResultClass;
 
-/// `run.json`: what was run, on what, and how it ended. Written first as `interrupted`, so that
-/// a run that was cut off says so.
+/// `run.json`: what was run, on which machine, and how it ended. It is first written with the class
+/// `interrupted`, so that an aborted run is marked as such.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[schemars(title = "Tribunal run")]
 pub struct RunInfo {
@@ -16,7 +16,7 @@ pub struct RunInfo {
     pub class: ResultClass,
     /// The suite.
     pub suite: String,
-    /// The profile whose options were taken, if one was asked for.
+    /// The selected profile, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<String>,
     /// The plan's name within the suite.
@@ -28,44 +28,43 @@ pub struct RunInfo {
     pub bug: Option<String>,
     /// The workload.
     pub workload: String,
-    /// The faults asked for.
+    /// The planned faults.
     pub faults: Vec<String>,
-    /// The seed of every choice.
+    /// The seed of all random choices.
     pub seed: u64,
     /// The nodes, in order.
     pub nodes: Vec<String>,
     /// The number of concurrent clients.
     pub clients: usize,
-    /// How long new operations were to be asked, in milliseconds; missing in records of older
-    /// versions.
+    /// The planned duration of the workload, in milliseconds. Absent in records of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<u64>,
-    /// How many operations a second were to be asked; missing in records of older versions.
+    /// The planned rate, in operations per second. Absent in records of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<f64>,
-    /// The directory of the run, where it was written; empty in records of older versions.
+    /// The directory to which the run was written. Empty in records of older versions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub directory: String,
     /// When the run began, in UTC, as ISO 8601.
     pub started: String,
     /// The command line.
     pub command: Vec<String>,
-    /// The command that does the same run again.
+    /// The command that repeats this run.
     pub reproduce: String,
-    /// Version of Tribunal, and its git revision where it is known.
+    /// Tribunal's version, and its git revision if known.
     pub version: String,
     /// The machine: kernel, processor count, limits.
     pub machine: BTreeMap<String, String>,
     /// How long each phase took, in milliseconds, in order.
     pub phases: Vec<(String, f64)>,
-    /// Milliseconds that the run spent while no client was asked to do anything: starting, settling,
-    /// stopping, judging, drawing.
+    /// The time spent outside the workload, in milliseconds: starting, settling, stopping, checking
+    /// and rendering reports.
     #[serde(default)]
     pub overhead_ms: f64,
-    /// What a published report would say of what was found, if the suite says so and it was found.
+    /// The suite's description of the published finding, if the run reproduced one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<String>,
-    /// What failed, if the harness did.
+    /// The error message, if the harness failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -76,7 +75,7 @@ impl RunInfo {
         self.replay_of(&self.directory)
     }
 
-    /// The same, for a run whose directory is there.
+    /// Like [`replay`](Self::replay), for a run that is now stored in `directory`.
     pub fn replay_of(&self, directory: &str) -> Option<String> {
         let is_violation = self.class == ResultClass::Violation;
         let is_exact = self.machine.contains_key(DETERMINISTIC_MACHINE);
@@ -87,18 +86,20 @@ impl RunInfo {
     }
 }
 
-/// The key in [`RunInfo::machine`] of a deterministic run, whose replay is identical.
+/// The key that [`RunInfo::machine`] contains if the run was deterministic, so that a replay
+/// repeats it exactly.
 pub const DETERMINISTIC_MACHINE: &str = "deterministic machine";
 
-/// The command that replays the run in a directory until it fails again.
+/// Returns the command line that replays the run stored in `directory`, up to 20 times, until it
+/// fails again.
 pub fn replay(directory: &str) -> String {
     format!("tribunal replay {} --until-fail 20", quoted(directory))
 }
 
 /// Quotes a word for a shell if necessary.
 pub fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=+,:".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_./=+,:".contains(c);
+    if !word.is_empty() && word.chars().all(is_safe) {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))
@@ -119,7 +120,7 @@ impl RunDir {
         &self.0
     }
 
-    /// The plan with all choices, which is written first.
+    /// The path of the file with the fully resolved plan. It is the first file that a run writes.
     pub fn plan(&self) -> PathBuf {
         self.0.join("plan.yaml")
     }
@@ -178,8 +179,9 @@ impl RunDir {
     pub fn write(&self, path: &Path, content: &[u8]) -> std::io::Result<()> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(".part");
-        let part = path.with_file_name(name);
-        std::fs::write(&part, content)?;
-        std::fs::rename(&part, path)
+        let temporary = path.with_file_name(name);
+        // Write to a sibling and rename it, so that readers never see a partial file.
+        std::fs::write(&temporary, content)?;
+        std::fs::rename(&temporary, path)
     }
 }

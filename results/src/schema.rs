@@ -19,7 +19,7 @@ pub struct PublishedSchema {
     pub name: &'static str,
     /// The file in `schema/`.
     pub file: &'static str,
-    /// A description of what it applies to.
+    /// A description of the file, or the lines of a file, that the schema applies to.
     pub about: &'static str,
     /// The JSON schema itself.
     pub schema: Schema,
@@ -31,7 +31,7 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
         (
             "event",
             "history-event.json",
-            "each further line of history.jsonl",
+            "each line after the header of history.jsonl",
             schema_for!(EventLine),
         ),
         (
@@ -43,7 +43,7 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
         (
             "message",
             "messages-event.json",
-            "each further line of messages.jsonl",
+            "each line after the header of messages.jsonl",
             schema_for!(MessageLine),
         ),
         (
@@ -55,14 +55,14 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
         (
             "run",
             "run.json",
-            "run.json: what was run, on what, and how it ended",
+            "run.json: what was run, on which machine, and how it ended",
             schema_for!(RunInfo),
         ),
         (
             "verdict",
             "verdict.json",
-            "verdict.json: what a run came to, with every reason that there is",
-            verdict(anomalies),
+            "verdict.json: the result of a run, with all reason codes",
+            verdict_schema(anomalies),
         ),
     ];
     let publish = |(name, file, about, schema)| PublishedSchema {
@@ -74,8 +74,8 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
     schemas.into_iter().map(publish).collect()
 }
 
-/// The schema of a verdict, in which codes and names have a list of valid values.
-fn verdict(anomalies: &[&str]) -> Schema {
+/// The schema of a verdict, with the valid values of codes and names enumerated.
+fn verdict_schema(anomalies: &[&str]) -> Schema {
     let mut schema = schema_for!(RunVerdict);
     let mut names = anomalies.to_vec();
     names.sort_unstable();
@@ -84,14 +84,14 @@ fn verdict(anomalies: &[&str]) -> Schema {
     let unknown: Vec<&str> = unknown.map(|reason| reason.code).collect();
     let mut reasons: Vec<&str> = reasons::all().map(|reason| reason.code).collect();
     reasons.extend(&names);
-    let mut close = |pointer: &str, codes: &[&str]| {
-        if let Some(Json::Object(place)) = schema.pointer_mut(pointer) {
-            place.insert("enum".into(), json!(codes));
+    let mut restrict = |pointer: &str, codes: &[&str]| {
+        if let Some(Json::Object(property)) = schema.pointer_mut(pointer) {
+            property.insert("enum".into(), json!(codes));
         }
     };
-    close("/properties/reason", &reasons);
-    close("/properties/expected/items", &names);
-    close("/$defs/Anomaly/properties/name", &names);
-    close("/$defs/Reason/properties/code", &unknown);
+    restrict("/properties/reason", &reasons);
+    restrict("/properties/expected/items", &names);
+    restrict("/$defs/Anomaly/properties/name", &names);
+    restrict("/$defs/Reason/properties/code", &unknown);
     schema
 }

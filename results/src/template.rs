@@ -24,7 +24,7 @@ pub fn render(
     template: &str,
     mut lookup: impl FnMut(&str) -> Option<String>,
 ) -> Result<String, TemplateError> {
-    expand(template, |name| match name {
+    expand_variables(template, |name| match name {
         Some(name) => match lookup(name) {
             Some(value) => Ok(Some(value)),
             None => Err(TemplateError::UnknownVariable(name.to_owned())),
@@ -37,7 +37,7 @@ pub fn render(
 ///
 /// Other variables may belong to a later stage, or to the template language of another program.
 pub fn substitute(template: &str, mut lookup: impl FnMut(&str) -> Option<String>) -> String {
-    let Ok(text) = expand::<Infallible>(template, |name| Ok(name.and_then(&mut lookup)));
+    let Ok(text) = expand_variables::<Infallible>(template, |name| Ok(name.and_then(&mut lookup)));
     text
 }
 
@@ -55,8 +55,10 @@ fn split_variable(part: &str) -> Option<(&str, &str)> {
     Some((name.trim(), rest))
 }
 
-/// Calls `resolve` for each `{{`, with `None` if it is not closed. `Ok(None)` keeps the text.
-fn expand<E>(
+/// Expands the variables of `template`. For each `{{`, calls `resolve` with the variable's name, or
+/// with `None` if the `{{` is not closed. If `resolve` returns `Ok(None)`, the original text is
+/// kept.
+fn expand_variables<E>(
     template: &str,
     mut resolve: impl FnMut(Option<&str>) -> Result<Option<String>, E>,
 ) -> Result<String, E> {

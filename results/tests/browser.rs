@@ -1,14 +1,16 @@
-//! Reports opened in a headless Chromium: that they draw, answer keys, and ask nobody anything.
+//! Opens reports in headless Chromium, and checks that they render, respond to keys and make no
+//! network requests.
 
 use crate::devtools::{self, Browser};
 use crate::pages::{HOSTILE, anomaly, history, info, messages, page, page_with, verdict};
 use serde_json::json;
 use std::collections::BTreeMap;
+use tribunal_results::history::journal;
 use tribunal_results::report::{RunReport, html};
 use tribunal_results::verdict::cycle::{Cycle, DependencyEdge, Kind};
-use tribunal_results::{Anomaly, History, NodeLog, ResultClass, RunVerdict, journal};
+use tribunal_results::{Anomaly, History, NodeLog, ResultClass, RunVerdict};
 
-/// The page of a run in which everything that a node or client may name is hostile.
+/// The page of a run in which every text from a node or client is hostile.
 fn hostile_page() -> String {
     let found = vec![anomaly(HOSTILE, vec![3, 7]), anomaly(HOSTILE, vec![9, 11])];
     page_with(
@@ -20,7 +22,7 @@ fn hostile_page() -> String {
     )
 }
 
-/// The page of so many operations on `k`, with two contradictions early on.
+/// A page with the given number of operations on `k`, and two anomalies near the start.
 fn plain_page(operations: u64) -> String {
     let found = vec![anomaly("", vec![3, 7]), anomaly("", vec![9, 11])];
     let verdict = verdict(ResultClass::Violation, "", found);
@@ -32,7 +34,7 @@ fn plain_page(operations: u64) -> String {
     )
 }
 
-/// The verdict on a run of [`history`] that found cycles of so many of its first transactions.
+/// A verdict on [`history`] with cycles of the given lengths among its first transactions.
 fn cyclic(text: &str, lengths: &[u64]) -> RunVerdict {
     let calls = |length| (0..length).map(|n| 3 + 2 * n);
     let found = lengths.iter().map(|n| anomaly(text, calls(*n).collect()));
@@ -57,8 +59,7 @@ fn cyclic(text: &str, lengths: &[u64]) -> RunVerdict {
     verdict
 }
 
-/// The drawn texts in contradictions that cover each other, or that stick out of their box or
-/// drawing.
+/// Finds the drawn texts that overlap each other, or overflow their box or drawing.
 const COLLISIONS: &str = "(() => {
     const seen = (e) => e.getBoundingClientRect();
     const all = [...document.querySelectorAll('.contradiction svg')].filter((svg) => seen(svg).width);
@@ -80,12 +81,12 @@ const COLLISIONS: &str = "(() => {
     return found;
 })()";
 
-/// Nanoseconds from and to which the timeline shows, by the address that it offers.
+/// The visible time range of the timeline in nanoseconds, parsed from its link.
 const SHOWN: &str = "document.getElementById('where').hash.slice(3).split('..').map(parseFloat)";
 
 #[test]
 #[ignore = "needs Chromium"]
-fn every_section_is_drawn_and_hostile_text_does_nothing() {
+fn every_section_is_drawn_and_hostile_text_is_inert() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&hostile_page(), "");
@@ -147,7 +148,7 @@ fn the_messages_of_any_time_can_be_seen_and_their_kinds_hidden() {
     let choices =
         "[...document.querySelectorAll('#message-kinds label')].map((l) => l.innerText.trim())";
     assert_eq!(browser.run(choices), json!(["copyb 5", "message 1"]));
-    // What the pointer meets along the canvas, one lane above and one below the middle.
+    // Sweep the pointer along the canvas, one lane above and one below the middle.
     let told = "(async () => {
         const canvas = document.getElementById('passages'), told = new Set();
         canvas.scrollIntoView();
@@ -204,7 +205,7 @@ fn a_cycle_is_drawn_with_its_transactions_and_named_edges() {
     }
 }
 
-/// A client that moves from node to node, and what it read there; by a clock that ticks so often.
+/// A client that reads from one node after another, timed by a clock of the given resolution.
 fn moving(reads: u64, tick: u64) -> History {
     let header = json!({"format": "tribunal-history", "version": 2, "nodes": ["n1", "n2"]});
     let mut lines = format!("{header}\n");
@@ -234,7 +235,7 @@ fn no_label_covers_another_however_many_calls_there_are() {
         let labels = browser.run(
             "[...document.querySelectorAll('svg.calls.wide .label')].map((label) => label.textContent.trim())",
         );
-        // Each in full, with the node that it went to.
+        // Each label is complete, and names the node that was called.
         assert_eq!(labels.as_array().unwrap().len() as u64, reads);
         assert_eq!(labels[0], "n1: read account → 1000001");
         assert_eq!(labels[1], "n2: read account → 1000003");
@@ -288,13 +289,13 @@ fn long_names_of_nodes_and_keys_cover_nothing() {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn a_lane_has_every_name_that_its_client_had() {
+fn lane_shows_every_process_number_of_its_client() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);
     let mut info = info(ResultClass::Violation, "");
     info.clients = 1;
     let verdict = verdict(ResultClass::Violation, "", vec![anomaly("", vec![3, 9])]);
-    // After each third operation, whose outcome is unknown, the client is another process.
+    // Every third operation is indeterminate, after which the client has a new process number.
     browser.open(&page(&history(4, "k"), &info, &verdict, "k"), "");
     browser.press("0");
     let drawn = browser.run(
@@ -357,7 +358,7 @@ fn the_contradiction_is_in_view_on_load() {
         shown[0].as_f64().unwrap() <= 3e-6 && shown[1].as_f64().unwrap() >= 5e-3,
         "{shown}"
     );
-    // Without one the timeline itself is, and is drawn before anything moves.
+    // Without an anomaly, the timeline is in view, and is drawn before any input.
     let (info, verdict) = (
         info(ResultClass::Pass, ""),
         verdict(ResultClass::Pass, "", vec![]),
@@ -388,14 +389,14 @@ fn the_timeline_fills_the_window_and_keeps_its_axis_and_legend_in_sight() {
                     box('axis').top > 0 && box('axis').bottom < 150, box('legend').bottom <= innerHeight];
             })()",
         );
-        // The page's margins and the frame are left.
+        // Only the page's margins and the frame remain.
         assert_eq!(seen, json!([58, ratio, true, true, true]));
     }
 }
 
 #[test]
 #[ignore = "needs Chromium"]
-fn flags_of_close_contradictions_are_one_over_their_bars() {
+fn flags_of_close_contradictions_merge_above_their_bars() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(30), "");
@@ -428,7 +429,7 @@ fn a_click_on_a_flag_shows_its_contradiction() {
     let flag = browser.run(
         "(async () => {
             document.getElementById('timeline').scrollIntoView();
-            // The next frame tells that it was scrolled, and flags are drawn in one after it.
+            // The scroll event fires in the next frame, and flags are drawn in a later one.
             for (let frame = 0; frame < 3; frame++) await new Promise(requestAnimationFrame);
             const { left, top, width } = document.getElementById('axis').getBoundingClientRect();
             return [left + GUTTER + (width - GUTTER - MARGIN) * 20.5 / 24, top + AXIS_ROW + 4];
@@ -485,7 +486,7 @@ fn logs_open_at_the_first_contradiction() {
     );
     assert_eq!(seen, json!([true, true]));
     let moment = "document.querySelector('.moment').textContent";
-    assert_eq!(browser.run(moment), "contradiction 1 at 0.500 s");
+    assert_eq!(browser.run(moment), "anomaly 1 at 0.500 s");
 }
 
 #[test]
@@ -503,7 +504,7 @@ fn a_phone_shows_each_contradiction_whole() {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn keys_and_addresses_lead_everywhere() {
+fn keyboard_and_url_fragments_navigate_the_page() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);
     let page = plain_page(3_000);
@@ -517,7 +518,7 @@ fn keys_and_addresses_lead_everywhere() {
     assert!(seen(&mut browser) > 5.9e-3);
     browser.press("n");
     let matches = "document.getElementById('matches').textContent";
-    assert_eq!(browser.run(matches), "contradiction 2 of 2");
+    assert_eq!(browser.run(matches), "anomaly 2 of 2");
     browser.press("?");
     assert_eq!(browser.run("document.getElementById('help').open"), true);
     browser.run("document.getElementById('help').close()");
@@ -532,7 +533,7 @@ fn keys_and_addresses_lead_everywhere() {
         })()",
     );
     assert_eq!(browser.run(matches), "1,000 of 3,000");
-    // The second operation, on a number that no floating-point number holds.
+    // The second operation has a number that a float cannot represent.
     browser.open(&page, "#op=5");
     let told = "document.getElementById('details').textContent";
     let told = browser.run(told).to_string();
@@ -561,7 +562,7 @@ fn a_hundred_thousand_operations_pan_smoothly() {
     browser.open(&plain_page(100_000), "#timeline");
     browser.press("0");
     browser.press("+");
-    // What the page's own work takes in each frame, and how far apart frames are.
+    // Measure the page's own work per frame, and the time between frames.
     let measured = browser.run(
         "(async () => {
             document.getElementById('timeline').scrollIntoView();
@@ -591,7 +592,7 @@ fn a_hundred_thousand_operations_pan_smoothly() {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn what_is_printed_has_the_timeline_and_the_charts() {
+fn printed_page_has_the_timeline_and_the_charts() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(200), "");

@@ -1,4 +1,5 @@
-//! The EDN reader: what it takes, what it refuses and where, and that it agrees with another.
+//! The EDN reader: what it accepts, what it rejects and where, and that it agrees with another
+//! parser.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufReader, Read};
@@ -33,7 +34,7 @@ fn one(text: &str) -> EdnValue {
     }
 }
 
-/// Why a text is refused.
+/// The error message for an invalid text.
 fn refusal(text: &str) -> String {
     let mut errors = EdnReader::new(text).filter_map(Result::err);
     match errors.next() {
@@ -92,7 +93,7 @@ fn show(value: &EdnValue) -> String {
     }
 }
 
-/// What both readers know.
+/// Generates atoms that both readers support.
 fn common_leaf() -> BoxedStrategy<EdnValue> {
     let name = "[a-z*!?][a-z0-9*!?.-]{0,4}(/[a-z]{1,3})?";
     let symbol = name.prop_filter("a word of its own", |name: &String| {
@@ -114,7 +115,7 @@ fn common_leaf() -> BoxedStrategy<EdnValue> {
     .boxed()
 }
 
-/// Also what only ours knows.
+/// Generates atoms, including those that only our reader supports.
 fn leaf() -> BoxedStrategy<EdnValue> {
     prop_oneof![
         4 => common_leaf(),
@@ -145,7 +146,7 @@ fn tree(leaf: BoxedStrategy<EdnValue>) -> impl Strategy<Value = EdnValue> {
     })
 }
 
-/// What the other reader read, as ours would say it.
+/// Converts a value of the other reader to ours.
 fn translated(edn: &Edn<'_>) -> EdnValue {
     let all = |edns: &[Edn<'_>]| edns.iter().map(|edn| form(translated(edn))).collect();
     match edn {
@@ -173,7 +174,7 @@ fn translated(edn: &Edn<'_>) -> EdnValue {
     }
 }
 
-/// A file that comes byte by byte, so that the reader never has a whole word before it.
+/// A file that yields one byte at a time, so that no token is ever fully buffered.
 struct Dribble<'a>(&'a [u8]);
 
 impl Read for Dribble<'_> {
@@ -185,7 +186,7 @@ impl Read for Dribble<'_> {
 
 proptest! {
     #[test]
-    fn what_is_printed_is_read_back_the_same(value in tree(leaf())) {
+    fn printed_values_round_trip(value in tree(leaf())) {
         prop_assert_eq!(one(&show(&value)), value);
     }
 
@@ -199,7 +200,7 @@ proptest! {
 
     #[test]
     fn any_text_is_read_or_refused(text in any::<String>()) {
-        // Forms end, and the last one only may be an error.
+        // The reader terminates, and only its last item may be an error.
         let read: Vec<_> = EdnReader::new(&text).collect();
         let errors = read.iter().filter(|form| form.is_err()).count();
         prop_assert!(errors <= 1 && read.len() <= text.len());
@@ -264,7 +265,7 @@ fn numbers_are_read_as_clojure_reads_them() {
 }
 
 #[test]
-fn texts_and_characters_know_every_escape() {
+fn strings_and_characters_support_every_escape() {
     assert_eq!(
         one(r#""\t\r\n\b\f\"\\\u263a\ud83e\udd80\101\0""#),
         text("\t\r\n\u{8}\u{c}\"\\☺🦀A\0")
@@ -299,7 +300,7 @@ fn texts_and_characters_know_every_escape() {
 }
 
 #[test]
-fn discards_comments_and_commas_are_nothing() {
+fn discards_comments_and_commas_are_ignored() {
     let numbers = EdnValue::Vector(forms([EdnValue::Int(1), EdnValue::Int(4)]));
     assert_eq!(one("[1,, #_2 #_ #_ {:a b} 3 ; ]\n 4 #_5]"), numbers);
     assert_eq!(EdnReader::new(" ; nothing\n #_ gone ").count(), 0);
@@ -342,49 +343,43 @@ fn tags_maps_and_sets_are_read_whole() {
 
 #[test]
 fn errors_name_line_and_column() {
-    for (bad, said) in [
+    for (bad, expected) in [
         (
             "[1 2",
             "line 1, column 5: unexpected end of file, expected ]",
         ),
-        (
-            "{:a 1\n :b}",
-            "line 1, column 1: a map with a key that has no value",
-        ),
-        (
-            "{:a 1\n :a 2}",
-            "line 2, column 2: a map with the same key twice",
-        ),
+        ("{:a 1\n :b}", "line 1, column 1: map key without a value"),
+        ("{:a 1\n :a 2}", "line 2, column 2: duplicate key in a map"),
         (
             "{#{1 2} 1\n #{2 1} 2}",
-            "line 2, column 2: a map with the same key twice",
+            "line 2, column 2: duplicate key in a map",
         ),
         (
             "#{1 é\n  1}",
-            "line 2, column 3: a set with the same element twice",
+            "line 2, column 3: duplicate element in a set",
         ),
-        ("(é ]", "line 1, column 4: ] closes nothing"),
-        (
-            "\n \"abc",
-            "line 2, column 2: a text without its closing quote",
-        ),
-        ("[#_]", "line 1, column 4: ] closes nothing"),
-        ("#_", "line 1, column 1: nothing follows #_"),
-        ("#tag", "line 1, column 1: nothing follows a tag"),
+        ("(é ]", "line 1, column 4: unmatched closing ]"),
+        ("\n \"abc", "line 2, column 2: unterminated string"),
+        ("[#_]", "line 1, column 4: unmatched closing ]"),
+        ("#_", "line 1, column 1: expected a form after #_"),
+        ("#tag", "line 1, column 1: expected a form after a tag"),
         (
             "#\"re\"",
-            "line 1, column 1: # must be followed by { or _ or a tag",
+            "line 1, column 1: # must be followed by `{`, `_` or a tag name",
         ),
         (
             "#:a{:b 1}",
-            "line 1, column 1: # must be followed by { or _ or a tag",
+            "line 1, column 1: # must be followed by `{`, `_` or a tag name",
         ),
-        ("^{:a 1} b", "line 1, column 1: metadata (^) is not EDN"),
-        ("a/", "line 1, column 1: a/ is no symbol"),
-        ("::a", "line 1, column 1: ::a is no keyword"),
-        ("'a", "line 1, column 1: 'a is no symbol"),
+        (
+            "^{:a 1} b",
+            "line 1, column 1: metadata (^) is not valid EDN",
+        ),
+        ("a/", "line 1, column 1: a/ is not a valid symbol"),
+        ("::a", "line 1, column 1: ::a is not a valid keyword"),
+        ("'a", "line 1, column 1: 'a is not a valid symbol"),
     ] {
-        assert_eq!(refusal(bad), said, "{bad}");
+        assert_eq!(refusal(bad), expected, "{bad}");
     }
 }
 
@@ -406,7 +401,10 @@ fn nesting_is_bounded() {
             "{open}"
         );
         let too_deep = refusal(&nested(DEPTH_MAX + 1));
-        assert!(too_deep.ends_with("nested deeper than 512"), "{too_deep}");
+        assert!(
+            too_deep.ends_with("nested deeper than 512 levels"),
+            "{too_deep}"
+        );
         refusal(&nested(200_000));
     }
 }

@@ -1,20 +1,22 @@
-//! What is exported is read again as the same, and what cannot be expressed is refused by name.
+//! Exported histories import unchanged, and operations that a format cannot express are rejected by
+//! name.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use serde_json::Value as Json;
-use tribunal_results::event::{EventBody, HistoryEvent, Process};
 use tribunal_results::export::{self, ExportError, ExportedHistory};
-use tribunal_results::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
+use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
+use tribunal_results::history::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
+use tribunal_results::history::journal;
+use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::import::edn::{EdnReader, EdnValue};
-use tribunal_results::journal::JournalHeader;
 use tribunal_results::{
     Answer, Call, History, LockGrant, MicroOp, Operation, OperationKind, Outcome, ReadObservation,
-    Reason, Scalar, TableRow, TableStep, import, journal,
+    Reason, Scalar, TableRow, TableStep, import,
 };
 
-/// Keys and values: what is hard to write, and what begins like something else.
+/// Generates keys and values that are hard to write, or that look like another type.
 fn scalar() -> impl Strategy<Value = Scalar> {
     prop_oneof![
         any::<i64>().prop_map(Scalar::Int),
@@ -27,7 +29,7 @@ fn scalar() -> impl Strategy<Value = Scalar> {
     ]
 }
 
-/// What is asked of one object, and how it may be answered.
+/// Generates operations on one object, with possible answers.
 fn of_object(object: usize, key: Scalar) -> BoxedStrategy<(Operation, Answer)> {
     let (k, value) = (key, scalar());
     let done = |operation| (operation, Answer::Done);
@@ -191,7 +193,7 @@ fn transaction(steps: Vec<(Scalar, Scalar, u8, Vec<Scalar>)>) -> (Operation, Ans
 fn reason() -> impl Strategy<Value = Reason> {
     let code = "[a-z][a-z-]{0,8}".prop_filter("a word", |code| !code.ends_with('-'));
     (code, prop_oneof![Just(String::new()), any::<String>()])
-        // Text that looks like a code is one, and nobody writes that.
+        // A text that looks like a code would be read as one, so do not generate it.
         .prop_filter("no code", |(_, text)| !text.starts_with(':'))
         .prop_map(|(code, text)| Reason::new(code, text))
 }
@@ -199,7 +201,7 @@ fn reason() -> impl Strategy<Value = Reason> {
 type Step = ((Operation, Answer), u8, Reason, u64);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    // One kind of object in a file: reads and adds do not say of what they are.
+    // Use one kind of object per file, since reads and adds do not name their data type.
     (0..8_usize, scalar()).prop_flat_map(|(object, key)| {
         vec(
             (of_object(object, key), 0..4_u8, reason(), 0..9_000_u64),
@@ -208,7 +210,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
-/// Two clients in turn: each asks, and while it waits the other does.
+/// Two clients take turns: each invokes while the other's operation is outstanding.
 fn performed(steps: Vec<Step>) -> History {
     let (mut events, mut time) = (Vec::new(), 0);
     let mut push = |pause, process, body| {
@@ -248,7 +250,7 @@ fn performed(steps: Vec<Step>) -> History {
             _ => Outcome::Ok(answer),
         };
         numbers[slot] += if end == 1 { 2 } else { 0 };
-        // What the last asks stays open.
+        // The last operation stays outstanding.
         waiting = Some((process, operation, outcome));
     }
     History::from_events(events).unwrap()
@@ -296,9 +298,10 @@ fn exported(history: &History, format: &str) -> Result<Vec<u8>, ExportError> {
     Ok(bytes)
 }
 
-/// What the reader must find again: everything but indexes, which count clients' events there.
-fn told(history: &History) -> Vec<(u64, Operation, u64, Option<u64>, Outcome)> {
-    let told = |call: &Call| {
+/// The parts that must survive a round trip: everything but indexes, which count only client events
+/// there.
+fn summarize(history: &History) -> Vec<(u64, Operation, u64, Option<u64>, Outcome)> {
+    let summarize = |call: &Call| {
         let mut outcome = call.outcome.clone();
         if let Outcome::Ok(Answer::Balances(accounts)) = &mut outcome {
             accounts.sort();
@@ -313,10 +316,10 @@ fn told(history: &History) -> Vec<(u64, Operation, u64, Option<u64>, Outcome)> {
             outcome,
         )
     };
-    history.calls().iter().map(told).collect()
+    history.calls().iter().map(summarize).collect()
 }
 
-/// Places of all events among those of clients.
+/// The positions of all events relative to the client events.
 fn order(history: &History) -> Vec<(usize, bool)> {
     let mut order: Vec<(u64, usize, bool)> = Vec::new();
     for (at, call) in history.calls().iter().enumerate() {
@@ -327,7 +330,7 @@ fn order(history: &History) -> Vec<(usize, bool)> {
     order.into_iter().map(|(_, at, ends)| (at, ends)).collect()
 }
 
-fn comes_back(history: &History, format: &str, reader: &str) -> Result<bool, TestCaseError> {
+fn round_trips(history: &History, format: &str, reader: &str) -> Result<bool, TestCaseError> {
     let bytes = match exported(history, format) {
         Ok(bytes) => bytes,
         Err(ExportError::Inexpressible { .. }) => return Ok(false),
@@ -336,26 +339,26 @@ fn comes_back(history: &History, format: &str, reader: &str) -> Result<bool, Tes
     let read = import::read(&bytes[..], None, import::find(reader));
     let read =
         read.map_err(|e| TestCaseError::fail(format!("{e}\n{}", String::from_utf8_lossy(&bytes))))?;
-    prop_assert_eq!(told(&read.history), told(history));
+    prop_assert_eq!(summarize(&read.history), summarize(history));
     prop_assert_eq!(order(&read.history), order(history));
     Ok(true)
 }
 
 #[test]
-fn what_is_exported_is_read_as_the_same() {
+fn exported_history_round_trips() {
     let came_back = std::cell::Cell::new(0);
     let mut runner = TestRunner::default();
     let done = runner.run(&steps(), |steps| {
         let history = performed(steps);
-        let edn = comes_back(&history, "jepsen-edn", "jepsen-edn")?;
-        let json = comes_back(&history, "elle-json", "jepsen-json")?;
+        let edn = round_trips(&history, "jepsen-edn", "jepsen-edn")?;
+        let json = round_trips(&history, "elle-json", "jepsen-json")?;
         came_back.set(came_back.get() + u32::from(edn) + u32::from(json));
         let bytes = exported(&history, "jsonl").unwrap();
         prop_assert_eq!(journal::read(&bytes[..]).unwrap().history, history);
         Ok(())
     });
     done.unwrap();
-    // Refused are histories that only read, of which nobody can say what they are of.
+    // Read-only histories are rejected, since their data type cannot be inferred.
     let all = 2 * runner.config().cases;
     assert!(came_back.get() > all / 2, "{} of {all}", came_back.get());
 }
@@ -386,9 +389,9 @@ fn one(operation: Operation, outcome: Outcome) -> History {
     History::from_events(events).unwrap()
 }
 
-/// Operations that Jepsen has too come back; each of the others is refused by its name.
+/// Operations that Jepsen supports round-trip. All others are rejected by name.
 #[test]
-fn every_operation_comes_back_or_is_refused_by_name() {
+fn every_operation_round_trips_or_is_rejected_by_name() {
     let refused = [
         OperationKind::Request,
         OperationKind::Acquire,
@@ -400,9 +403,9 @@ fn every_operation_comes_back_or_is_refused_by_name() {
         OperationKind::Custom,
     ];
     for kind in OperationKind::ALL {
-        let history = told_apart(kind);
+        let history = with_type_hint(kind);
         for (format, reader) in [("jepsen-edn", "jepsen-edn"), ("elle-json", "jepsen-json")] {
-            let came_back = comes_back(&history, format, reader).unwrap();
+            let came_back = round_trips(&history, format, reader).unwrap();
             assert_eq!(came_back, !refused.contains(&kind), "{kind} as {format}");
         }
         if refused.contains(&kind) {
@@ -416,8 +419,8 @@ fn every_operation_comes_back_or_is_refused_by_name() {
     }
 }
 
-/// The operation, after one that tells what its object is.
-fn told_apart(kind: OperationKind) -> History {
+/// Prepends an operation that reveals the object's data type.
+fn with_type_hint(kind: OperationKind) -> History {
     let before = match kind {
         OperationKind::Elements => vec![OperationKind::Append],
         OperationKind::Count => vec![OperationKind::Increment],
@@ -527,11 +530,11 @@ fn a_read_that_may_be_of_several_kinds_of_objects_is_refused() {
     let elements = Operation::Elements { key: "k".into() };
     let history = one(elements, Outcome::Ok(Answer::Values(vec![7.into()])));
     let error = exported(&history, "jepsen-edn").unwrap_err().to_string();
-    assert!(error.contains("would be read as members k"), "{error}");
+    assert!(error.contains("would be imported as members k"), "{error}");
 }
 
 #[test]
-fn what_would_be_read_otherwise_is_refused_and_nothing_is_written() {
+fn lossy_export_is_rejected_and_writes_nothing() {
     let fine = Outcome::Ok(Answer::Value(None));
     let read = Operation::Read {
         key: "\"quoted".into(),
@@ -598,9 +601,9 @@ fn edn_looks_as_jepsen_writes_it() {
     );
 }
 
-/// What Knossos' `cas-register` says of operations one after the other, as its README and its
-/// command line have it: of an event `:type`, `:f` and `:value` count, a read of `nil` fits always,
-/// and a tag that the reader does not know ends it.
+/// Judges sequential operations as Knossos's `cas-register` does, according to its README and
+/// command line: only `:type`, `:f` and `:value` count, a read of `nil` always fits, and an unknown
+/// tag is an error.
 fn knossos(edn: &[u8]) -> Result<bool, String> {
     let text = std::str::from_utf8(edn).unwrap();
     let mut held = EdnValue::Nil;
@@ -635,7 +638,7 @@ fn knossos(edn: &[u8]) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Two registers, each used rightly, one after the other.
+/// Two registers that are used correctly, one after the other.
 fn two_registers() -> History {
     let write = |key: &str, value: i64| {
         let (key, value) = (key.into(), value.into());
@@ -679,14 +682,14 @@ fn knossos_judges_each_register_rightly_and_refuses_several_at_once() {
         let edn = exported(&of_key, "jepsen-edn").unwrap();
         assert_eq!(knossos(&edn), Ok(true), "{}", String::from_utf8_lossy(&edn));
         let again = import::read(&edn[..], None, None).unwrap();
-        assert_eq!(told(&again.history), told(&of_key));
+        assert_eq!(summarize(&again.history), summarize(&of_key));
     }
     let edn = exported(&both, "jepsen-edn").unwrap();
     assert!(knossos(&edn).is_err(), "{}", String::from_utf8_lossy(&edn));
 }
 
 #[test]
-fn a_trace_tells_of_faults_states_and_leaders() {
+fn trace_has_faults_states_and_leaders() {
     let events = [
         EventBody::Invoke(Operation::Read { key: "k".into() }),
         nemesis(0),

@@ -1,11 +1,11 @@
-//! One small run with everything in it, as each format tells it: which of two faults did what, which
-//! state a node was in until when, how each operation ended, and nothing that moves a terminal.
+//! Exports one small run with every kind of event to each format, and checks faults, node states,
+//! outcomes and the escaping of control characters.
 
 use serde_json::{Value as Json, json};
-use tribunal_results::event::{EventBody, HistoryEvent, Process};
 use tribunal_results::export::{self, ExportedHistory};
-use tribunal_results::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
-use tribunal_results::journal::JournalHeader;
+use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
+use tribunal_results::history::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
+use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::{Answer, History, Operation, Outcome, Reason};
 
 const HOSTILE: &str = "no \"answer\" \\ \u{1b}[31m\u{9b}2J";
@@ -43,8 +43,8 @@ fn leads(leads: bool) -> EventBody {
     })
 }
 
-/// An event every 1,000 ns: two faults that overlap and one that is skipped; a write that nobody
-/// knows of, by process 0, and a read of nothing by process 1.
+/// A run with an event every 1,000 ns: two overlapping faults and a skipped one, an indeterminate
+/// write by process 0, and a read of nothing by process 1.
 fn run() -> History {
     let write = || Operation::Write {
         key: "k".into(),
@@ -103,7 +103,7 @@ fn trace() -> Vec<Json> {
     trace["traceEvents"].as_array().unwrap().clone()
 }
 
-/// The slices of a name: from when to when, in microseconds.
+/// The start and end of each slice with this name, in microseconds.
 fn slices(trace: &[Json], name: &str) -> Vec<(f64, f64)> {
     let such = trace.iter().filter(|e| e["ph"] == "X" && e["name"] == name);
     let times = such.map(|e| (e["ts"].as_f64().unwrap(), e["dur"].as_f64().unwrap()));
@@ -135,7 +135,7 @@ fn a_state_lasts_until_the_next_and_a_leader_until_another_leads() {
 }
 
 #[test]
-fn faults_that_overlap_are_told_apart_each_with_its_effect() {
+fn overlapping_faults_keep_their_own_effects() {
     let trace = trace();
     let of = |phase: &str, id: u64| {
         let mut such = trace.iter().filter(|e| e["ph"] == phase && e["id"] == id);
@@ -165,7 +165,7 @@ fn jepsens_files_have_every_event_of_the_run_in_order() {
     assert!(lines[4].contains(nemesis), "{}", lines[4]);
     assert!(lines[8].contains("\"n1 paused\""), "{}", lines[8]);
     assert!(lines[9].contains("\"n1 follows\""), "{}", lines[9]);
-    // A read of nothing is nil, and no number.
+    // A read of nothing is nil, not a number.
     assert!(
         lines[10].contains(":type :ok, :process 1, :f :read, :key \"k\", :value nil"),
         "{}",
@@ -188,10 +188,10 @@ fn jepsens_files_have_every_event_of_the_run_in_order() {
 }
 
 #[test]
-fn nothing_that_moves_a_terminal_is_written() {
+fn control_characters_are_escaped() {
     for format in ["jepsen-edn", "elle-json", "jsonl", "trace"] {
         let text = exported(format);
-        // JSON's writer escapes those of ASCII.
+        // The JSON writer escapes only ASCII control characters.
         let raw = |c: char| {
             c != '\n' && (c.is_ascii_control() || c.is_control() && format == "jepsen-edn")
         };

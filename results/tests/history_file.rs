@@ -1,14 +1,14 @@
-//! Whatever is recorded is read back the same, and whatever else is in a file is refused.
+//! History files round-trip, and malformed files are rejected.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use serde_json::{Value as Json, json};
-use tribunal_results::event::{EventBody, HistoryEvent, Process};
-use tribunal_results::fault::{
+use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
+use tribunal_results::history::fault::{
     FaultEvent, FaultPhase, LeaderEvent, MachineStall, NodeEvent, NodeState,
 };
-use tribunal_results::journal::{Journal, JournalHeader, JournalWriter, ReadError, read};
+use tribunal_results::history::journal::{Journal, JournalHeader, JournalWriter, ReadError, read};
 use tribunal_results::{
     Answer, History, LockGrant, MicroOp, NodeId, Operation, OperationKind, Outcome,
     ReadObservation, Reason, Scalar, TableRow, TableStep,
@@ -53,7 +53,7 @@ fn any_json() -> impl Strategy<Value = Json> {
     })
 }
 
-/// A step of a transaction, as it is asked for.
+/// Generates a transaction step as it is invoked.
 fn step() -> impl Strategy<Value = MicroOp> {
     (scalar(), scalar(), 0..3_u8).prop_map(|(key, value, kind)| match kind {
         0 => MicroOp::Append { key, value },
@@ -73,7 +73,7 @@ fn seen() -> impl Strategy<Value = ReadObservation> {
     ]
 }
 
-/// The step as it is answered, if a read sees this.
+/// The completed form of a step, given the result of a read.
 fn answered(step: &MicroOp, seen: &ReadObservation) -> MicroOp {
     match step {
         MicroOp::Read { key, .. } => MicroOp::Read {
@@ -175,7 +175,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         })
 }
 
-/// A step on a table for each on an object.
+/// Maps a step on an object to a step on a table.
 fn table_step(micro: MicroOp) -> TableStep {
     match micro {
         MicroOp::Read { key: class, .. } => TableStep::Select { class, rows: None },
@@ -184,7 +184,7 @@ fn table_step(micro: MicroOp) -> TableStep {
     }
 }
 
-/// What may be answered, of which each operation takes what suits it.
+/// Random material for answers. Each operation picks the parts that it needs.
 #[derive(Clone, Debug)]
 struct Answers {
     value: Option<Scalar>,
@@ -279,7 +279,7 @@ impl Answers {
     }
 }
 
-/// One step of a run; what it comes to depends on what is outstanding.
+/// One step of a run. Its effect depends on which operations are outstanding.
 #[derive(Clone, Debug)]
 enum Step {
     Client(u64, Box<Operation>, Answers, u8, Reason, Option<NodeId>),
@@ -362,7 +362,7 @@ fn node_step() -> impl Strategy<Value = Step> {
         })
 }
 
-fn standstill() -> impl Strategy<Value = Step> {
+fn machine_stall() -> impl Strategy<Value = Step> {
     (text(), any::<u64>()).prop_map(|(what, lasted)| Step::Machine(MachineStall { what, lasted }))
 }
 
@@ -376,14 +376,14 @@ fn leader_step() -> impl Strategy<Value = Step> {
     })
 }
 
-/// Well-formed events: all operations, all outcomes, faults, nodes, leaders and standstills.
+/// Generates well-formed events: all operations and outcomes, faults, nodes, leaders and stalls.
 fn events() -> impl Strategy<Value = Vec<HistoryEvent>> {
     let step = prop_oneof![
         6 => client_step(),
         1 => fault_step(),
         1 => node_step(),
         1 => leader_step(),
-        1 => standstill(),
+        1 => machine_stall(),
     ];
     let pause = prop_oneof![Just(0), 0..5_000_000_u64, any::<u64>()];
     vec((step, pause), 0..25).prop_map(performed)
@@ -453,7 +453,7 @@ fn history(events: &[HistoryEvent]) -> History {
 proptest! {
 
     #[test]
-    fn what_is_written_is_read_back_the_same(events in events()) {
+    fn written_history_round_trips(events in events()) {
         let Journal { header, history: found, truncated } = read(&written(&events)[..]).unwrap();
         prop_assert_eq!(header.nodes, ["n1"]);
         prop_assert!(!truncated);
@@ -470,7 +470,7 @@ proptest! {
         for cut in cuts {
             let cut = cut.index(bytes.len() + 1);
             let part = &bytes[..cut];
-            // A line that lacks nothing but its end counts.
+            // A line that lacks only its newline still counts.
             let whole = bytes.get(cut) == Some(&b'\n');
             let lines = part.iter().filter(|b| **b == b'\n').count() + usize::from(whole);
             if cut < header {
@@ -563,7 +563,7 @@ fn a_history_that_breaks_a_rule_of_processes_is_refused() {
     assert_refused(
         &[invoke(0, 1), invoke(1, 1)],
         3,
-        "p1 invokes while its last operation is outstanding",
+        "p1 invokes an operation while its previous one is still outstanding",
     );
     assert_refused(&[done(0, 1)], 2, "a completion without an invocation");
     assert_refused(
@@ -578,7 +578,7 @@ fn a_history_that_breaks_a_rule_of_processes_is_refused() {
     assert_refused(
         &[invoke(0, 1), unknown.clone(), invoke(2, 1)],
         4,
-        "end is unknown",
+        "after an indeterminate operation",
     );
     let late = with(unknown.clone(), json!({"index": 2, "time": 2}));
     assert_refused(
@@ -590,9 +590,17 @@ fn a_history_that_breaks_a_rule_of_processes_is_refused() {
 
 #[test]
 fn a_history_whose_order_is_broken_is_refused() {
-    assert_refused(&[invoke(1, 1)], 2, "index 1 where 0 was due");
-    assert_refused(&[invoke(0, 1), invoke(2, 2)], 3, "index 2 where 1 was due");
-    assert_refused(&[invoke(0, 1), invoke(0, 2)], 3, "index 0 where 1 was due");
+    assert_refused(&[invoke(1, 1)], 2, "expected index 0, found 1");
+    assert_refused(
+        &[invoke(0, 1), invoke(2, 2)],
+        3,
+        "expected index 1, found 2",
+    );
+    assert_refused(
+        &[invoke(0, 1), invoke(0, 2)],
+        3,
+        "expected index 1, found 0",
+    );
     let early = with(invoke(1, 2), json!({"time": 4}));
     let first = with(invoke(0, 1), json!({"time": 5}));
     assert_refused(&[first, early], 3, "time runs backwards, from 5 ns to 4 ns");
@@ -604,12 +612,12 @@ fn a_completion_of_something_else_is_refused() {
     assert_refused(
         &other(json!({"f": "read"})),
         3,
-        "a write was invoked, but a read completes",
+        "a write was invoked, but the completion is for a read",
     );
-    assert_refused(&other(json!({"key": "l"})), 3, "another key");
-    assert_refused(&other(json!({"value": 6})), 3, "another value");
+    assert_refused(&other(json!({"key": "l"})), 3, "a different key");
+    assert_refused(&other(json!({"value": 6})), 3, "a different value");
     let failed = json!({"type": "fail", "value": 6, "error": {"code": "refused"}});
-    assert_refused(&other(failed), 3, "another value");
+    assert_refused(&other(failed), 3, "a different value");
 }
 
 #[test]
@@ -640,9 +648,13 @@ fn a_line_that_is_no_event_is_refused() {
     assert_refused(
         &changed(json!({"error": {"code": "x"}})),
         2,
-        "only a fail or an info",
+        "only in events of type fail or info",
     );
-    assert_refused(&changed(json!({"f": "read"})), 2, "of a read has no value");
+    assert_refused(
+        &changed(json!({"f": "read"})),
+        2,
+        "of a read must not have a value",
+    );
     assert_refused(&[json!([1, 2])], 2, "invalid");
 }
 
@@ -652,18 +664,18 @@ fn a_transaction_of_the_wrong_form_is_refused() {
     let refused = |value: Json, because: &str| assert_refused(&[txn(value)], 2, because);
     refused(json!([["x", "k", 1]]), "unknown step \"x\"");
     refused(json!([["append", "k", null]]), "needs a value");
-    refused(json!([["r", "k", 1]]), "has seen nothing yet");
+    refused(json!([["r", "k", 1]]), "must be null in an invocation");
     refused(json!([["r", "k"]]), "invalid length");
-    refused(json!([["r", "k", 1.5]]), "has seen nothing yet");
+    refused(json!([["r", "k", 1.5]]), "must be null in an invocation");
     let asked = txn(json!([["r", 7, null], ["w", "k", 1]]));
     for (answer, because) in [
         (
             json!([["r", 7, 7], ["w", "k", 2]]),
-            "other steps than the transaction",
+            "differ from those of the invoked transaction",
         ),
         (
             json!([["r", 7, 7]]),
-            "other steps than the transaction: 1, not 2",
+            "differ from those of the invoked transaction: 1, not 2",
         ),
         (
             json!([["r", "7", 7], ["w", "k", 1]]),
@@ -686,13 +698,13 @@ fn an_event_of_the_nemesis_of_the_wrong_form_is_refused() {
         [with(event, fields)]
     };
     let state = json!({"f": "node", "value": {"state": "ready"}});
-    assert_refused(&nemesis(state), 2, "a node event needs a node");
+    assert_refused(&nemesis(state), 2, "a node event needs the field `node`");
     let state = json!({"f": "node", "node": "n1", "value": {"state": "asleep"}});
     assert_refused(&nemesis(state), 2, "unknown variant `asleep`");
     let fault = json!({"f": "kill", "value": {"phase": "injected"}});
     assert_refused(&nemesis(fault), 2, "missing field `id`");
     let fault = json!({"f": "kill", "value": {"id": 1, "phase": "inject"}});
-    assert_refused(&nemesis(fault), 2, "of type invoke");
+    assert_refused(&nemesis(fault), 2, "`type` must be invoke");
 }
 
 #[test]
@@ -707,11 +719,11 @@ fn a_file_that_is_no_history_is_refused_at_its_first_line() {
         ),
         (
             "{\"format\":\"tribunal-history\",\"version\":3}\n",
-            "reads up to 2",
+            "reads versions 1 to 2",
         ),
         (
             "{\"format\":\"tribunal-history\",\"version\":0}\n",
-            "reads up to 2",
+            "reads versions 1 to 2",
         ),
         ("\u{feff}{}\n", "must be the header"),
     ] {
@@ -733,7 +745,7 @@ fn errors_name_the_column_within_the_line() {
 }
 
 #[test]
-fn a_fault_healed_twice_is_over_at_its_first_cure() {
+fn fault_healed_twice_ends_at_its_first_healing() {
     let fault = |index, phase, bit| HistoryEvent {
         index,
         time: index * 10,

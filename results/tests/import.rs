@@ -1,4 +1,4 @@
-//! Outside histories mean what their authors meant.
+//! Imported histories keep the meaning that their authors intended.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -34,9 +34,9 @@ pub(crate) fn shown(imported: &ImportedHistory) -> Vec<String> {
 /// The name of an operation, its value as invoked, and as answered.
 type Asked = (&'static str, &'static str, &'static str);
 
-/// Every data type that Jepsen's workloads have, each told by what is asked and read.
+/// Every data type of Jepsen's workloads is inferred from its operations and answers.
 #[test]
-fn objects_are_told_by_what_is_asked_and_read() {
+fn object_kinds_are_inferred_from_operations_and_answers() {
     let one = |f: &str, asked: &str, said: &str| {
         format!(
             "{{:process 0 :type :invoke :f :{f} :value {asked}}}
@@ -223,7 +223,7 @@ fn objects_are_told_by_what_is_asked_and_read() {
 }
 
 #[test]
-fn what_fits_no_object_is_refused_with_its_place() {
+fn event_that_fits_no_object_kind_is_rejected_with_its_location() {
     for (first, second, said) in [
         (
             ":f :cas :value [1 2]",
@@ -243,15 +243,15 @@ fn what_fits_no_object_is_refused_with_its_place() {
         (
             ":f :transfer :value {:from 1 :to 2}",
             "",
-            "line 1, column 1: a transfer without :amount",
+            "line 1, column 1: the transfer has no :amount",
         ),
         (
             ":f :txn :value [[:x 1 2]]",
             "",
-            "line 1, column 1: a step of a txn that is neither",
+            "line 1, column 1: unknown txn step",
         ),
         (":f :txn :value 7", "", "the value of a txn must be a list"),
-        (":f :inc :value \"1\"", "", "an inc by"),
+        (":f :inc :value \"1\"", "", "invalid amount of inc"),
     ] {
         let nil = second.find(":value").map_or("", |at| &second[..at]);
         let text = format!(
@@ -265,7 +265,7 @@ fn what_fits_no_object_is_refused_with_its_place() {
 }
 
 #[test]
-fn the_user_says_what_a_file_leaves_open() {
+fn user_can_force_the_object_kind() {
     let text = "{:process 0 :type :invoke :f :add :value 1}\n{:process 0 :type :ok :f :add}";
     let given = |name: &str| {
         let object = import::ImportedObjectKind::find(name);
@@ -304,7 +304,7 @@ fn dbcop() -> Vec<u8> {
     dbcop_after(&[])
 }
 
-/// The same after a session that writes 0 to these variables.
+/// Like [`dbcop`], preceded by a session that writes 0 to these variables.
 fn dbcop_after(zeros: &[u64]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let number = |bytes: &mut Vec<u8>, n: u64| bytes.extend(n.to_le_bytes());
@@ -350,7 +350,7 @@ fn dbcop_after(zeros: &[u64]) -> Vec<u8> {
     bytes
 }
 
-/// PolySI writes what variables hold at first as a session of its own.
+/// PolySI writes the initial values of variables as a separate session.
 #[test]
 fn a_first_session_of_zeros_in_dbcops_format_changes_nothing() {
     let read = |bytes: &[u8]| import::read(bytes, None, None).unwrap();
@@ -392,7 +392,7 @@ fn histories_of_dbcop_are_read_and_have_no_times() {
         ]
     );
     assert!(
-        imported.notes[1].ends_with("did not succeed: 1"),
+        imported.notes[1].ends_with("failed transaction steps that were skipped: 1"),
         "{:?}",
         imported.notes
     );
@@ -408,7 +408,7 @@ fn histories_of_dbcop_are_read_and_have_no_times() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.ends_with("more follows after the last session"),
+        error.ends_with("unexpected data after the last session"),
         "{error}"
     );
 }
@@ -497,7 +497,7 @@ fn json_lines() -> String {
 }
 
 #[test]
-fn every_format_says_the_same() {
+fn every_format_gives_the_same_history() {
     let json = json_lines();
     let one_list = format!("[{}]", json.trim().replace('\n', ","));
     for (format, text) in [
@@ -517,7 +517,7 @@ fn every_format_says_the_same() {
         assert_eq!(told.history, imported.history, "{format} is not told");
         let shown = shown(&imported);
         if format == "jepsen-json" && !text.contains("\":timed-out\"") {
-            // An error that is a text without a colon is no word that is known to be stable.
+            // An error text without a colon is not a keyword, so it is not used as a stable code.
             assert_eq!(shown[..4], SAME[..4], "{text}");
             assert_eq!(shown[4], "p2 write register = 5 -> info unknown");
         } else {
@@ -579,7 +579,7 @@ fn a_process_that_goes_on_after_an_unknown_outcome_gets_a_new_number() {
         ]
     );
     assert!(
-        imported.notes[0].ends_with("unknown outcome: 2"),
+        imported.notes[0].ends_with("indeterminate operation: 2"),
         "{:?}",
         imported.notes
     );
@@ -622,11 +622,14 @@ fn times_are_taken_or_are_the_position() {
     let backwards = write([":time -5", ":time 9", ":time 7", ":time 12"]);
     assert_eq!(times(&backwards), [0, 9, 9, 12]);
     let notes = read("jepsen-edn", &backwards).notes;
-    assert_eq!(notes, ["set to the time before, as running backwards: 1"]);
+    assert_eq!(
+        notes,
+        ["times that ran backwards and were set to the previous time: 1"]
+    );
 }
 
 #[test]
-fn what_is_left_out_is_said() {
+fn skipped_input_is_reported() {
     let imported = read(
         "jepsen-edn",
         "{:process 0 :type :invoke :f :watch :value [[:r 1 nil]]}
@@ -637,9 +640,9 @@ fn what_is_left_out_is_said() {
     );
     assert_eq!(shown(&imported), ["p1 write register = 1 -> ok"]);
     let note = imported.notes.join("\n");
-    assert!(note.contains("are not known: 2 ("), "{note}");
+    assert!(note.contains("unknown operations: 2 ("), "{note}");
     assert!(note.contains("1 × delete, 1 × watch"), "{note}");
-    assert!(note.contains("the verdict does not hold"), "{note}");
+    assert!(note.contains("the verdict is unreliable"), "{note}");
 }
 
 #[test]
@@ -671,7 +674,7 @@ fn different_values_stay_different() {
 }
 
 #[test]
-fn what_is_no_history_is_refused_with_its_place() {
+fn invalid_history_is_rejected_with_its_location() {
     let edn = |what: &str| {
         let begin = "[{:process 0 :type :invoke :f :write :value 1}\n ";
         refusal("jepsen-edn", &format!("{begin}{what}]"))
@@ -682,35 +685,41 @@ fn what_is_no_history_is_refused_with_its_place() {
             "{:process 0 :type :okay}",
             ":type must be :invoke, :ok, :fail or :info",
         ),
-        ("{:process 1/2 :type :ok}", "a process must be an integer"),
+        (
+            "{:process 1/2 :type :ok}",
+            "a process must be a 64-bit integer",
+        ),
         (
             "{:process 0 :type :ok :f :write :value 2}",
-            "write register = 2 completes",
+            "completed as write register = 2",
         ),
         (
             "{:process 0 :type :ok :f :read :value 2}",
-            "but a read completes",
+            "but completed a read",
         ),
         (
             "{:process 1 :type :ok :f :read :value 2}",
-            "p1 completes what it did not invoke",
+            "p1 has a completion without an invocation",
         ),
         (
             "{:process 0 :type :invoke :f :read}",
-            "p0 invokes while its last operation",
+            "p0 invokes an operation while its previous one",
         ),
-        ("{:process 1 :type :invoke :f :enqueue}", "enqueue of nil"),
+        (
+            "{:process 1 :type :invoke :f :enqueue}",
+            "value of enqueue: nil",
+        ),
         (
             "{:process 1 :type :invoke :f :cas :value 1}",
             "must be [from to]",
         ),
         (
             "{:process 1 :type :invoke :f :read :value [1 2 3]}",
-            "not [key value]",
+            "expected [key value]",
         ),
         (
             "{:process 1 :type :invoke :f :read :time 1.5}",
-            ":time must be an integer",
+            ":time must be a 64-bit integer",
         ),
     ] {
         let refused = edn(what);
@@ -725,13 +734,13 @@ fn what_is_no_history_is_refused_with_its_place() {
             "jepsen-edn",
             "{:process 0 :type :info :index 3}\n{:process 0 :type :info :index 3}"
         ),
-        "line 2, column 1: index 3 comes after index 3"
+        "line 2, column 1: index 3 comes after index 3, but event indexes must increase"
     );
     let keyed =
         "0 :invoke :write [1 2]\n0 :ok :write [1 2]\n0 :invoke :read [1 nil]\n0 :ok :read [4 2]";
     assert_eq!(
         refusal("porcupine", keyed),
-        "line 4: a read of 1 completes as one of 4"
+        "line 4: a read operation was invoked on key 1, but completed on key 4"
     );
 }
 
@@ -740,10 +749,10 @@ fn damaged_lines_and_objects_are_refused_with_their_place() {
     for (line, said) in [
         ("1\t:okay\t:read\tnil", "the second word must be"),
         ("1 :ok :cas [1 2", "unexpected end of file, expected ]"),
-        ("x :ok :read 1", "\"x\" is no process"),
+        ("x :ok :read 1", "\"x\" is not a valid process"),
         (
             "1 :ok :read 1 2 3",
-            "more than process, type, f, value and error",
+            "unexpected text after the fields process, type, f, value and error",
         ),
         ("1", "the second word must be"),
     ] {
@@ -761,11 +770,11 @@ fn damaged_lines_and_objects_are_refused_with_their_place() {
         ),
         (
             format!("[{object},\n {object}]"),
-            "line 2, column 2: p0 invokes while",
+            "line 2, column 2: p0 invokes an operation while",
         ),
         (
             format!("{object}\n {object}"),
-            "line 2, column 2: p0 invokes while",
+            "line 2, column 2: p0 invokes an operation while",
         ),
         (
             format!("{object}\n {{\"process\":}}"),
@@ -812,7 +821,7 @@ proptest! {
             }
         }
         if let Ok(imported) = import::read(&bytes[..], None, import::find(format)) {
-            // What is taken holds no more than what was there.
+            // An accepted history has no more calls than the input had.
             prop_assert!(imported.history.calls().len() <= 5);
         }
     }

@@ -1,5 +1,5 @@
-//! JUnit files are valid by the schema that Jenkins holds them against (`junit-10.xsd`, and its
-//! forerunners): which elements, in which order, with which attributes.
+//! JUnit files conform to the schema that Jenkins validates them against (`junit-10.xsd` and its
+//! predecessors): the allowed elements, their order and their attributes.
 
 use crate::pages::{HOSTILE, anomaly, info, verdict};
 use tribunal_results::ResultClass;
@@ -140,8 +140,8 @@ fn unescaped(text: &str) -> Result<String, String> {
     Ok(out)
 }
 
-/// An element of the schema: its children in their order with the most of each, its attributes
-/// with whether each must be there, and whether it holds text.
+/// An element of the schema: its children in order with their maximum counts, its attributes and
+/// whether each is required, and whether it may contain text.
 struct Rule(
     &'static str,
     &'static [(&'static str, usize)],
@@ -213,7 +213,7 @@ const RULES: [Rule; 9] = [
     Rule("system-err", &[], &[], true),
 ];
 
-/// The first thing that the schema forbids.
+/// The first violation of the schema, if any.
 fn invalid(element: &Element) -> Option<String> {
     let name = &element.name;
     let Some(Rule(_, children, attributes, texts)) = RULES.iter().find(|rule| rule.0 == name)
@@ -292,7 +292,7 @@ fn junit_of_all_classes_and_hostile_texts_is_valid() {
 }
 
 #[test]
-fn runs_are_gathered_by_workload_and_profile_and_told_by_seed_bundle_and_evidence() {
+fn runs_are_grouped_by_workload_and_profile_and_list_seed_bundle_and_evidence() {
     let (mut a, mut b) = (
         info(ResultClass::Pass, ""),
         info(ResultClass::Violation, ""),
@@ -332,7 +332,7 @@ fn runs_are_gathered_by_workload_and_profile_and_told_by_seed_bundle_and_evidenc
 }
 
 #[test]
-fn what_the_schema_forbids_is_found() {
+fn validator_detects_schema_violations() {
     let valid = "<testsuites><testsuite name=\"s\" tests=\"1\"><testcase name=\"c\"/></testsuite></testsuites>";
     assert!(is_valid(valid).is_ok());
     for (broken, why) in [

@@ -1,5 +1,5 @@
-//! All of this crate's integration tests, as one program: a program for each file would take minutes
-//! more to build.
+//! All integration tests of this crate, in one binary. A binary per file would take minutes longer
+//! to build.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,6 +1,6 @@
-//! The message journal: what is written is read, and nothing else is.
+//! Message journals round-trip, and malformed ones are rejected.
 
-use tribunal_results::message::{
+use tribunal_results::history::message::{
     ClockReadings, HybridTimestamp, MessageAction, MessageAlteration, MessageEvent, MessageJournal,
     MessageJournalWriter, MessageLoss, read,
 };
@@ -74,12 +74,12 @@ fn written(messages: &MessageJournal) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn written_journal_round_trips() {
     assert_eq!(read(&*written(&sample())).unwrap(), sample());
 }
 
 #[test]
-fn any_cut_of_a_file_is_its_beginning_or_refused() {
+fn truncated_file_gives_a_prefix_or_an_error() {
     let bytes = written(&sample());
     let header = bytes.iter().position(|byte| *byte == b'\n').unwrap();
     for end in 0..bytes.len() {
@@ -98,38 +98,44 @@ fn any_cut_of_a_file_is_its_beginning_or_refused() {
 }
 
 #[test]
-fn what_breaks_a_rule_is_refused_with_its_line() {
+fn invalid_line_is_rejected_with_its_number() {
     let header = r#"{"format":"tribunal-messages","version":1,"nodes":["n1","n2"]}"#;
     let lines = [
         (
             r#"{"time":1,"type":"local","node":"n3","step":0}"#,
-            "names no node n3",
+            "node n3 is not listed",
         ),
-        (r#"{"time":1,"type":"local","step":0}"#, "needs a node"),
-        (r#"{"time":1,"type":"local","node":"n1"}"#, "needs its step"),
+        (
+            r#"{"time":1,"type":"local","step":0}"#,
+            "missing field `node`",
+        ),
+        (
+            r#"{"time":1,"type":"local","node":"n1"}"#,
+            "missing field `step`",
+        ),
         (
             r#"{"time":1,"type":"local","node":"n1","step":0,"message":1}"#,
-            "has no message",
+            "`message` is not allowed",
         ),
         (
             r#"{"time":1,"type":"send","node":"n1","step":0}"#,
-            "number is missing",
+            "missing field `message`",
         ),
         (
             r#"{"time":1,"type":"receive","node":"n1","step":0,"message":1,"to":"n2"}"#,
-            "only a send",
+            "only in send events",
         ),
         (
             r#"{"time":1,"type":"local","node":"n1","step":0,"why":"x"}"#,
-            "only a drop",
+            "only in drop and alter events",
         ),
         (
             r#"{"time":1,"type":"local","node":"n1","step":0,"vector":[1]}"#,
-            "1 entries for 2",
+            "1 entries, but there are 2",
         ),
         (
             r#"{"time":1,"type":"drop","node":"n1","message":1}"#,
-            "a drop or alter has",
+            "drop and alter events must not have",
         ),
         (
             r#"{"time":1,"type":"local","node":"n1","step":0,"more":1}"#,
@@ -147,7 +153,7 @@ fn what_breaks_a_rule_is_refused_with_its_line() {
         assert!(said.starts_with("line 3: ") && said.contains(why), "{said}");
     }
     let headers = [
-        ("", "begins with its header"),
+        ("", "must start with a header"),
         (
             r#"{"format":"other","version":1,"nodes":[]}"#,
             "tribunal-messages",
@@ -158,7 +164,7 @@ fn what_breaks_a_rule_is_refused_with_its_line() {
         ),
         (
             r#"{"format":"tribunal-messages","version":1,"nodes":["a","a"]}"#,
-            "named twice",
+            "lists node a twice",
         ),
     ];
     for (line, why) in headers {
@@ -168,7 +174,7 @@ fn what_breaks_a_rule_is_refused_with_its_line() {
 }
 
 #[test]
-fn what_messages_are_about_is_told_beside_their_kinds() {
+fn subjects_of_messages_are_stored_with_their_kinds() {
     let said = ["store k3 = 5", "ping", "store k3 = 5 or more"];
     let mut writer = MessageJournalWriter::new(vec!["n1".into()]).unwrap();
     for (message, what) in (0..).zip(said) {

@@ -1,19 +1,19 @@
-//! Histories in the shapes in which people have them.
+//! Imports histories in the forms in which users actually have them.
 
 use std::io::Write as _;
 
+use tribunal_results::history::EventPosition;
 use tribunal_results::import::{self, ImportedHistory};
-use tribunal_results::position::EventPosition;
 use tribunal_results::{InitialContent, InitialState, Outcome, Reason};
 
 use crate::import::{read, shown};
 
-fn told(bytes: &[u8], name: &str) -> ImportedHistory {
+fn describe_import(bytes: &[u8], name: &str) -> ImportedHistory {
     import::read(bytes, Some(name), None).unwrap_or_else(|e| panic!("{name}: {e}"))
 }
 
 #[test]
-fn a_field_that_names_the_object_does() {
+fn key_field_selects_the_object() {
     for name in ["key", "k", "object", "register"] {
         let edn = format!(
             "{{:process 0 :type :invoke :f :write :{name} \"a\" :value 1}}
@@ -37,13 +37,13 @@ fn a_field_that_names_the_object_does() {
 }
 
 #[test]
-fn a_field_that_is_not_looked_at_is_said_once() {
+fn ignored_field_is_reported_once() {
     let text = r#"{"process":0,"type":"invoke","f":"write","value":1,"node":"n1"}
         {"process":0,"type":"ok","f":"write","value":1,"node":"n1","took":null}"#;
     let notes = read("jepsen-json", text).notes;
     assert_eq!(
         notes,
-        ["left out: field node (2 events, first at line 1, column 1)"]
+        ["ignored field node (2 events, first at line 1, column 1)"]
     );
 }
 
@@ -67,12 +67,12 @@ fn clients_have_names_numbers_or_neither() {
         );
     }
     let notes = of(":process \"client-1\"").notes;
-    assert_eq!(notes, ["clients have numbers here: p0 is client-1"]);
+    assert_eq!(notes, ["named clients were given numbers: p0 is client-1"]);
     assert!(shown(&of(":process \"nemesis\"")).is_empty());
 }
 
 #[test]
-fn operations_without_a_process_are_told_apart_by_what_they_ask() {
+fn operations_without_a_process_are_matched_by_their_content() {
     let text = "{:type :invoke :f :read :value nil} {:type :invoke :f :write :value 425}
                 {:type :ok :f :write :value 425} {:type :ok :f :read :value #{425}}
                 {:type :invoke :f :write :value 430} {:type :ok :f :write :value 430}";
@@ -87,12 +87,14 @@ fn operations_without_a_process_are_told_apart_by_what_they_ask() {
     let unclear = "{:type :invoke :f :read} {:type :invoke :f :read} {:type :ok :f :read :value 1}";
     let error = import::read(unclear.as_bytes(), None, None).unwrap_err();
     assert!(
-        error.to_string().contains("without :process nobody knows"),
+        error
+            .to_string()
+            .contains("has no :process, and cannot be matched"),
         "{error}"
     );
 }
 
-/// Nothing is made up of when they were invoked: the last one may have begun first.
+/// No invocation times are invented, so the last operation may have begun first.
 #[test]
 fn completions_alone_may_have_begun_when_their_client_was_free() {
     let text = "[{:process 5 :type :ok :value [[:append :x 1] [:r :y [1]]]}
@@ -115,14 +117,14 @@ fn completions_alone_may_have_begun_when_their_client_was_free() {
     assert!(
         error
             .to_string()
-            .starts_with("line 2, column 1: an invocation, but"),
+            .starts_with("line 2, column 1: the completion at"),
         "{error}"
     );
 }
 
 #[test]
 fn a_list_that_is_read_may_lack_its_key() {
-    // An element that is no number tells that it is a set.
+    // An element that is not a number shows that the object is a set.
     for (said, seen) in [
         ("[0 [1 2]]", "[1, 2]"),
         ("[1 2 3]", "[1, 2, 3]"),
@@ -140,7 +142,7 @@ fn a_list_that_is_read_may_lack_its_key() {
 fn texts_are_read_as_people_save_them() {
     let text =
         "{:process 0 :type :invoke :f :write :value \"é🦀\"}\r\n{:process 0 :type :ok :f :write}";
-    let expected = shown(&told(text.as_bytes(), "plain.edn"));
+    let expected = shown(&describe_import(text.as_bytes(), "plain.edn"));
     assert_eq!(expected, ["p0 write register = é🦀 -> ok"]);
     let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -158,13 +160,13 @@ fn texts_are_read_as_people_save_them() {
         ("packed.edn.gz", packed(text.as_bytes())),
         ("packed-little.edn.gz", packed(&little)),
     ] {
-        assert_eq!(shown(&told(&bytes, name)), expected, "{name}");
+        assert_eq!(shown(&describe_import(&bytes, name)), expected, "{name}");
     }
     let cut = &packed(text.as_bytes())[..40];
     assert!(import::read(cut, Some("cut.edn.gz"), None).is_err());
     for (bytes, said) in [
-        (&b""[..], "it is empty"),
-        (b"\x28\xb5\x2f\xfd\x00", "packed with zstd"),
+        (&b""[..], "the file is empty"),
+        (b"\x28\xb5\x2f\xfd\x00", "compressed with zstd"),
     ] {
         let error = import::read(bytes, Some("a.edn"), None)
             .unwrap_err()
@@ -173,7 +175,7 @@ fn texts_are_read_as_people_save_them() {
     }
 }
 
-/// A long text crosses the pieces in which it is read, also in the middle of a character.
+/// A long text spans several read chunks, which may split a character.
 #[test]
 fn utf_16_of_any_length_is_read() {
     for pad in 0..3 {
@@ -184,8 +186,8 @@ fn utf_16_of_any_length_is_read() {
         );
         let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(
-            shown(&told(&bytes, "long.edn")),
-            shown(&told(text.as_bytes(), "long.edn"))
+            shown(&describe_import(&bytes, "long.edn")),
+            shown(&describe_import(text.as_bytes(), "long.edn"))
         );
     }
 }
@@ -214,7 +216,7 @@ fn key_value_stores_hold_texts_that_grow() {
     );
 }
 
-/// Whether a `get` of the empty text found it or nothing, nobody can tell where both can be.
+/// If the empty string was written, a `get` that returns it may have found it or nothing.
 #[test]
 fn an_empty_text_that_was_put_is_not_taken_for_an_absent_key() {
     let text = "0 :invoke :put \"\"\n0 :ok :put \"\"\n0 :invoke :get nil\n0 :ok :get \"\"";
@@ -226,7 +228,7 @@ fn an_empty_text_that_was_put_is_not_taken_for_an_absent_key() {
 }
 
 #[test]
-fn a_refusal_elsewhere_is_no_observation() {
+fn imported_failure_is_not_an_observation() {
     for error in [
         ":precondition-failed",
         "[:precondition-failed \"it was 3\"]",
@@ -254,7 +256,7 @@ fn steps_may_be_called_read_and_write() {
 fn sessions_of_plume_and_polysi_are_read() {
     // The last step of transaction 10 comes late.
     let text = "w(0,1,7,10)\nr(1,0,7,10)\nw(2,3,7,12)\nw(1,5,8,-1)\nr(0,1,8,11)\nr(3,0,7,10)\n";
-    let read = told(text.as_bytes(), "history.txt");
+    let read = describe_import(text.as_bytes(), "history.txt");
     assert!(!read.timed);
     assert_eq!(
         shown(&read),
@@ -267,7 +269,8 @@ fn sessions_of_plume_and_polysi_are_read() {
     );
 }
 
-/// Keys are 0 at first: a first transaction that says so changes nothing, however tools write it.
+/// Keys start at 0, so an initial transaction that writes zeros changes nothing, however tools
+/// write it.
 #[test]
 fn zeros_that_are_written_first_are_those_that_keys_hold() {
     let steps = "r(1,0,0,0)\nw(2,1,0,0)\nr(2,0,3,0)\nw(1,1,3,0)\n";
@@ -294,7 +297,7 @@ fn a_later_zero_is_a_write_like_any_other() {
     let zero = Some(InitialState::All(InitialContent::Value(0.into())));
     for (text, initial) in [
         ("w(1,5,0,0)\nw(2,5,0,0)\nw(1,0,1,0)\nr(1,0,0,1)\n", zero),
-        // The first transaction of all keys, which stands last.
+        // The initializing transaction comes last in the file.
         ("r(1,0,0,1)\nw(2,1,0,1)\nw(1,0,1,2)\nw(2,0,1,2)\n", None),
     ] {
         let read = read("plume", text);
@@ -307,7 +310,7 @@ fn a_later_zero_is_a_write_like_any_other() {
     }
 }
 
-/// What is called `awdit` now went by the name `plume`.
+/// The format `awdit` was called `plume` in earlier releases.
 #[test]
 fn an_old_name_of_a_format_is_still_good() {
     let text = "w 0 1\n-----\nr 0 1\n";
@@ -320,7 +323,7 @@ fn an_old_name_of_a_format_is_still_good() {
 fn json_lines_of_others_may_be_called_jsonl() {
     let text = r#"{"type":"invoke","process":0,"f":"read","value":null}
 {"type":"ok","process":0,"f":"read","value":1}"#;
-    let read = told(text.as_bytes(), "history.jsonl");
+    let read = describe_import(text.as_bytes(), "history.jsonl");
     assert_eq!(shown(&read), ["p0 read register -> ok 1"]);
 }
 

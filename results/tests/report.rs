@@ -5,12 +5,13 @@ use std::io::Read as _;
 use crate::pages::{HOSTILE, anomaly, history, info, messages, page, page_with, verdict};
 use base64::Engine as _;
 use serde_json::{Value as Json, json};
+use tribunal_results::history::journal;
 use tribunal_results::report::{junit, markdown};
 use tribunal_results::verdict::held::PermitUsage;
 use tribunal_results::verdict::refuted::RefutedOrder;
-use tribunal_results::{Anomaly, History, ResultClass, RunVerdict, Verdict, journal};
+use tribunal_results::{Anomaly, History, ResultClass, RunVerdict, Verdict};
 
-/// The data that a page embeds, taken out as its script does.
+/// Extracts the data that a page embeds, as its script does.
 fn embedded(page: &str) -> Json {
     let (_, after) = page.split_once("id=\"data\">").unwrap();
     let (base64, _) = after.split_once('<').unwrap();
@@ -101,7 +102,7 @@ fn every_kind_of_contradiction_is_open_before_a_second_of_the_same() {
 }
 
 #[test]
-fn the_page_tells_a_contradiction_once_and_names_all_who_found_it() {
+fn page_shows_a_contradiction_once_and_names_all_its_checkers() {
     let info = info(ResultClass::Violation, "");
     let mut verdict = verdict(ResultClass::Violation, "", vec![anomaly("", vec![3, 7])]);
     let mut found = vec![anomaly("", vec![3, 7]), anomaly("", vec![3, 9])];
@@ -114,7 +115,7 @@ fn the_page_tells_a_contradiction_once_and_names_all_who_found_it() {
     let both =
         "<code>linearizable</code>, <code>monotonic-reads</code> (as <code>backwards</code>)";
     assert!(page.contains(both));
-    assert!(page.contains("Contradictions <b>2</b>"));
+    assert!(page.contains("Anomalies <b>2</b>"));
     assert_eq!(embedded(&page)["anomalies"].as_array().unwrap().len(), 2);
 }
 
@@ -145,7 +146,7 @@ fn the_page_draws_the_orders_that_the_verdict_refuted() {
         !orders.contains("<read>") && orders.contains("read"),
         "{orders}"
     );
-    // What is no order, or not of this history, is left out.
+    // Invalid orders, and orders of another history, are omitted.
     for other in [
         json!([[], [{"calls": [4], "why": ""}]]),
         json!({"a": 1}),
@@ -182,7 +183,7 @@ fn the_page_draws_the_cycle_that_the_verdict_noted_and_no_other() {
     };
     // In each of two layouts.
     assert_eq!(note(json!([3, 5]), &[(3, 5), (5, 3)]), [4, 4]);
-    // Of another anomaly, open, or of another history.
+    // Cycles of another anomaly or history, and open ones, are not drawn.
     assert_eq!(note(json!([3, 7]), &[(3, 5), (5, 3)]), [0, 0]);
     assert_eq!(note(json!([3, 5]), &[(3, 5), (5, 7)]), [0, 0]);
     assert_eq!(note(json!([3, 5]), &[(3, 4), (4, 3)]), [0, 0]);
@@ -273,7 +274,7 @@ fn the_page_shows_when_the_machine_stalled_and_no_fault_without_effect() {
 }
 
 #[test]
-fn the_page_asks_the_network_for_nothing() {
+fn page_makes_no_network_requests() {
     let info = info(ResultClass::Pass, "");
     let page = page(
         &history(9, ""),
@@ -357,7 +358,7 @@ fn a_page_is_bounded_and_says_so_whatever_the_history() {
 }
 
 #[test]
-fn junit_is_well_formed_and_tells_the_classes_apart() {
+fn junit_is_well_formed_and_distinguishes_result_classes() {
     use quick_junit::{NonSuccessKind, TestCaseStatus};
     let classes = ResultClass::BY_WEIGHT;
     let infos = classes.map(|class| info(class, HOSTILE));
@@ -393,7 +394,7 @@ fn markdown_is_bounded_and_counts_what_it_leaves_out() {
     assert!(text.contains("## Tribunal: 10000 violation"));
     assert!(text.contains(" more runs that did not pass"));
     assert!(text.contains(" more runs\n"));
-    // What stands in a code span is taken literally.
+    // Text in a code span is literal.
     let spans = [
         "- replay: `",
         "- reproduce: `",
@@ -413,13 +414,13 @@ fn a_run_with_ten_thousand_violations_fits_everywhere() {
     let all = vec![anomaly(&long, vec![3, 7]); 10_000];
     let (info, history) = (info(ResultClass::Violation, ""), history(30, ""));
     let mut found = verdict(ResultClass::Violation, "", all.clone());
-    // As no checker gives them: all listed.
+    // List all anomalies, which no real checker does.
     found.verdicts[0].anomalies = all;
     found.verdicts[0].anomalies_total = 10_000;
     let runs = vec![(&info, &found); 50];
     let text = markdown::render(&runs);
     assert!(text.len() < 200_000, "{}", text.len());
-    assert_eq!(text.matches("- and 9,999 more contradictions").count(), 50);
+    assert_eq!(text.matches("- and 9,999 more violations").count(), 50);
     assert!(markdown::render(&runs[..1]).len() < 5_000);
     assert!(junit::render(&runs[..1]).unwrap().len() < 100_000);
     assert!(page(&history, &info, &found, "").len() < 5_000_000);

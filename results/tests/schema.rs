@@ -1,16 +1,18 @@
 //! The published schemas and the description of the format say what the code does.
 use std::path::PathBuf;
 
-use tribunal_results::journal::read;
+use tribunal_results::history::journal::read;
+use tribunal_results::history::message;
+use tribunal_results::schema;
+use tribunal_results::verdict::reasons;
 use tribunal_results::{NodeState, OperationKind};
-use tribunal_results::{message, reasons, schema};
 
 fn path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(name)
 }
 
-/// Of verdicts the schema names all anomalies, which only the checkers know: the harness's tests
-/// hold it.
+/// The published schemas except that of verdicts. It names all anomalies, which only the checkers
+/// know, so the harness's tests check it.
 fn schemas() -> impl Iterator<Item = (String, String)> {
     let published = schema::published(&[]).into_iter();
     let ours = published.filter(|published| published.name != "verdict");

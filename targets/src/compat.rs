@@ -43,6 +43,10 @@ macro_rules! earlier_names {
             }
         }
     };
+    (custom::command) => {
+        #[doc(hidden)]
+        pub use self::short_command as errand;
+    };
     (custom::maelstrom) => {
         #[doc(hidden)]
         pub mod neighbours {
@@ -60,7 +64,9 @@ macro_rules! earlier_names {
         pub type Reference = ReferenceTarget;
         #[doc(hidden)]
         pub mod reference {
-            pub use super::{NodeOptions, Reference, ReferenceTarget, configure};
+            pub use super::{
+                NodeOptions, ReferenceTarget, ReferenceTarget as Reference, configure,
+            };
         }
         #[doc(hidden)]
         pub mod shape {
@@ -78,6 +84,8 @@ macro_rules! earlier_names {
         #[doc(hidden)]
         #[deprecated = "use `StampedEvent`"]
         pub type Kept = StampedEvent;
+        #[doc(hidden)]
+        pub use self::read_events as kept;
     };
     (node::wire) => {
         #[doc(hidden)]
@@ -92,6 +100,8 @@ macro_rules! earlier_names {
         pub use self::NextLine as Line;
     };
     (reference::client) => {
+        #[doc(hidden)]
+        pub use self::send_admin_request as demand;
         #[doc(hidden)]
         pub mod translate {
             pub use super::{CONTEXT, in_context, outcome, request};
@@ -125,4 +135,70 @@ macro_rules! earlier_names {
             pub use super::{AppendFsync, MasterLookup, Options, RedisDeployment};
         }
     };
+}
+
+use std::io;
+
+use tribunal_results::Reason;
+
+use crate::custom::adapter::exam::{AdapterCheck, AdapterTestOptions};
+use crate::custom::adapter::message::{AdapterRequest, AdapterResponse};
+use crate::custom::adapter::process::Adapter;
+
+impl Adapter {
+    #[doc(hidden)]
+    #[deprecated = "use `call`"]
+    pub async fn ask(&mut self, request: &AdapterRequest) -> Result<AdapterResponse, Reason> {
+        self.call(request).await
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `call_all`"]
+    pub async fn ask_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
+        self.call_all(requests).await
+    }
+}
+
+impl AdapterTestOptions {
+    #[doc(hidden)]
+    #[deprecated = "use `run`"]
+    pub async fn hold(&self, on_check: impl FnMut(&AdapterCheck)) -> io::Result<Vec<AdapterCheck>> {
+        self.run(on_check).await
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `run_with_env`"]
+    pub async fn hold_marked(
+        &self,
+        env: &[(String, String)],
+        on_check: impl FnMut(&AdapterCheck),
+    ) -> io::Result<Vec<AdapterCheck>> {
+        self.run_with_env(env, on_check).await
+    }
+}
+
+impl crate::node::heartbeat::Heartbeat {
+    #[doc(hidden)]
+    #[deprecated = "use `record_pong`"]
+    pub fn heard(&mut self, peer: &tribunal_results::NodeId, now: crate::node::Nanos) {
+        self.record_pong(peer, now);
+    }
+}
+
+impl crate::node::wire::MessageBody {
+    #[doc(hidden)]
+    #[deprecated = "use `from_typed`"]
+    pub fn say<T>(message: T) -> Self
+    where
+        T: serde::Serialize + std::any::Any + std::fmt::Debug + Send + Sync,
+        T: std::panic::UnwindSafe + std::panic::RefUnwindSafe,
+    {
+        Self::from_typed(message)
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `into_typed`"]
+    pub fn hear<T: serde::de::DeserializeOwned + std::any::Any + Clone>(self) -> Option<T> {
+        self.into_typed()
+    }
 }

@@ -1,17 +1,17 @@
-//! What is tested: how to launch a node, know that it is ready, talk to it, and decide how each
-//! operation ended. A target knows nothing of faults or checkers.
+//! Systems under test: how to launch a node, check that it is ready, talk to it, and decide the
+//! outcome of each operation. A target knows nothing about faults or checkers.
 //!
 //! | folder | what it holds | may use |
 //! |---|---|---|
-//! | [`node`] | what a node is told and says; the runtime of reference nodes | – |
+//! | [`node`] | node specifications and the wire protocol; the runtime of reference nodes | – |
 //! | [`yaml`] | the YAML parser for Compose files and suites | – |
 //! | [`target`] | the interface of every target, and of its clients | `node` |
 //! | [`reference`](mod@reference) | small systems of ours, with planted bugs | `node`, `target` |
 //! | [`custom`] | your own programs, described in a suite | `node`, `target`, `yaml` |
 //! | [`systems`] | real systems, such as etcd and PostgreSQL | `node`, `target`, `custom` |
 //!
-//! A new target is a file or folder in one of the last three, with its `mod` and its row in that
-//! folder's `ALL`.
+//! To add a target, create a module in `reference`, `custom` or `systems`, declare it in that
+//! folder's `mod.rs`, and list the target in that folder's `ALL`.
 #![forbid(unsafe_code)]
 
 #[macro_use]
@@ -31,12 +31,13 @@ pub use node::{
 pub use target::{Client, ClientSpec, Pending, Session, System, Target};
 
 /// Every target.
-pub static ALL: &[&dyn Target] = &joined::<
+pub static ALL: &[&dyn Target] = &concat_lists::<
     &dyn Target,
     { reference::ALL.len() + custom::ALL.len() + systems::ALL.len() },
 >(&[reference::ALL, custom::ALL, systems::ALL]);
 
-pub(crate) const fn joined<T: Copy, const COUNT: usize>(lists: &[&[T]]) -> [T; COUNT] {
+/// Concatenates lists at compile time. `COUNT` must be their total length.
+pub(crate) const fn concat_lists<T: Copy, const COUNT: usize>(lists: &[&[T]]) -> [T; COUNT] {
     let mut all = [lists[0][0]; COUNT];
     let (mut list, mut row, mut at) = (0, 0, 0);
     while at < COUNT {

@@ -5,8 +5,9 @@ use saphyr_parser::{Event, Marker, Parser};
 /// The deepest nesting of lists and mappings that `serde_yaml` accepts.
 pub const MAX_DEPTH: usize = 128;
 
-/// The limit of open brackets in text that is not valid YAML 1.2. It is far above [`MAX_DEPTH`]
-/// because brackets in strings and comments count too.
+/// The maximum number of unclosed brackets in text that is not valid YAML 1.2, where the depth can
+/// only be estimated by counting brackets. It is far above [`MAX_DEPTH`] because brackets in
+/// strings and comments are counted too.
 const MAX_OPEN_BRACKETS: usize = 1024;
 
 /// The reason why [`parse`] failed.
@@ -39,6 +40,7 @@ pub fn parse(text: &str) -> Result<serde_yaml::Value, YamlError> {
     Ok(serde_yaml::from_str(text)?)
 }
 
+/// Returns the position at which the nesting exceeds the limit, if it does.
 fn find_excess_depth(text: &str) -> Option<Marker> {
     let mut depth = 0_usize;
     for event in Parser::new_from_str(text) {
@@ -51,17 +53,20 @@ fn find_excess_depth(text: &str) -> Option<Marker> {
             }
             Ok((Event::SequenceEnd | Event::MappingEnd, _)) => depth = depth.saturating_sub(1),
             Ok(_) => {}
-            // The scanner reads ahead, and may reach its limit of 255 before it emits an event.
+            // The scanner reads ahead of the parser, so it may hit its own nesting limit of 255
+            // before the parser has emitted the events that exceed `MAX_DEPTH`.
             Err(error) if error.info() == "recursion limit exceeded" => {
                 return Some(*error.marker());
             }
-            // `serde_yaml` accepts some text that this parser rejects, and would read on.
+            // `serde_yaml` accepts some text that this parser rejects, and would scan past this
+            // point. Fall back to counting brackets.
             Err(_) => return find_excess_brackets(text),
         }
     }
     None
 }
 
+/// Returns the position at which more than [`MAX_OPEN_BRACKETS`] brackets are open, if there is one.
 fn find_excess_brackets(text: &str) -> Option<Marker> {
     let (mut line, mut open) = (1, 0_usize);
     for (index, character) in text.chars().enumerate() {

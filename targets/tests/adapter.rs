@@ -8,9 +8,12 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tribunal_results::{Answer, Operation, Outcome};
-use tribunal_targets::adapter::exam::{AdapterCheck, AdapterCheckOutcome, AdapterTestOptions};
-use tribunal_targets::client::Session;
-use tribunal_targets::{ClientSpec, System, command};
+use tribunal_targets::custom::adapter::exam::{
+    AdapterCheck, AdapterCheckOutcome, AdapterTestOptions,
+};
+use tribunal_targets::custom::command;
+use tribunal_targets::target::Session;
+use tribunal_targets::{ClientSpec, System};
 
 /// A shell adapter: `$id` and `$type` of each request, answered by what `case` says.
 fn script(cases: &str) -> String {
@@ -208,7 +211,7 @@ async fn examine_with(command: &[&str], server: Option<SocketAddr>) -> Vec<Adapt
         patience: Duration::from_millis(600),
         server,
     };
-    exam.hold(|_| {}).await.unwrap()
+    exam.run(|_| {}).await.unwrap()
 }
 
 fn faults(checks: &[AdapterCheck]) -> Vec<&str> {
@@ -254,27 +257,27 @@ async fn each_mistake_of_an_adapter_is_found() {
         (
             "it calls a timeout a failure",
             with(r#"*invoke*) echo "{\"id\":$id,\"type\":\"fail\",\"error\":\"timeout\"}" ;;"#),
-            "calls an operation without answer `info`",
+            "reports `info` when the server never answers",
         ),
         (
             "it says ok to everything",
             with(""),
-            "never says `ok` where nobody listens",
+            "never reports `ok` when no server listens",
         ),
         (
             "it prints noise",
             "echo hello; cat >/dev/null".to_owned(),
-            "answers open, and invoke of what it does not know",
+            "answers `open` and unknown operations",
         ),
         (
             "it does not echo the id",
             "while read -r line; do echo '{\"id\":0,\"type\":\"ok\"}'; done".to_owned(),
-            "answers open, and invoke of what it does not know",
+            "answers `open` and unknown operations",
         ),
         (
             "it crashes on what it does not know",
             script("*no-such-function*) exit 1 ;;").replace("echo started", ":"),
-            "answers open, and invoke of what it does not know",
+            "answers `open` and unknown operations",
         ),
         (
             "it answers the last first",
@@ -302,14 +305,14 @@ async fn one_that_makes_a_value_of_nonsense_is_found() {
     let value = "int(text) if answer.status == 200 else None";
     let mut examined = JoinSet::new();
     for (made, of_what) in [
-        ("int(text) if text.isdigit() else None", "means nothing"),
+        ("int(text) if text.isdigit() else None", "meaningless text"),
         ("int(text or 0)", "empty"),
     ] {
         assert!(sample.contains(value));
         let adapter = sample.replace(value, made);
         examined.spawn(async move {
             let checks = examine(&["python3", "-c", &adapter]).await;
-            let name = "never calls a read `ok` that was answered nonsense";
+            let name = "never reports `ok` for a garbled read";
             assert_eq!(faults(&checks), [name], "{checks:#?}");
             let check = checks.iter().find(|check| check.name == name).unwrap();
             assert!(format!("{:?}", check.mark).contains(of_what), "{check:?}");
@@ -342,10 +345,7 @@ async fn an_adapter_is_tried_with_its_own_server() {
     let AdapterCheckOutcome::Fault(text) = last(read("4")).await else {
         panic!("it read what it had not written");
     };
-    assert!(
-        text.contains("nobody else should have changed it"),
-        "{text}"
-    );
+    assert!(text.contains("no other client uses the server"), "{text}");
     let refused = read("5").replace(
         unsupported,
         &format!(
@@ -353,7 +353,7 @@ async fn an_adapter_is_tried_with_its_own_server() {
             *\"write\"*) echo "{{\"id\":$id,\"type\":\"fail\",\"error\":\"refused\"}}" ;;"#
         ),
     );
-    let said = "at 127.0.0.1:9, write is answered fail: refused: refused";
+    let said = "at 127.0.0.1:9, write returned fail: refused";
     assert_eq!(last(refused).await, AdapterCheckOutcome::Fault(said.into()));
 }
 

@@ -13,11 +13,10 @@ use nix::unistd::Pid;
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
 use tribunal_results::{Answer, MicroOp, Operation, Outcome, ReadObservation, Scalar};
-use tribunal_targets::client::Session;
 use tribunal_targets::systems::database::SqlDatabase;
-use tribunal_targets::{
-    ClientSpec, NodeSpec, StopMethod, System, Target, mariadb, postgres, rabbitmq, zookeeper,
-};
+use tribunal_targets::systems::{mariadb, postgres, rabbitmq, zookeeper};
+use tribunal_targets::target::Session;
+use tribunal_targets::{ClientSpec, NodeSpec, StopMethod, System, Target};
 
 /// How long one question may take.
 const ASK_WITHIN: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@
 
 use serde_json::{Value as Json, json};
 use tribunal_results::{NodeId, Operation, OperationKind};
+use tribunal_targets::node::wire::{Message, MessageBody, operation};
 use tribunal_targets::node::{Input, MILLISECOND, Machine, Nanos, Outbox};
 use tribunal_targets::reference;
-use tribunal_targets::wire::{Message, MessageBody, operation};
 use tribunal_targets::{NodeSpec, Target};
 
 /// Messages that each target is sent. Without optimisation there is time for a few.

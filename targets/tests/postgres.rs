@@ -10,8 +10,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tribunal_results::{Answer, MicroOp, NodeId, Operation, Outcome};
-use tribunal_targets::client::Session;
-use tribunal_targets::{ClientSpec, System, postgres};
+use tribunal_targets::systems::postgres;
+use tribunal_targets::target::Session;
+use tribunal_targets::{ClientSpec, System};
 
 /// What a server answers to a statement.
 #[derive(Clone, Debug)]

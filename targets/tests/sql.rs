@@ -8,9 +8,10 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{MicroOp, Operation, Outcome};
-use tribunal_targets::client::Session;
 use tribunal_targets::systems::database::{self, SqlDatabase};
-use tribunal_targets::{ClientSpec, System, Target, mariadb, postgres};
+use tribunal_targets::systems::{mariadb, postgres};
+use tribunal_targets::target::Session;
+use tribunal_targets::{ClientSpec, System, Target};
 
 /// What a server does with statements that begin so; it does all others.
 #[derive(Clone, Copy, Debug)]

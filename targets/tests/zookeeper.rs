@@ -8,8 +8,9 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{Answer, Operation, Outcome};
-use tribunal_targets::client::Session;
-use tribunal_targets::{ClientSpec, System, zookeeper};
+use tribunal_targets::systems::zookeeper;
+use tribunal_targets::target::Session;
+use tribunal_targets::{ClientSpec, System};
 
 /// What a server does with one request.
 #[derive(Clone, Debug)]

@@ -1,19 +1,20 @@
-//! Which workload fits which kind of system.
+//! Recommends a workload for each kind of system.
 
 /// A kind of system, and how to test it.
 #[derive(Clone, Copy, Debug)]
 pub struct Choice {
-    /// The kind of system, in its users' words.
+    /// The kind of system, as its users would describe it.
     pub system: &'static str,
-    /// The workload, as a suite writes it.
+    /// The workload, as written in a suite.
     pub workload: &'static str,
-    /// The operations that the clients of such a system need.
+    /// The operations that the system's clients must implement.
     pub operations: &'static [&'static str],
-    /// What an operation asks the system for, where its name does not say it.
+    /// A note for the user on what the operations and options mean, where their names do not make
+    /// that obvious.
     pub means: &'static str,
 }
 
-/// Every kind of system for which there is a workload, the most usual first.
+/// Every kind of system that has a workload, the most common first.
 pub static CHOICES: &[Choice] = &[
     Choice {
         system: "a store or database whose reads are up to date",
@@ -22,39 +23,39 @@ pub static CHOICES: &[Choice] = &[
         means: "without compare-and-set, leave out `cas`",
     },
     Choice {
-        system: "replicas that may lag, a leader that may lose the last second",
+        system: "replicas that may lag, or a leader that may lose its last second of writes",
         workload: "{ type: convergence, may_lose_ms: 1000 }",
         operations: &["read", "write"],
-        means: "all nodes must agree in the end; old answers are allowed, and a crash may lose what was \
+        means: "all nodes must agree in the end; stale reads are allowed, and a crash may lose data \
                 written in the last `may_lose_ms`",
     },
     Choice {
         system: "a cache whose entries may expire or be evicted",
         workload: "cache",
         operations: &["read", "write", "custom"],
-        means: "`custom` is `delete`; a miss is `null`",
+        means: "the `custom` operation is `delete`; a read that misses the cache returns `null`",
     },
     Choice {
-        system: "a job queue, jobs that must run once",
+        system: "a job queue whose jobs must run exactly once",
         workload: "{ type: counter, eventual: true }",
         operations: &["increment", "count"],
         means: "`increment` enqueues a job that adds a number, which may be negative; `count` reads \
-                the sum. A crashed worker's jobs are awaited for `catch_up_ms`, 30 s by default: it must \
+                the sum. The run waits `catch_up_ms` (default 30 s) for a crashed worker's jobs. That must \
                 be longer than the lease of a job",
     },
     Choice {
-        system: "a counter, a stock, a quota",
+        system: "a counter, such as a stock level or a quota",
         workload: "counter",
         operations: &["increment", "count"],
-        means: "each acknowledged increment counts at once",
+        means: "each acknowledged increment must be visible immediately",
     },
     Choice {
-        system: "accounts, money that moves between them",
+        system: "accounts with transfers between them",
         workload: "bank",
         operations: &["transfer", "balances"],
-        means: "the bank that `key` names has the accounts 0 to 7 from the beginning, with any balances; \
+        means: "`key` identifies the bank, which starts with accounts 0 to 7 and any balances; \
                 `balances` reads all of them at once, as `[[0, 100], [1, 100], …]`, and their total must \
-                stay",
+                not change",
     },
     Choice {
         system: "a collection that grows, such as orders",
@@ -69,27 +70,28 @@ pub static CHOICES: &[Choice] = &[
         means: "a transaction appends to lists and reads them; `level` is the isolation level",
     },
     Choice {
-        system: "a log, a stream, a message broker",
+        system: "a log, a stream or a message broker",
         workload: "log",
         operations: &["custom"],
         means: "`custom` is `send`, `poll`, `commit-offsets` or `list-committed-offsets`",
     },
     Choice {
-        system: "a lock, a leader election",
+        system: "a lock or a leader election",
         workload: "mutex",
         operations: &["try-acquire", "release"],
-        means: "with fencing tokens `fenced-mutex`, with a queue `lock`",
+        means: "use `fenced-mutex` if the lock has fencing tokens, or `lock` if it also queues \
+         its waiters",
     },
     Choice {
-        system: "a semaphore, a pool, a limit on parallel work",
+        system: "a semaphore, a resource pool or a concurrency limit",
         workload: "{ type: semaphore, permits: 5, queue: false }",
         operations: &["acquire-permits", "release-permits"],
         means: "`permits` is the number of permits of each semaphore",
     },
     Choice {
-        system: "unique ids, sequence numbers",
+        system: "a generator of unique ids or sequence numbers",
         workload: "unique-ids",
         operations: &["generate"],
-        means: "no id may be given twice",
+        means: "no id may be issued twice",
     },
 ];

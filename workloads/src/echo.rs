@@ -1,7 +1,7 @@
 //! Each node must return what a client sends, unchanged.
 //!
-//! Clients send strings; with the option `anything` also numbers that do not fit a floating-point
-//! number, lists and objects. At the end each thread sends one more.
+//! Clients send strings. With the option `anything`, they also send lists, objects, and integers
+//! that a floating-point number cannot represent. At the end each thread sends one more string.
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -11,7 +11,9 @@ use tribunal_results::{Assumptions, Operation, OperationKind};
 
 use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Seed, Stagger};
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions, until_ok};
+use crate::workload::{
+    LoadContext, TypedWorkload, WorkloadGenerators, WorkloadOptions, retry_until_ok,
+};
 
 earlier_names!(echo);
 
@@ -25,18 +27,20 @@ pub(crate) struct Options {
 /// The echo workload.
 pub struct EchoWorkload;
 
-fn echo(value: Json) -> Operation {
+fn echo_operation(value: Json) -> Operation {
     Operation::Custom {
         name: "echo".into(),
         value,
     }
 }
 
-/// The value of a turn; no two turns send the same.
-fn draw_value(draws: &mut Pcg64Mcg, turn: u64, anything: bool) -> Json {
+/// Generates the value that operation number `turn` sends. No other operation sends the same value.
+fn draw_value(rng: &mut Pcg64Mcg, turn: u64, allows_any_json: bool) -> Json {
+    // Use integers above 2^53, because a JSON parser that stores numbers as doubles rounds the odd
+    // ones.
     let large = (1_u64 << 53) + 1 + turn;
-    match draws.random_range(0..4) {
-        _ if !anything => json!(format!("Please echo {turn}")),
+    match rng.random_range(0..4) {
+        _ if !allows_any_json => json!(format!("Please echo {turn}")),
         0 => json!(large),
         1 => json!({ "turn": turn, "said": ["ü", null, large] }),
         _ => json!(format!("Please echo {turn}")),
@@ -49,7 +53,7 @@ impl TypedWorkload for EchoWorkload {
     type Options = Options;
 
     const NAME: &'static str = "echo";
-    const ABOUT: &'static str = "texts that every node must give back as they were";
+    const ABOUT: &'static str = "strings that every node must return unchanged";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Custom];
     const CHECKERS: &'static [&'static str] = &["echo"];
     const CROSS_OBSERVATIONS: u64 = 0;
@@ -58,16 +62,16 @@ impl TypedWorkload for EchoWorkload {
         None
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let Options { anything } = options;
-        let seed = Seed::new(setting.seed).named("echo");
-        let talk = FromFn::new(seed.named("words"), move |draws: &mut Pcg64Mcg, turn| {
-            Some(echo(draw_value(draws, turn, anything)))
+        let seed = Seed::new(context.seed).named("echo");
+        let echoes = FromFn::new(seed.named("words"), move |rng: &mut Pcg64Mcg, turn| {
+            Some(echo_operation(draw_value(rng, turn, anything)))
         });
-        let main = Stagger::new(seed.named("rate"), setting.rate, talk);
-        let finale = EachThread::new(setting.clients, |thread| {
-            until_ok(echo(json!(format!("last of {thread}"))))
+        let main = Stagger::new(seed.named("rate"), context.rate, echoes);
+        let finale = EachThread::new(context.clients, |thread| {
+            retry_until_ok(echo_operation(json!(format!("last of {thread}"))))
         });
-        setting.limited(main, finale)
+        context.with_time_limits(main, finale)
     }
 }

@@ -1,15 +1,16 @@
-//! What clients ask, and which checkers judge the answers.
+//! Workloads: the operations that clients invoke, and the checkers that judge the results.
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | [`workload`] | what a workload is |
+//! | [`workload`] | the `Workload` trait |
 //! | [`choice`] | which workload fits a system |
-//! | [`generator`] | operations as pure values, and how to combine them |
-//! | [`read_back`] | the reads of all written objects, with which a run ends |
-//! | the others | workloads, grouped as their checkers are |
+//! | [`generator`] | generators of operations, and their combinators |
+//! | [`read_back`] | the final reads of all written objects |
+//! | the others | workloads, grouped like their checkers |
 //!
-//! A [`Workload`] does no I/O: it is a [`Generator`] of operations and a list of checkers. A new one
-//! is one file in the folder of its kind, with its `mod` line there, and one row in [`ALL`].
+//! A [`Workload`] does no I/O: it is a [`Generator`] of operations and a list of checkers. To add a
+//! workload, put a file in the folder of its kind, declare its `mod` there, and add a row to
+//! [`ALL`].
 #![forbid(unsafe_code)]
 
 #[macro_use]
@@ -39,24 +40,28 @@ pub use workload::{
 earlier_names!(crate);
 
 /// Every workload.
+#[expect(
+    unused_qualifications,
+    reason = "full paths are intended: the short ones are only compatibility aliases"
+)]
 pub static ALL: &[&dyn Workload] = &[
-    &lock::LOCK,
-    &lock::MUTEX,
-    &lock::FENCED_MUTEX,
-    &semaphore::SemaphoreWorkload,
-    &cache::CacheWorkload,
+    &locks::lock::LOCK,
+    &locks::lock::MUTEX,
+    &locks::lock::FENCED_MUTEX,
+    &locks::semaphore::SemaphoreWorkload,
+    &collections::cache::CacheWorkload,
     &register::RegisterWorkload,
-    &set::SetWorkload,
-    &counter::CounterWorkload,
-    &unique_ids::UniqueIdsWorkload,
-    &causal::CausalWorkload,
-    &convergence::ConvergenceWorkload,
-    &list_append::ListAppendWorkload,
-    &rw_register::RwRegisterWorkload,
+    &collections::set::SetWorkload,
+    &collections::counter::CounterWorkload,
+    &collections::unique_ids::UniqueIdsWorkload,
+    &consistency::causal::CausalWorkload,
+    &consistency::convergence::ConvergenceWorkload,
+    &transactions::list_append::ListAppendWorkload,
+    &transactions::rw_register::RwRegisterWorkload,
     &transactions::phantoms::PhantomsWorkload,
-    &bank::BankWorkload,
+    &transactions::bank::BankWorkload,
     &echo::EchoWorkload,
-    &log::LogWorkload,
+    &collections::log::LogWorkload,
     &test_template::TestTemplateWorkload,
 ];
 

@@ -1,9 +1,9 @@
 //! The last phase of a run: reads every object with an acknowledged write, at every node.
 //!
-//! Thread `t` must use node `t % nodes`. The reads are not limited by the run's rate. A read is retried
-//! until the time limit if no node has answered it, or if the answer lacks an acknowledged write. The
-//! phase ends at the first object that exceeds the limit, since that decides the run. The checkers
-//! `read-back` and `durability` judge the result.
+//! Thread `t` must use node `t % nodes`. The reads are not limited by the run's rate. A read is
+//! retried until the time limit if no node has answered it, or if the answer lacks an acknowledged
+//! write. The phase ends as soon as one object exceeds the time limit, because that already
+//! determines the run's verdict. The checkers `read-back` and `durability` judge the result.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,24 +12,27 @@ use tribunal_results::Nanos;
 
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
-/// Of more objects than this, an evenly spaced sample is read.
+/// Maximum number of objects to read. If there are more, an evenly spaced sample is read.
 pub const OBJECTS_MAX: usize = 10_000;
 /// The pause before the first retry. It doubles up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE: Nanos = 50_000_000;
 const RETRY_PAUSE_MAX: Nanos = 800_000_000;
-/// How often a node is tried for an object that another node has answered.
+/// The maximum number of attempts to read an object at one node, if another node has already
+/// returned that object.
 const OPTIONAL_ATTEMPTS: u32 = 2;
-/// A node whose reads fail this slowly, [`SLOW_FAILURES_MAX`] times in a row, is no longer tried for
-/// objects that other nodes have answered: each of them would cost a timeout.
+/// A failed read that takes this long counts as slow. After [`SLOW_FAILURES_MAX`] slow failures in
+/// a row, the node is skipped for objects that other nodes have returned.
 const SLOW_FAILURE: Nanos = 250_000_000;
 const SLOW_FAILURES_MAX: u32 = 4;
 
-/// Observes all operations of a run, to learn which reads are due at its end.
+/// Observes all operations of a run, to determine which objects must be read back at the end of the
+/// run.
 #[derive(Debug)]
 pub struct ReadBackTracker {
     ledger: WriteLedger,
     is_final: bool,
-    /// The objects and nodes of the workload's own final reads that met the goal.
+    /// The (object, node) pairs that need no read-back, because the workload's own final reads
+    /// already satisfied the [`ReadBackGoal`].
     complete: BTreeSet<(usize, usize)>,
 }
 
@@ -43,16 +46,22 @@ impl ReadBackTracker {
         }
     }
 
-    /// Notes that all faults are healed: reads from now on need not be repeated.
+    /// Records that all faults are healed. If the workload successfully reads an object after this
+    /// point, the read-back need not repeat that read.
     pub const fn begin_final_phase(&mut self) {
         self.is_final = true;
     }
 
     /// Records an operation that completed at the node with this index.
-    pub fn observe(&mut self, node: usize, ended: &Completion<'_>) {
-        let (operation, outcome) = (ended.operation, ended.outcome);
-        // Only the checkers name writes, so the identifier does not matter here.
-        if self.ledger.record(0, ended.process, operation, outcome) {
+    pub fn observe(&mut self, node: usize, completion: &Completion<'_>) {
+        let (operation, outcome) = (completion.operation, completion.outcome);
+        // Pass a dummy operation id. Only the checkers need real ids, to name individual writes in
+        // their reports.
+        if self
+            .ledger
+            .record(0, completion.process, operation, outcome)
+        {
+            // A new write may make earlier reads outdated.
             self.complete.clear();
         } else if self.is_final {
             for (object, attempt) in self.ledger.assess(operation, outcome) {
@@ -65,22 +74,24 @@ impl ReadBackTracker {
         }
     }
 
-    /// The reads that are still due at `nodes` nodes, each of which has at least one thread. An object
-    /// may fail or be stale for `limit` nanoseconds.
-    pub fn into_reads(self, nodes: usize, limit: Nanos) -> ReadBackGenerator {
-        let nodes = nodes.max(1);
-        let mut queues: Vec<NodeQueue> = (0..nodes).map(|_| NodeQueue::default()).collect();
+    /// Returns a generator of the reads that are still needed, in a cluster of `node_count` nodes.
+    /// Each node must have a client thread. Reads of an object may fail or be stale for up to
+    /// `limit` nanoseconds.
+    pub fn into_reads(self, node_count: usize, limit: Nanos) -> ReadBackGenerator {
+        let node_count = node_count.max(1);
+        let mut queues: Vec<NodeQueue> = (0..node_count).map(|_| NodeQueue::default()).collect();
         let objects = self.ledger.objects();
-        let answered: BTreeSet<usize> = self.complete.iter().map(|it| it.0).collect();
+        let answered: BTreeSet<usize> = self.complete.iter().map(|entry| entry.0).collect();
         let sample_size = objects.len().min(OBJECTS_MAX);
-        // Rounding up includes the last object, which was written last.
+        // Round the index up, so that the sample always includes the most recently written object.
         let sample = (1..=sample_size).map(|nth| (nth * objects.len()).div_ceil(sample_size) - 1);
         for object in sample {
-            let is_lock = objects.get(object).is_some_and(|it| it.is_lock());
+            let is_lock = objects.get(object).is_some_and(|entry| entry.is_lock());
             for (node, queue) in queues.iter_mut().enumerate() {
-                // Taking a lock at one node would block the others.
+                // Check each lock at only one node, because acquiring it there would block the
+                // attempts at other nodes.
                 let is_due = if is_lock {
-                    node == object % nodes && !answered.contains(&object)
+                    node == object % node_count && !answered.contains(&object)
                 } else {
                     !self.complete.contains(&(object, node))
                 };
@@ -104,10 +115,10 @@ impl ReadBackTracker {
 struct DueRead {
     not_before: Nanos,
     object: usize,
-    /// Where a poll of a log continues.
+    /// If the object is a log: the offset from which the next poll reads.
     offset: u64,
     attempts: u32,
-    /// When the first read whose answer lacked a write was invoked.
+    /// The invocation time of the first read that missed a write.
     stale_since: Option<Nanos>,
 }
 
@@ -122,7 +133,8 @@ impl DueRead {
         }
     }
 
-    fn retry(self, now: Nanos) -> Self {
+    fn with_backoff(self, now: Nanos) -> Self {
+        // Exponential back-off. The shift is capped so that it cannot overflow.
         let pause = RETRY_PAUSE << self.attempts.min(8);
         Self {
             not_before: now + pause.min(RETRY_PAUSE_MAX),
@@ -140,9 +152,9 @@ struct NodeQueue {
 }
 
 impl NodeQueue {
-    /// Retries that are due come first. Otherwise an object whose reads time out would reach its time
-    /// limit only after every other object had cost a timeout, too.
-    fn next(&self, now: Nanos) -> Option<DueRead> {
+    /// Returns the next read at this node. Retries that are due go first, so that an unreadable
+    /// object is detected without waiting for all other reads to time out.
+    fn next_read(&self, now: Nanos) -> Option<DueRead> {
         let retry = self.retries.first();
         let due = retry.filter(|retry| retry.not_before <= now);
         due.or(self.fresh.front()).or(retry).copied()
@@ -156,16 +168,16 @@ pub struct ReadBackGenerator {
     queues: Vec<NodeQueue>,
     /// The read of each busy thread, and when it was invoked.
     outstanding: BTreeMap<usize, (DueRead, Nanos)>,
-    /// The objects that some node has answered.
+    /// The objects that at least one node has returned.
     answered: BTreeSet<usize>,
-    /// When the first failed read of each other object was invoked.
+    /// For each unanswered object, the invocation time of its first failed read.
     failing_since: BTreeMap<usize, Nanos>,
     limit: Nanos,
     overdue_since: Option<Nanos>,
 }
 
 impl ReadBackGenerator {
-    /// Since when the object that ended this phase has failed or been stale; `None` if none did.
+    /// If an object exceeded the time limit, returns when its reads began to fail or be stale.
     pub const fn overdue_since(&self) -> Option<Nanos> {
         self.overdue_since
     }
@@ -176,12 +188,15 @@ impl ReadBackGenerator {
         self.overdue_since = None;
     }
 
-    /// Whether any object is not a lock. Locks are probed only once: the probe may still hold them.
+    /// Whether any object to read back is something other than a lock. The read-back can be
+    /// repeated only for such objects, because a lock is checked by acquiring it, and may then
+    /// still be held.
     pub fn has_data(&self) -> bool {
         self.ledger.objects().iter().any(|object| !object.is_lock())
     }
 
-    /// The same reads once more, after all of these have ended.
+    /// Returns a generator that repeats the read-back from the start. Call this only after all
+    /// outstanding reads have completed.
     #[must_use]
     pub fn again(self) -> Self {
         let tracker = ReadBackTracker {
@@ -192,8 +207,8 @@ impl ReadBackGenerator {
         tracker.into_reads(self.queues.len(), self.limit)
     }
 
-    /// The same reads for threads that have moved to other nodes. These need not answer what the
-    /// earlier ones have.
+    /// Starts the same reads over for threads that have moved to other nodes. Reads of objects that
+    /// a node has already returned get only a few attempts.
     #[must_use]
     pub fn at_other_nodes(mut self) -> Self {
         let answered = std::mem::take(&mut self.answered);
@@ -203,26 +218,37 @@ impl ReadBackGenerator {
         }
     }
 
-    fn check_limit(&mut self, since: Nanos, until: Nanos) {
+    /// Stops the read-back if the period from `since` to `until`, during which the reads of an
+    /// object failed or were stale, has reached the time limit.
+    fn mark_overdue_if_late(&mut self, since: Nanos, until: Nanos) {
         if until.saturating_sub(since) >= self.limit {
             self.overdue_since.get_or_insert(since);
         }
     }
 
-    /// Returns the read that follows a failed one, if any does.
-    fn after_failure(&mut self, read: DueRead, invoked: Nanos, now: Nanos) -> Option<DueRead> {
+    /// Returns the retry of a failed read, or `None` to give up at this node.
+    fn retry_after_failure(
+        &mut self,
+        read: DueRead,
+        invoked: Nanos,
+        now: Nanos,
+    ) -> Option<DueRead> {
+        // Stale and unanswered objects are retried until the limit. If another node has answered,
+        // this read is optional and gets only a few attempts.
         if let Some(since) = read.stale_since {
-            self.check_limit(since, invoked);
+            self.mark_overdue_if_late(since, invoked);
         } else if !self.answered.contains(&read.object) {
             let since = *self.failing_since.entry(read.object).or_insert(invoked);
-            self.check_limit(since, now);
+            self.mark_overdue_if_late(since, now);
         } else if read.attempts + 1 >= OPTIONAL_ATTEMPTS {
             return None;
         }
-        Some(read.retry(now))
+        Some(read.with_backoff(now))
     }
 
-    fn count_slow_failure(&mut self, node: usize, is_slow_failure: bool) {
+    /// Counts a node's consecutive reads that failed slowly. After [`SLOW_FAILURES_MAX`] of them,
+    /// skips this node for the objects that another node has already returned.
+    fn track_slow_failures(&mut self, node: usize, is_slow_failure: bool) {
         let Some(queue) = self.queues.get_mut(node) else {
             return;
         };
@@ -239,21 +265,21 @@ impl ReadBackGenerator {
 }
 
 impl Generator for ReadBackGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         if self.overdue_since.is_some() {
             return Offer::Exhausted;
         }
-        let due = view.free().filter_map(|thread| {
+        let due = context.free().filter_map(|thread| {
             let queue = self.queues.get(thread % self.queues.len())?;
-            Some((thread, queue.next(view.time)?))
+            Some((thread, queue.next_read(context.time)?))
         });
-        let proposal = due.min_by_key(|(_, read)| read.not_before.max(view.time));
+        let proposal = due.min_by_key(|(_, read)| read.not_before.max(context.time));
         let proposal = proposal.and_then(|(thread, read)| {
             let operation = self.ledger.objects().get(read.object)?.read(read.offset);
-            let at = read.not_before.max(view.time);
+            let at = read.not_before.max(context.time);
             let mut proposal = Proposal::new(thread, at, operation);
-            // A retry may become due between the offer and its acceptance, so the route tells
-            // `taken` which queue the read came from.
+            // Record in the route whether this read is a retry. `taken` cannot recompute that,
+            // because another retry may have become due since this offer.
             proposal.route.push(u32::from(read.not_before > 0));
             Some(proposal)
         });
@@ -264,24 +290,31 @@ impl Generator for ReadBackGenerator {
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
         let node = proposal.thread % self.queues.len();
         let read = self.queues.get_mut(node).and_then(|queue| match route {
             [0] => queue.fresh.pop_front(),
             _ => queue.retries.pop_first(),
         });
-        let outstanding = read.map(|read| (proposal.thread, (read, view.time)));
+        let outstanding = read.map(|read| (proposal.thread, (read, context.time)));
         self.outstanding.extend(outstanding);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, _: &[u32]) {
-        let Some((read, invoked)) = self.outstanding.remove(&ended.thread) else {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        _: &[u32],
+    ) {
+        let Some((read, invoked)) = self.outstanding.remove(&completion.thread) else {
             return;
         };
-        let (node, now) = (ended.thread % self.queues.len(), view.time);
-        let mut attempts = self.ledger.assess(ended.operation, ended.outcome);
+        let (node, now) = (completion.thread % self.queues.len(), context.time);
+        let mut attempts = self.ledger.assess(completion.operation, completion.outcome);
         attempts.retain(|(object, _)| *object == read.object);
-        let attempt = attempts.first().map_or(ReadAttempt::Failed, |it| it.1);
+        let attempt = attempts
+            .first()
+            .map_or(ReadAttempt::Failed, |entry| entry.1);
         let has_failed = attempt == ReadAttempt::Failed;
         match attempt {
             ReadAttempt::Complete | ReadAttempt::Lacks(_) => {
@@ -292,33 +325,39 @@ impl Generator for ReadBackGenerator {
             }
             ReadAttempt::Failed => {}
         }
-        self.count_slow_failure(node, has_failed && now - invoked >= SLOW_FAILURE);
-        let next = match attempt {
+        self.track_slow_failures(node, has_failed && now - invoked >= SLOW_FAILURE);
+        let next_read = match attempt {
             ReadAttempt::Complete => None,
             ReadAttempt::Partial(offset) => Some(DueRead {
+                // Keep `not_before` above zero, because `offer` uses that to tell retries from
+                // first attempts.
                 not_before: now.max(1),
                 offset,
                 ..DueRead::new(read.object)
             }),
             ReadAttempt::Lacks(_) => {
                 let since = read.stale_since.unwrap_or(invoked);
-                self.check_limit(since, invoked);
+                // Measure the stale period up to this read's invocation, not its completion. Only a
+                // read that started after the time limit proves that the object was stale for too
+                // long.
+                self.mark_overdue_if_late(since, invoked);
                 let stale_since = Some(since);
                 Some(
                     DueRead {
                         stale_since,
                         ..read
                     }
-                    .retry(now),
+                    .with_backoff(now),
                 )
             }
-            ReadAttempt::Failed => self.after_failure(read, invoked, now),
+            ReadAttempt::Failed => self.retry_after_failure(read, invoked, now),
         };
-        // A lock has one probe, which moves on to the next node.
+        // A lock is checked at only one node at a time, so retry it at the next node.
         let object = self.ledger.objects().get(read.object);
-        let node = (node + usize::from(object.is_some_and(|it| it.is_lock()))) % self.queues.len();
+        let node =
+            (node + usize::from(object.is_some_and(|entry| entry.is_lock()))) % self.queues.len();
         if let Some(queue) = self.queues.get_mut(node) {
-            queue.retries.extend(next);
+            queue.retries.extend(next_read);
         }
     }
 }

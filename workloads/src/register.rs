@@ -2,10 +2,12 @@
 //!
 //! Threads work in groups, each on one key. Neighbouring threads are bound to different nodes, so
 //! that a group spans nodes. A key is retired after about 200 operations, so that checking it stays
-//! cheap. Some threads of each group only read: blocked writes must not starve the reads that would
-//! show an anomaly. Every value is written once in a run, so that a read identifies its write,
-//! unless the option `values` allows fewer. At the end the last keys of each group are read through
-//! several nodes.
+//! cheap.
+//!
+//! Some threads of each group only read, so that blocked writes cannot starve the reads that would
+//! show an anomaly. Values are unique, so that a read identifies its write, unless the option
+//! `values` limits their number. At the end, the last keys of each group are read through several
+//! nodes.
 
 use rand::RngExt;
 use serde::Deserialize;
@@ -17,35 +19,38 @@ use crate::generator::{
     Offer, PerKey, Proposal, RecentKeys, Reserve, Seed, Sequence, TurnRng,
 };
 use crate::workload::{
-    LoadSetting, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions, check_range,
-    check_share, count_readers, until_ok,
+    LoadContext, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_fraction, check_in_range, count_readers, retry_until_ok,
 };
 
 earlier_names!(register);
 
-/// The share of a group's threads that only read.
+/// The fraction of the threads on each key that only read.
 const READERS_SHARE: f64 = 0.4;
 
-/// Threads that read each key at the end, on different nodes if possible.
+/// The number of threads that read each key at the end of the run, on different nodes if possible.
 const FINAL_READERS: usize = 3;
 
-/// A key with more operations takes too long to check.
+/// The maximum value of the option `operations_per_key`. A longer history of one key would take too
+/// long to check.
 const OPERATIONS_PER_KEY_MAX: u64 = 100_000;
 
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// How many keys are worked on at once.
+    /// The number of keys in use at once.
     keys: Option<usize>,
     /// How many threads work on one key.
     group: Option<usize>,
-    /// About how many operations each key gets.
+    /// The approximate number of operations per key.
     operations_per_key: u64,
-    /// The share of reads among all operations, at least that of the threads that only read.
+    /// The fraction of all operations that are reads. The actual fraction can be higher, because
+    /// some threads only read.
     read_share: f64,
-    /// The share of compare-and-sets among operations that are not reads, if the target has them.
+    /// The fraction of updates that are compare-and-sets instead of writes, if the target supports
+    /// compare-and-set.
     cas_share: f64,
-    /// How many different values are written, from 0 on; each value only once if absent.
+    /// The number of distinct values, starting at 0. By default every value is unique.
     values: Option<u64>,
 }
 
@@ -63,9 +68,9 @@ impl Default for Options {
 }
 
 impl WorkloadOptions for Options {
-    fn check(&self, setting: &WorkloadContext) -> Result<(), OptionError> {
-        let clients = setting.clients;
-        let within = |path, value: usize| match value {
+    fn check(&self, context: &WorkloadContext) -> Result<(), OptionError> {
+        let clients = context.clients;
+        let check_count = |path, value: usize| match value {
             0 => Err(OptionError::new(path, "must be at least 1")),
             _ if value > clients => Err(OptionError::new(
                 path,
@@ -73,27 +78,29 @@ impl WorkloadOptions for Options {
             )),
             _ => Ok(()),
         };
-        self.keys.map_or(Ok(()), |keys| within("keys", keys))?;
-        self.group.map_or(Ok(()), |group| within("group", group))?;
+        self.keys.map_or(Ok(()), |keys| check_count("keys", keys))?;
+        self.group
+            .map_or(Ok(()), |group| check_count("group", group))?;
         if self.keys.is_some() && self.group.is_some() {
             return Err(OptionError::new(
                 "group",
-                "follows from `keys` and the number of clients; give one of them only",
+                "cannot be combined with `keys`, because the number of keys determines the number \
+                 of threads per key; set only one of the two options",
             ));
         }
-        check_range(
+        check_in_range(
             "operations_per_key",
             self.operations_per_key,
             1..=OPERATIONS_PER_KEY_MAX,
         )?;
-        check_share("read_share", self.read_share)?;
-        check_share("cas_share", self.cas_share)?;
-        check_range("values", self.values.unwrap_or(2), 2..=1_000_000)
+        check_fraction("read_share", self.read_share)?;
+        check_fraction("cas_share", self.cas_share)?;
+        check_in_range("values", self.values.unwrap_or(2), 2..=1_000_000)
     }
 }
 
 impl Options {
-    fn groups(&self, clients: usize) -> usize {
+    fn group_count(&self, clients: usize) -> usize {
         let group = self.group.unwrap_or_else(|| clients.clamp(1, 5));
         self.keys.unwrap_or(clients / group).max(1)
     }
@@ -112,37 +119,44 @@ impl TypedWorkload for RegisterWorkload {
     const USES: &'static [OperationKind] = &[OperationKind::Cas];
     const CHECKERS: &'static [&'static str] = &["linearizable"];
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("register");
-        let cas_share = if setting.available.contains(&OperationKind::Cas) {
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("register");
+        let cas_share = if context.available.contains(&OperationKind::Cas) {
             options.cas_share
         } else {
             0.0
         };
-        let (read_share, stride) = (options.read_share, stride(options.operations_per_key));
-        let (few, names) = (options.values, setting.names().clone());
+        let (read_share, stride) = (options.read_share, value_stride(options.operations_per_key));
+        let (value_count, names) = (options.values, context.object_names().clone());
         let keys = PerKey::new(
             seed.named("groups"),
-            setting.clients,
-            options.groups(setting.clients),
+            context.clients,
+            options.group_count(context.clients),
             options.operations_per_key,
-            move |turn| {
-                let key = names.name(name_of(turn.key));
-                one_key(turn, key, read_share, cas_share, few.ok_or(stride))
+            move |assignment| {
+                let key = names.name(key_name(assignment.key));
+                key_generator(
+                    assignment,
+                    key,
+                    read_share,
+                    cas_share,
+                    value_count.ok_or(stride),
+                )
             },
         );
-        let finale = final_reads(keys.recent(), setting);
-        setting.staggered(seed, keys, finale)
+        let finale = final_reads(keys.recent(), context);
+        context.with_rate_and_time_limits(seed, keys, finale)
     }
 }
 
-fn name_of(key: u64) -> String {
+fn key_name(key: u64) -> String {
     format!("k{key}")
 }
 
-/// Key `n` gets the values `n × stride + 1`, `+ 2`, …. The stride is a power of ten greater than
-/// the number of writes, so that people can read the key off the value.
-fn stride(operations_per_key: u64) -> u64 {
+/// Returns the distance between the value ranges of consecutive keys: key `n` is written with the
+/// values `n × stride + 1`, `n × stride + 2`, and so on. The stride is a power of ten above the
+/// number of writes, so that a value's leading digits show its key.
+fn value_stride(operations_per_key: u64) -> u64 {
     let mut stride = 100;
     while stride < operations_per_key * 2 {
         stride *= 10;
@@ -150,79 +164,87 @@ fn stride(operations_per_key: u64) -> u64 {
     stride
 }
 
-/// The load on one key: a few threads only read, the others do everything. `values` is the number
-/// of different values, or else (`Err`) the stride of unique ones.
-fn one_key(
-    turn: KeyAssignment,
+/// Builds the generator for one key, on which a few threads only read. `values` selects the written
+/// values: `Ok(count)` means random values below `count`, and `Err(stride)` means unique values
+/// (see [`value_stride`]).
+fn key_generator(
+    assignment: KeyAssignment,
     key: Scalar,
     read_share: f64,
     cas_share: f64,
     values: Result<u64, u64>,
 ) -> Box<dyn Generator> {
-    let readers = count_readers(turn.threads, READERS_SHARE);
-    let reserved = readers as f64 / turn.threads.max(1) as f64;
+    let readers = count_readers(assignment.threads, READERS_SHARE);
+    let reserved = readers as f64 / assignment.threads.max(1) as f64;
     let shares = OperationShares {
-        // The reads that the read-only threads leave to the others.
+        // The read-only threads already make up the fraction `reserved` of all operations. The
+        // other threads read just often enough to bring the total to `read_share`.
         read: ((read_share - reserved) / (1.0 - reserved)).max(0.0),
         cas: cas_share,
     };
     let values = match values {
         Ok(count) => WrittenValues::Few(count),
-        Err(stride) => WrittenValues::Unique(turn.key * stride + 1),
+        Err(stride) => WrittenValues::Unique(assignment.key * stride + 1),
     };
-    let writes = RegisterGenerator::new(turn.seed.named("writes"), key.clone(), values, shares);
+    let writes =
+        RegisterGenerator::new(assignment.seed.named("writes"), key.clone(), values, shares);
     Box::new(Reserve::new(
-        turn.seed.named("reserve"),
-        vec![(turn.threads - readers, Box::new(writes))],
+        assignment.seed.named("reserve"),
+        vec![(assignment.threads - readers, Box::new(writes))],
         Box::new(FromFn::repeat(Operation::Read { key })),
     ))
 }
 
-/// Reads the latest keys until answered, each by threads of different nodes.
-fn final_reads(recent: RecentKeys, setting: &LoadSetting<'_>) -> impl Generator + use<> {
-    let (clients, nodes, names) = (setting.clients, setting.nodes, setting.names().clone());
+/// Reads each recent key through threads of different nodes, retrying until the reads succeed.
+fn final_reads(recent: RecentKeys, context: &LoadContext<'_>) -> impl Generator + use<> {
+    let (clients, nodes, names) = (
+        context.clients,
+        context.nodes,
+        context.object_names().clone(),
+    );
     let readers = FINAL_READERS.min(nodes).min(clients).max(1);
     LazyGenerator::new(move || {
         let keys = recent.keys();
         Box::new(EachThread::new(clients, |thread| {
-            let mine = keys.iter().enumerate().filter(|(i, _)| {
+            // Key `i` goes to `readers` consecutive threads, which are bound to different nodes.
+            let own_keys = keys.iter().enumerate().filter(|(i, _)| {
                 let first = (i * readers) % (clients - readers + 1);
                 (first..first + readers).contains(&thread)
             });
-            let reads = mine.map(|(_, key)| {
-                let key = names.name(name_of(*key));
-                until_ok(Operation::Read { key })
+            let reads = own_keys.map(|(_, key)| {
+                let key = names.name(key_name(*key));
+                retry_until_ok(Operation::Read { key })
             });
             Box::new(Sequence::new(reads.collect()))
         }))
     })
 }
 
-/// Shares of operations, from 0 to 1.
+/// The mix of register operations, as fractions from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct OperationShares {
-    /// Reads among all.
+    /// The fraction of all operations that are reads.
     pub(super) read: f64,
-    /// Compare-and-sets among operations that are not reads.
+    /// The fraction of updates that are compare-and-sets instead of writes.
     pub(super) cas: f64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WrittenValues {
-    /// Each value once, counting up from this one.
+    /// Every write uses a new value. The values count up from this number.
     Unique(u64),
-    /// Drawn each time from 0 up to this number.
+    /// Random values from 0 up to, but excluding, this number.
     Few(u64),
 }
 
-/// Reads, writes and compare-and-sets of one key. A compare-and-set starts
-/// from the value that was last seen or written here, so that it often succeeds.
+/// Generates reads, writes and compare-and-sets of one key. A compare-and-set expects the value
+/// that was last read or written, so that it often succeeds.
 pub(super) struct RegisterGenerator {
     key: Scalar,
     shares: OperationShares,
     values: WrittenValues,
     last: Option<Scalar>,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl RegisterGenerator {
@@ -237,22 +259,22 @@ impl RegisterGenerator {
             shares,
             values,
             last: None,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 
-    fn operation(&self) -> Operation {
-        let mut draws = self.chance.draws();
+    fn draw_operation(&self) -> Operation {
+        let mut rng = self.rng.draws();
         let key = self.key.clone();
-        if draws.random::<f64>() < self.shares.read {
+        if rng.random::<f64>() < self.shares.read {
             return Operation::Read { key };
         }
         let value = Scalar::Int(match self.values {
             WrittenValues::Unique(next) => next as i64,
-            WrittenValues::Few(count) => draws.random_range(0..count) as i64,
+            WrittenValues::Few(count) => rng.random_range(0..count) as i64,
         });
         match &self.last {
-            Some(last) if draws.random::<f64>() < self.shares.cas => Operation::Cas {
+            Some(last) if rng.random::<f64>() < self.shares.cas => Operation::Cas {
                 key,
                 from: last.clone(),
                 to: value,
@@ -263,12 +285,14 @@ impl RegisterGenerator {
 }
 
 impl Generator for RegisterGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        view.propose(view.time, |_| self.operation())
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        context.propose_on_free_thread(context.time, |_| self.draw_operation())
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        self.chance.advance();
+        self.rng.advance();
+        // Advance to the next unique value at the invocation, not the completion, because even an
+        // indeterminate write may take effect.
         if let WrittenValues::Unique(next) = &mut self.values
             && proposal.operation.kind().mutates()
         {

@@ -1,9 +1,10 @@
-//! The project's own tests: commands in a directory, in the layout of Antithesis' test templates.
+//! Runs the test commands that the tested project provides. They are files in a directory, in the
+//! layout of Antithesis' test templates.
 //!
-//! The names of the files say when each may run ([`TestCommandKind`]). One command that prepares comes
-//! before all others and before the first fault, and one that concludes after them. In between, the seed
-//! chooses: either a single driver for the whole run, or many, beside each other where they allow it.
-//! A `finally_` command concludes only a run in which every command completed.
+//! A file's name determines when it may run ([`TestCommandKind`]). One `first_` command runs before
+//! all others and before the first fault, and one final command runs after them. In between, the
+//! seed selects either one singleton driver for the whole run, or many drivers, concurrently where
+//! their kinds allow it. A `finally_` command runs only if every other command completed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,10 +20,11 @@ use crate::ReadBackGoal;
 use crate::generator::{
     Completion, FromFn, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng,
 };
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions};
+use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators, WorkloadOptions};
 
-/// How much longer than the run drivers may take: whoever ends by itself says more.
-const DRIVERS_LONGER: Nanos = 2_000_000_000;
+/// How long a driver command may keep running after the main phase ends. A driver that exits within
+/// this time has a definite result, unlike one that is killed.
+const DRIVER_GRACE_PERIOD: Nanos = 2_000_000_000;
 
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -42,48 +44,51 @@ impl Default for Options {
 impl WorkloadOptions for Options {}
 
 impl Options {
-    fn limit(&self) -> Nanos {
+    fn limit_nanos(&self) -> Nanos {
         u64::try_from(self.limit.0.as_nanos()).unwrap_or(Nanos::MAX)
     }
 }
 
-/// The workload.
+/// The test-template workload.
 pub struct TestTemplateWorkload;
 
 impl TypedWorkload for TestTemplateWorkload {
     type Options = Options;
 
     const NAME: &'static str = "test-template";
-    const ABOUT: &'static str =
-        "the commands of the project's own tests, each of which must succeed";
+    const ABOUT: &'static str = "the project's own test commands, each of which must succeed";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Custom];
     const CHECKERS: &'static [&'static str] = &["test-commands"];
     const CROSS_OBSERVATIONS: u64 = 0;
     const OK_OPERATIONS: Option<u64> = Some(1);
 
-    fn preparation(options: &Options, setting: &LoadSetting<'_>) -> Option<Box<dyn Generator>> {
-        let first = choose(TestCommandKind::First, setting, |_| true)?;
-        Some(Box::new(FromFn::list(vec![run(first, options.limit())])))
+    fn preparation(options: &Options, context: &LoadContext<'_>) -> Option<Box<dyn Generator>> {
+        let first = choose_command(TestCommandKind::First, context, |_| true)?;
+        Some(Box::new(FromFn::list(vec![command_operation(
+            first,
+            options.limit_nanos(),
+        )])))
     }
 
     fn extra_finale_time(options: &Options) -> Nanos {
-        options.limit()
+        options.limit_nanos()
     }
 
     fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
         None
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let main = TestCommandGenerator::new(&options, setting);
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let main = TestCommandGenerator::new(&options, context);
         let last = |is_allowed: fn(&str) -> bool| {
-            let command = choose(TestCommandKind::Last, setting, is_allowed);
-            command.map(|command| run(command, options.limit()))
+            let command = choose_command(TestCommandKind::Last, context, is_allowed);
+            command.map(|command| command_operation(command, options.limit_nanos()))
         };
-        let skipped = choose(TestCommandKind::Last, setting, is_finally).map(|it| run(it, 0));
+        let skipped = choose_command(TestCommandKind::Last, context, is_finally_command)
+            .map(|entry| command_operation(entry, 0));
         let finale = LastCommandGenerator {
             after_completion: last(|_| true),
-            eventually: last(|name| !is_finally(name)),
+            eventually: last(|name| !is_finally_command(name)),
             skipped,
             load: Arc::clone(&main.progress),
             is_taken: false,
@@ -95,57 +100,61 @@ impl TypedWorkload for TestTemplateWorkload {
     }
 }
 
-fn is_finally(command: &str) -> bool {
+fn is_finally_command(command: &str) -> bool {
     command.starts_with("finally_")
 }
 
-fn seed_of(setting: &LoadSetting<'_>) -> Seed {
-    Seed::new(setting.seed).named("test-template")
+fn workload_seed(context: &LoadContext<'_>) -> Seed {
+    Seed::new(context.seed).named("test-template")
 }
 
-fn run(command: &str, within: Nanos) -> Operation {
+fn command_operation(command: &str, limit: Nanos) -> Operation {
     let command = TestCommand {
         command: command.to_owned(),
-        within_ms: within / 1_000_000,
+        within_ms: limit / 1_000_000,
     };
     command.operation()
 }
 
 /// Chooses one allowed command of a kind, if there is one.
-fn choose<'a>(
+fn choose_command<'a>(
     kind: TestCommandKind,
-    setting: &'a LoadSetting<'_>,
+    context: &'a LoadContext<'_>,
     is_allowed: fn(&str) -> bool,
 ) -> Option<&'a str> {
-    let all = setting.system.test_commands.iter().map(String::as_str);
-    let all: Vec<&str> = all
-        .filter(|it| TestCommandKind::of(it) == Some(kind) && is_allowed(it))
+    let names = context.system.test_commands.iter().map(String::as_str);
+    let names: Vec<&str> = names
+        .filter(|entry| TestCommandKind::of(entry) == Some(kind) && is_allowed(entry))
         .collect();
-    all.choose(&mut seed_of(setting).named("one").draws())
+    names
+        .choose(&mut workload_seed(context).named("one").draws())
         .copied()
 }
 
-/// What became of the commands of the load. A finale that is created again, without its load, finds
-/// neither flag set.
+/// Records whether the main phase has run a command, and whether a command was interrupted. If the
+/// final phase is generated without a main phase, neither flag is set.
 #[derive(Default)]
 struct LoadProgress {
     has_run: AtomicBool,
     is_interrupted: AtomicBool,
 }
 
-/// Runs one `eventually_` or `finally_` command. The latter may assume that no driver was killed
-/// halfway.
+/// Runs one `eventually_` or `finally_` command. A `finally_` command runs only if no earlier
+/// command was interrupted.
 struct LastCommandGenerator {
     after_completion: Option<Operation>,
     eventually: Option<Operation>,
-    /// A `finally_` command without any time: the history then shows that it did not run.
+    /// The operation to invoke if the `finally_` command must be skipped. It is that command with a
+    /// time limit of zero, so that the history records that it did not run.
     skipped: Option<Operation>,
     load: Arc<LoadProgress>,
     is_taken: bool,
 }
 
 impl Generator for LastCommandGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        // A `finally_` command may assume that all earlier commands completed, so it must not run
+        // after an interrupted command.
         let command = if self.load.is_interrupted.load(Ordering::Relaxed) {
             self.eventually.as_ref().or(self.skipped.as_ref())
         } else if self.load.has_run.load(Ordering::Relaxed) {
@@ -154,7 +163,9 @@ impl Generator for LastCommandGenerator {
             self.eventually.as_ref()
         };
         match command {
-            Some(command) if !self.is_taken => view.propose(view.time, |_| command.clone()),
+            Some(command) if !self.is_taken => {
+                context.propose_on_free_thread(context.time, |_| command.clone())
+            }
             _ => Offer::Exhausted,
         }
     }
@@ -166,44 +177,46 @@ impl Generator for LastCommandGenerator {
     fn completed(&mut self, _: &GeneratorContext<'_>, _: &Completion<'_>, _: &[u32]) {}
 }
 
-/// Runs drivers, and what may run at any time.
+/// Runs drivers and `anytime_` commands.
 struct TestCommandGenerator {
-    /// Those of this run.
+    /// The commands selected for this run.
     commands: Vec<(TestCommandKind, String)>,
     running: Vec<(usize, TestCommandKind)>,
     is_singleton_over: bool,
     progress: Arc<LoadProgress>,
-    /// How much longer than the run a driver may take.
+    /// How long a driver command may keep running after the main phase ends, in nanoseconds.
     overtime: Nanos,
-    chance: TurnRng,
+    rng: TurnRng,
     limit: Nanos,
     time_limit: Nanos,
-    /// When the load is over; known from the first command on.
+    /// The time at which the main phase ends. It is set when the first command is invoked.
     end: Option<Nanos>,
 }
 
 impl TestCommandGenerator {
-    fn new(options: &Options, setting: &LoadSetting<'_>) -> Self {
-        let all = setting.system.test_commands.iter();
-        let all = all.filter_map(|name| Some((TestCommandKind::of(name)?, name.clone())));
-        let all: Vec<_> = all.filter(|(kind, _)| kind.is_load()).collect();
-        let (singletons, others): (Vec<_>, Vec<_>) = all
+    fn new(options: &Options, context: &LoadContext<'_>) -> Self {
+        let load_commands = context.system.test_commands.iter();
+        let load_commands =
+            load_commands.filter_map(|name| Some((TestCommandKind::of(name)?, name.clone())));
+        let load_commands: Vec<_> = load_commands.filter(|(kind, _)| kind.is_load()).collect();
+        let (singletons, others): (Vec<_>, Vec<_>) = load_commands
             .into_iter()
             .partition(|(kind, _)| *kind == TestCommandKind::SingletonDriver);
         let has_drivers = others
             .iter()
             .any(|(kind, _)| *kind != TestCommandKind::Anytime);
-        // All other drivers together have the same chance as each singleton.
-        let ways = singletons.len() + usize::from(has_drivers);
-        let way = seed_of(setting)
+        // Choose a mode for the run uniformly at random. Each singleton driver is one mode, in
+        // which no other driver runs. One further mode runs all other drivers together.
+        let mode_count = singletons.len() + usize::from(has_drivers);
+        let mode = workload_seed(context)
             .named("way")
             .draws()
-            .random_range(0..ways.max(1));
-        let commands = match singletons.into_iter().nth(way) {
+            .random_range(0..mode_count.max(1));
+        let commands = match singletons.into_iter().nth(mode) {
             Some(singleton) => {
-                let beside = others.into_iter();
-                let beside = beside.filter(|(kind, _)| *kind == TestCommandKind::Anytime);
-                [singleton].into_iter().chain(beside).collect()
+                let anytime = others.into_iter();
+                let anytime = anytime.filter(|(kind, _)| *kind == TestCommandKind::Anytime);
+                [singleton].into_iter().chain(anytime).collect()
             }
             None => others,
         };
@@ -212,20 +225,21 @@ impl TestCommandGenerator {
             running: Vec::new(),
             is_singleton_over: false,
             progress: Arc::default(),
-            // To kill a driver would rule out the final check.
-            overtime: match choose(TestCommandKind::Last, setting, is_finally) {
-                Some(_) => options.limit(),
-                None => DRIVERS_LONGER,
+            // If a driver is killed, no `finally_` command may run. So if there is such a command,
+            // give drivers their full time limit to finish.
+            overtime: match choose_command(TestCommandKind::Last, context, is_finally_command) {
+                Some(_) => options.limit_nanos(),
+                None => DRIVER_GRACE_PERIOD,
             },
-            chance: TurnRng::new(seed_of(setting)),
-            limit: options.limit(),
-            time_limit: setting.time_limit,
+            rng: TurnRng::new(workload_seed(context)),
+            limit: options.limit_nanos(),
+            time_limit: context.time_limit,
             end: None,
         }
     }
 
-    /// Whether a command of this kind can start beside those that run.
-    fn may_start(&self, kind: TestCommandKind) -> bool {
+    /// Whether a command of this kind can start alongside the running ones.
+    fn can_start(&self, kind: TestCommandKind) -> bool {
         use TestCommandKind::{Anytime, ParallelDriver};
         let mut drivers = self.running.iter().filter(|(_, other)| *other != Anytime);
         match kind {
@@ -237,42 +251,43 @@ impl TestCommandGenerator {
 }
 
 impl Generator for TestCommandGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let end = self.end.unwrap_or(view.time + self.time_limit);
-        if self.is_singleton_over || view.time >= end {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let end = self.end.unwrap_or(context.time + self.time_limit);
+        if self.is_singleton_over || context.time >= end {
             return Offer::Exhausted;
         }
-        let Some((kind, command)) = self.commands.choose(&mut self.chance.draws()) else {
+        let Some((kind, command)) = self.commands.choose(&mut self.rng.draws()) else {
             return Offer::Exhausted;
         };
-        match self.may_start(*kind) {
-            true => view.propose(view.time, |_| {
-                run(
+        match self.can_start(*kind) {
+            true => context.propose_on_free_thread(context.time, |_| {
+                command_operation(
                     command,
                     self.limit
-                        .min(self.overtime.saturating_add(end - view.time)),
+                        .min(self.overtime.saturating_add(end - context.time)),
                 )
             }),
             false => Offer::Pending,
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        self.end.get_or_insert(view.time + self.time_limit);
-        self.chance.advance();
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
+        self.end.get_or_insert(context.time + self.time_limit);
+        self.rng.advance();
         let command = TestCommand::of(&proposal.operation);
-        let kind = command.and_then(|it| TestCommandKind::of(&it.command));
+        let kind = command.and_then(|entry| TestCommandKind::of(&entry.command));
         self.running
             .extend(kind.map(|kind| (proposal.thread, kind)));
     }
 
-    fn completed(&mut self, _: &GeneratorContext<'_>, ended: &Completion<'_>, _: &[u32]) {
-        let is_this = |it: &&mut (usize, TestCommandKind)| it.0 == ended.thread;
+    fn completed(&mut self, _: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
+        let is_completed = |entry: &&mut (usize, TestCommandKind)| entry.0 == completion.thread;
         let singleton = TestCommandKind::SingletonDriver;
-        self.is_singleton_over |=
-            (self.running.iter_mut().find(is_this)).is_some_and(|(_, kind)| *kind == singleton);
-        self.running.retain(|(thread, _)| *thread != ended.thread);
-        let is_interrupted = !matches!(ended.outcome, Outcome::Ok(_));
+        self.is_singleton_over |= (self.running.iter_mut().find(is_completed))
+            .is_some_and(|(_, kind)| *kind == singleton);
+        self.running
+            .retain(|(thread, _)| *thread != completion.thread);
+        let is_interrupted = !matches!(completion.outcome, Outcome::Ok(_));
         self.progress.has_run.store(true, Ordering::Relaxed);
         self.progress
             .is_interrupted
@@ -302,12 +317,12 @@ mod tests {
     ];
 
     /// The commands of a run, with when each began and ended.
-    fn simulated(seed: u64) -> Vec<(String, Nanos, Nanos)> {
+    fn simulate_commands(seed: u64) -> Vec<(String, Nanos, Nanos)> {
         let system = SystemFacts {
             test_commands: COMMANDS.map(str::to_owned).to_vec(),
             ..SystemFacts::default()
         };
-        let setting = WorkloadContext {
+        let context = WorkloadContext {
             clients: 4,
             nodes: 1,
             available: vec![OperationKind::Custom],
@@ -317,19 +332,19 @@ mod tests {
         };
         let workload = TestTemplateWorkload;
         let options = json!({});
-        let first = workload.preparation(&options, &setting, &system).unwrap();
-        let all = workload.program_for(&options, &setting, &system).unwrap();
+        let first = workload.preparation(&options, &context, &system).unwrap();
+        let all = workload.program_for(&options, &context, &system).unwrap();
         let mut commands = Vec::new();
         for mut generator in [first, all.main, all.finale] {
-            let answer = |asked: &SimulatedRequest| {
+            let answer = |request: &SimulatedRequest| {
                 let end = TestCommandEnd {
                     exit: Some(0),
                     said: String::new(),
                 };
-                let takes = 5_000_000 + asked.time * 7 % 90_000_000;
-                (takes, Outcome::Ok(end.answer()))
+                let latency = 5_000_000 + request.time * 7 % 90_000_000;
+                (latency, Outcome::Ok(end.answer()))
             };
-            let trace = simulate::run(&mut generator, setting.clients, answer);
+            let trace = simulate::run(&mut generator, context.clients, answer);
             assert_eq!(trace.end, SimulationOutcome::Exhausted);
             commands.extend(trace.steps.iter().map(|step| {
                 let command = TestCommand::of(&step.asked.operation).unwrap().command;
@@ -344,7 +359,7 @@ mod tests {
         use TestCommandKind::{Anytime, ParallelDriver, SingletonDriver};
         let mut seen = BTreeSet::new();
         for seed in 0..30 {
-            let all = simulated(seed);
+            let all = simulate_commands(seed);
             let (first, last) = (&all[0], all.last().unwrap());
             assert_eq!(
                 (first.0.as_str(), last.0.as_str()),
@@ -362,10 +377,10 @@ mod tests {
                     assert!(!overlap || allowed, "{one:?} {other:?}");
                 }
             }
-            let drivers = load.iter().filter(|it| it.0 != Anytime).count();
-            let is_single = load.iter().any(|it| it.0 == SingletonDriver);
+            let drivers = load.iter().filter(|entry| entry.0 != Anytime).count();
+            let is_single = load.iter().any(|entry| entry.0 == SingletonDriver);
             assert_eq!(is_single, drivers == 1);
-            seen.extend(all.into_iter().map(|it| it.0));
+            seen.extend(all.into_iter().map(|entry| entry.0));
         }
         assert_eq!(seen.len(), COMMANDS.len());
     }

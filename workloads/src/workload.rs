@@ -1,4 +1,4 @@
-//! What a workload is: operations to ask, and the checkers that judge the answers.
+//! The [`Workload`] trait: the operations to invoke, and the checkers that judge the results.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -13,38 +13,39 @@ use crate::generator::{FromFn, Generator, Seed, Stagger, TimeLimit, UntilOk};
 
 earlier_names!(workload);
 
-/// What a workload is told about the run.
+/// The parameters of the run that a workload depends on.
 #[derive(Clone, Debug)]
 pub struct WorkloadContext {
-    /// Concurrent clients: threads `0..clients`. Thread `t` is bound to node `t % nodes`.
+    /// The number of concurrent client threads. Thread `t` is bound to node `t % nodes`.
     pub clients: usize,
-    /// Nodes of the cluster.
+    /// The number of nodes in the cluster.
     pub nodes: usize,
     /// The operations that the target understands.
     pub available: Vec<OperationKind>,
     /// How long new operations are generated, in nanoseconds.
     pub time_limit: Nanos,
-    /// Operations invoked per second, of all clients together.
+    /// Invocations per second, summed over all clients.
     pub rate: f64,
-    /// Seeds every choice of the workload.
+    /// The seed from which all random choices of the workload are derived.
     pub seed: u64,
 }
 
-/// What a workload is told about the system under test.
+/// The properties of the system under test that a workload depends on.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SystemFacts {
-    /// Whether the system refuses a release by a client that does not hold the lock, even with the
-    /// holder's token. If not, clients try that only if a suite asks for it.
+    /// Whether the system rejects a release by a client that does not hold the lock, even with the
+    /// holder's token. If `false`, clients attempt such releases only if the suite sets
+    /// `stranger_share`.
     pub knows_holders: bool,
     /// How keys, locks and other objects are named.
     pub names: ObjectNames,
-    /// The commands of the project's own tests, if clients run them.
+    /// The names of the test commands that the tested project provides, if clients run such commands.
     pub test_commands: Vec<String>,
 }
 
 impl SystemFacts {
-    /// The facts of one system.
+    /// Creates the facts of a system without test commands.
     pub const fn new(knows_holders: bool, names: ObjectNames) -> Self {
         Self {
             knows_holders,
@@ -55,7 +56,8 @@ impl SystemFacts {
 }
 
 impl Default for SystemFacts {
-    /// A system that starts empty and knows who holds its locks.
+    /// Describes a system that starts without data, and that rejects a release by a client that
+    /// does not hold the lock.
     fn default() -> Self {
         Self {
             knows_holders: true,
@@ -65,30 +67,30 @@ impl Default for SystemFacts {
     }
 }
 
-pub(crate) struct LoadSetting<'s> {
-    pub(crate) setting: &'s WorkloadContext,
+pub(crate) struct LoadContext<'s> {
+    pub(crate) run: &'s WorkloadContext,
     pub(crate) system: &'s SystemFacts,
 }
 
-impl std::ops::Deref for LoadSetting<'_> {
+impl std::ops::Deref for LoadContext<'_> {
     type Target = WorkloadContext;
 
     fn deref(&self) -> &WorkloadContext {
-        self.setting
+        self.run
     }
 }
 
-impl LoadSetting<'_> {
-    pub(crate) const fn names(&self) -> &ObjectNames {
+impl LoadContext<'_> {
+    pub(crate) const fn object_names(&self) -> &ObjectNames {
         &self.system.names
     }
 
-    pub(crate) const fn knows_holders(&self) -> bool {
+    pub(crate) const fn enforces_lock_owner(&self) -> bool {
         self.system.knows_holders
     }
 
-    /// About how many operations the run has, to choose the number of objects.
-    pub(crate) fn turns(&self) -> u64 {
+    /// Estimates the run's number of operations, which determines the number of objects.
+    pub(crate) fn estimated_operations(&self) -> u64 {
         let rate = match self.rate > 0.0 && self.rate.is_finite() {
             true => self.rate,
             false => RATE_UNLIMITED,
@@ -96,18 +98,19 @@ impl LoadSetting<'_> {
         (rate * self.time_limit as f64 / 1e9) as u64
     }
 
-    /// Spreads both loads over time by the run's rate, and limits their time.
-    pub(crate) fn staggered(
+    /// Applies the run's rate limit and time limits to the generators of the main phase and the
+    /// final phase.
+    pub(crate) fn with_rate_and_time_limits(
         &self,
         seed: Seed,
         main: impl Generator + 'static,
         finale: impl Generator + 'static,
     ) -> WorkloadGenerators {
         let main = Stagger::new(seed.named("rate"), self.rate, main);
-        self.limited(main, Stagger::new(seed.named("finale"), self.rate, finale))
+        self.with_time_limits(main, Stagger::new(seed.named("finale"), self.rate, finale))
     }
 
-    pub(crate) fn limited(
+    pub(crate) fn with_time_limits(
         &self,
         main: impl Generator + 'static,
         finale: impl Generator + 'static,
@@ -121,28 +124,30 @@ impl LoadSetting<'_> {
 
 /// How a run names the objects that its clients work on.
 ///
-/// A system may still have the data of earlier runs, which this run's history does not explain. So
-/// each run can add its own ending to all names. No choice of a workload depends on it.
+/// A system may still hold data from earlier runs, which this run's history cannot explain. Each
+/// run can therefore append its own suffix to all names. The suffix affects no random choice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectNames {
     ending: String,
 }
 
 impl ObjectNames {
-    /// Names such as `k1-x7`, with `x7` as the ending.
-    pub fn ending_in(ending: impl Display) -> Self {
+    /// Creates a naming scheme that appends `-` and `suffix` to every name. With the suffix `x7`,
+    /// the key `k1` becomes `k1-x7`.
+    pub fn ending_in(suffix: impl Display) -> Self {
         Self {
-            ending: format!("-{ending}"),
+            ending: format!("-{suffix}"),
         }
     }
 
-    /// The object that this workload calls `name`.
+    /// Returns the full name of the object `name`.
     pub fn name(&self, name: impl Display) -> Scalar {
         format!("{name}{}", self.ending).into()
     }
 }
 
-/// The number of the node that a thread uses for its `nth` operation (from 0).
+/// Returns the index of the node to which a thread sends its `nth` operation, counting from 0. If
+/// `moves_after` is set, the thread moves to the next node after that many operations.
 pub const fn node_of(thread: usize, nth: u64, moves_after: Option<u64>, nodes: usize) -> usize {
     let moves = match moves_after {
         Some(after) if after > 0 => nth / after,
@@ -155,50 +160,53 @@ pub const fn node_of(thread: usize, nth: u64, moves_after: Option<u64>, nodes: u
 /// Time limit for the final operations.
 pub(crate) const FINALE_MAX: Nanos = 10_000_000_000;
 
-/// Assumed for an unlimited rate, in operations per second.
+/// The number of operations per second that is assumed when estimating the size of a run that has
+/// no rate limit.
 const RATE_UNLIMITED: f64 = 10_000.0;
 
-/// The usual value of [`Workload::cross_observations`].
+/// The default minimum number of reads that must see another client's write for a run to pass; see
+/// [`Workload::cross_observations`].
 const CROSS_OBSERVATIONS: u64 = 5;
 
-/// What clients do in one run.
+/// The generators of one run.
 pub struct WorkloadGenerators {
-    /// While faults come and go; ends by itself at the time limit.
+    /// The main phase, during which faults are injected. Ends at the time limit.
     pub main: Box<dyn Generator>,
-    /// Final operations, after everything has been healed; ends by itself.
+    /// The final operations, after all faults are healed. Ends by itself.
     pub finale: Box<dyn Generator>,
 }
 
 /// A kind of load, and the checkers that judge it.
 pub trait Workload: Send + Sync {
-    /// Its name in suites.
+    /// The workload's name in suites.
     fn name(&self) -> &'static str;
 
-    /// What it does, in one line.
+    /// A one-line description.
     fn about(&self) -> &'static str;
 
     /// The operations that a target must support.
     fn needs(&self) -> &'static [OperationKind];
 
-    /// Operations that suffice if the target lacks some of [`needs`](Self::needs); empty if nothing
-    /// else does.
+    /// An alternative set of operations for targets that lack some of [`needs`](Self::needs). Empty
+    /// if there is none.
     fn instead(&self) -> &'static [OperationKind] {
         &[]
     }
 
-    /// Further operations that it uses where the target has them.
+    /// Optional operations, which are used if the target supports them.
     fn uses(&self) -> &'static [OperationKind];
 
-    /// The checkers that judge it, besides those that judge every run.
+    /// The workload's checkers, besides those that judge every run.
     fn checkers(&self) -> &'static [&'static str];
 
-    /// The checkers that apply with these options; by default all.
+    /// Returns the names of the checkers that judge a run with these options. By default, these are
+    /// all of [`checkers`](Self::checkers).
     fn judges(&self, _options: &Json) -> &'static [&'static str] {
         self.checkers()
     }
 
-    /// How many answers must show a client another one's work for a run to pass. By default 0 if
-    /// all operations are custom, since nothing is known of these.
+    /// The minimum number of reads that must see another client's write for a run to pass. Defaults
+    /// to 0 if all operations are custom, since their meaning is unknown.
     fn cross_observations(&self) -> u64 {
         match self
             .needs()
@@ -210,16 +218,18 @@ pub trait Workload: Send + Sync {
         }
     }
 
-    /// How many operations must succeed for a run to pass, if fewer than usual suffice.
+    /// The minimum number of successful operations for a run to pass. `None` selects the harness's
+    /// default minimum.
     fn ok_operations(&self) -> Option<u64> {
         None
     }
 
-    /// Sets the assumptions of checkers that follow from the options.
-    fn assume(&self, _options: &Json, _assume: &mut Assumptions) {}
+    /// Updates `assumptions`, which tell the checkers what the system guarantees, according to the
+    /// workload's options.
+    fn assume(&self, _options: &Json, _assumptions: &mut Assumptions) {}
 
-    /// After how many operations a client moves to the next node, with its process and session;
-    /// `None` if clients do not move.
+    /// The number of operations after which a client moves to the next node, keeping its process
+    /// and session. `None` if clients do not move.
     fn moves_after(&self, _options: &Json) -> Option<u64> {
         None
     }
@@ -229,17 +239,18 @@ pub trait Workload: Send + Sync {
         0
     }
 
-    /// What reading back all written objects has to show, after the workload's own final operations
-    /// on a system of `nodes` nodes. By default nothing is read back.
-    fn read_back(&self, _assume: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
+    /// Returns what the read-back must verify on a cluster of this many nodes. The read-back reads
+    /// all written objects after the workload's own final operations. The default, `None`, disables
+    /// it.
+    fn read_back(&self, _assumptions: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
         None
     }
 
-    /// What comes before all other operations, and before the first fault; by default nothing.
+    /// Operations that run before all others and before the first fault; none by default.
     fn preparation(
         &self,
         _options: &Json,
-        _setting: &WorkloadContext,
+        _context: &WorkloadContext,
         _system: &SystemFacts,
     ) -> Option<Box<dyn Generator>> {
         None
@@ -248,37 +259,37 @@ pub trait Workload: Send + Sync {
     /// Builds the generators. Also called before anything starts, to check the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn program(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
     ) -> Result<WorkloadGenerators, OptionError>;
 
-    /// Like [`program`](Self::program), with facts about the system. By default they change
-    /// nothing.
+    /// Like [`program`](Self::program), with facts about the system. By default they are ignored.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn program_for(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
         _system: &SystemFacts,
     ) -> Result<WorkloadGenerators, OptionError> {
-        self.program(options, setting)
+        self.program(options, context)
     }
 }
 
 pub(crate) trait WorkloadOptions: DeserializeOwned {
-    fn check(&self, _setting: &WorkloadContext) -> Result<(), OptionError> {
+    fn check(&self, _context: &WorkloadContext) -> Result<(), OptionError> {
         Ok(())
     }
 
-    fn assume(&self, _assume: &mut Assumptions) {}
+    fn assume(&self, _assumptions: &mut Assumptions) {}
 }
 
-/// A workload whose options are a type, which the blanket implementation of [`Workload`] parses.
+/// A workload whose options are a Rust type. The blanket implementation of [`Workload`] parses the
+/// options from JSON.
 pub(crate) trait TypedWorkload: Send + Sync {
     type Options: WorkloadOptions;
 
@@ -290,7 +301,7 @@ pub(crate) trait TypedWorkload: Send + Sync {
     const CROSS_OBSERVATIONS: u64 = CROSS_OBSERVATIONS;
     const OK_OPERATIONS: Option<u64> = None;
 
-    fn preparation(_: &Self::Options, _: &LoadSetting<'_>) -> Option<Box<dyn Generator>> {
+    fn preparation(_: &Self::Options, _: &LoadContext<'_>) -> Option<Box<dyn Generator>> {
         None
     }
 
@@ -306,11 +317,11 @@ pub(crate) trait TypedWorkload: Send + Sync {
         0
     }
 
-    fn read_back(_assume: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
+    fn read_back(_assumptions: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
         Some(ReadBackGoal::Readable)
     }
 
-    fn program(options: Self::Options, setting: &LoadSetting<'_>) -> WorkloadGenerators;
+    fn program(options: Self::Options, context: &LoadContext<'_>) -> WorkloadGenerators;
 }
 
 impl<L: TypedWorkload> Workload for L {
@@ -349,20 +360,26 @@ impl<L: TypedWorkload> Workload for L {
     fn preparation(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
         system: &SystemFacts,
     ) -> Option<Box<dyn Generator>> {
-        L::preparation(&decode(options).ok()?, &LoadSetting { setting, system })
+        L::preparation(
+            &decode(options).ok()?,
+            &LoadContext {
+                run: context,
+                system,
+            },
+        )
     }
 
-    fn assume(&self, options: &Json, assume: &mut Assumptions) {
+    fn assume(&self, options: &Json, assumptions: &mut Assumptions) {
         if let Ok(options) = decode::<L::Options>(options) {
-            options.assume(assume);
+            options.assume(assumptions);
         }
     }
 
-    fn read_back(&self, assume: &Assumptions, nodes: usize) -> Option<ReadBackGoal> {
-        L::read_back(assume, nodes)
+    fn read_back(&self, assumptions: &Assumptions, nodes: usize) -> Option<ReadBackGoal> {
+        L::read_back(assumptions, nodes)
     }
 
     fn moves_after(&self, options: &Json) -> Option<u64> {
@@ -376,32 +393,38 @@ impl<L: TypedWorkload> Workload for L {
     fn program(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
     ) -> Result<WorkloadGenerators, OptionError> {
-        self.program_for(options, setting, &SystemFacts::default())
+        self.program_for(options, context, &SystemFacts::default())
     }
 
     fn program_for(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
         system: &SystemFacts,
     ) -> Result<WorkloadGenerators, OptionError> {
         let options: L::Options = decode(options)?;
-        options.check(setting)?;
-        Ok(L::program(options, &LoadSetting { setting, system }))
+        options.check(context)?;
+        Ok(L::program(
+            options,
+            &LoadContext {
+                run: context,
+                system,
+            },
+        ))
     }
 }
 
-pub(crate) fn check_share(path: &str, share: f64) -> Result<(), OptionError> {
-    if (0.0..=1.0).contains(&share) {
+pub(crate) fn check_fraction(path: &str, fraction: f64) -> Result<(), OptionError> {
+    if (0.0..=1.0).contains(&fraction) {
         Ok(())
     } else {
         Err(OptionError::new(path, "must be between 0 and 1"))
     }
 }
 
-pub(crate) fn check_range<T: PartialOrd + Display>(
+pub(crate) fn check_in_range<T: PartialOrd + Display>(
     path: &str,
     value: T,
     range: RangeInclusive<T>,
@@ -413,14 +436,15 @@ pub(crate) fn check_range<T: PartialOrd + Display>(
     Err(OptionError::new(path, text))
 }
 
-/// The number of threads that only read: a share of all, but not all.
-pub(crate) fn count_readers(threads: usize, share: f64) -> usize {
-    let readers = (threads as f64 * share).ceil() as usize;
+/// Returns how many of `threads` threads only read: the given `fraction` of them, rounded up, but
+/// leaving at least one thread that writes.
+pub(crate) fn count_readers(threads: usize, fraction: f64) -> usize {
+    let readers = (threads as f64 * fraction).ceil() as usize;
     readers.min(threads.saturating_sub(1))
 }
 
-/// Repeats a final operation until it is ok, for a limited number of attempts.
-pub(crate) fn until_ok(operation: Operation) -> Box<dyn Generator> {
+/// Returns a generator that retries an operation until it succeeds, for at most 20 attempts.
+pub(crate) fn retry_until_ok(operation: Operation) -> Box<dyn Generator> {
     const ATTEMPTS: u64 = 20;
     const PAUSE: Nanos = 100_000_000;
     Box::new(UntilOk::new(ATTEMPTS, PAUSE, FromFn::repeat(operation)))

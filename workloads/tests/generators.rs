@@ -1,5 +1,5 @@
 //! Each combinator, in virtual time. Traces are compared in the notation of
-//! `simulate::Trace`: a line for each operation, from its invocation to its end.
+//! `SimulationTrace`: a line for each operation, from its invocation to its end.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -85,8 +85,8 @@ impl Manager {
 
     /// Ends leases and waits that are over, and grants what is free.
     fn settle(&mut self, now: Nanos) {
-        let over: Vec<Waiting> = self.waiting.extract_if(.., |w| w.deadline <= now).collect();
-        for waiting in over {
+        let combine: Vec<Waiting> = self.waiting.extract_if(.., |w| w.deadline <= now).collect();
+        for waiting in combine {
             let one = self.locks.get_mut(&waiting.lock).unwrap();
             one.queue.retain(|(ticket, _)| *ticket != waiting.ticket);
             let outcome = Outcome::Fail(Reason::new("temporarily-unavailable", ""));

@@ -1,8 +1,8 @@
-//! The published linearizability checkers beside ours: the same histories, in the same run.
+//! Benchmarks published linearizability checkers against ours, on the same histories.
 //!
-//! `cargo run --release --manifest-path checkers/peers/Cargo.toml`. Each figure comes from a
-//! process of its own: CPU time of the check alone, and the memory that the process held at its
-//! peak, with the history. Who is not done after [`LIMIT`] is stopped.
+//! Run `cargo run --release --manifest-path checkers/peers/Cargo.toml`. Each measurement runs in
+//! its own process and reports the CPU time of the check alone, and the peak memory of the process,
+//! including the history. A check that exceeds [`LIMIT`] is killed.
 
 #[path = "../../tests/random/simulation.rs"]
 mod simulation;
@@ -15,16 +15,18 @@ use simulation::{Mix, simulate, spoil};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use todc_utils::linearizability::{WGLChecker, history::Action, history::History as Log};
 use todc_utils::specifications::Specification;
-use tribunal_checkers::{Budget, Checker, linearizable::Linearizable};
+use tribunal_checkers::linearizability::linearizable::LinearizableChecker;
+use tribunal_checkers::{Budget, Checker};
 use tribunal_results::{
-    Answer, Body, Event, History, Operation, Outcome, Process, Record, Scalar, Validity,
+    Answer, EventBody, HistoryEvent, History, Operation, Outcome, Process, RunRecord, Scalar, Validity,
 };
 
 /// The longest that one check may take.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Five values, half reads, every fifth mutator a compare-and-set, no unknown ends.
-const fn mix(operations: u64, clients: u64, values: u64) -> Mix {
+/// A workload on one register: half of the operations are reads, 20 % of the updates are
+/// compare-and-sets, and no outcome is indeterminate.
+const fn register_mix(operations: u64, clients: u64, values: u64) -> Mix {
     Mix {
         operations,
         clients,
@@ -36,27 +38,28 @@ const fn mix(operations: u64, clients: u64, values: u64) -> Mix {
     }
 }
 
-/// What is judged, and whether an impossible read is put at its end.
+/// The benchmark scenarios. Each has a name, an operation mix, and a flag that says whether a read
+/// of an impossible value is appended to make the history invalid.
 const SCENARIOS: [(&str, Mix, bool); 8] = [
-    ("1,000 × 5 clients, 5 values", mix(1_000, 5, 5), false),
-    ("1,000 × 10 clients, 5 values", mix(1_000, 10, 5), false),
-    ("1,000 × 10 clients, 5 values, spoilt", mix(1_000, 10, 5), true),
-    ("1,000 × 20 clients, 5 values", mix(1_000, 20, 5), false),
-    ("10,000 × 5 clients, 5 values", mix(10_000, 5, 5), false),
-    ("10,000 × 10 clients, 5 values", mix(10_000, 10, 5), false),
-    ("10,000 × 10 clients, unique values", mix(10_000, 10, 0), false),
-    ("100,000 × 10 clients, 5 values", mix(100_000, 10, 5), false),
+    ("1,000 × 5 clients, 5 values", register_mix(1_000, 5, 5), false),
+    ("1,000 × 10 clients, 5 values", register_mix(1_000, 10, 5), false),
+    ("1,000 × 10 clients, 5 values, spoilt", register_mix(1_000, 10, 5), true),
+    ("1,000 × 20 clients, 5 values", register_mix(1_000, 20, 5), false),
+    ("10,000 × 5 clients, 5 values", register_mix(10_000, 5, 5), false),
+    ("10,000 × 10 clients, 5 values", register_mix(10_000, 10, 5), false),
+    ("10,000 × 10 clients, unique values", register_mix(10_000, 10, 0), false),
+    ("100,000 × 10 clients, 5 values", register_mix(100_000, 10, 5), false),
 ];
 
-const CHECKERS: [(&str, fn(&[Event]) -> bool); 3] =
-    [("tribunal", ours), ("todc-utils", todc), ("stateright", stateright)];
+const CHECKERS: [(&str, fn(&[HistoryEvent]) -> bool); 3] =
+    [("tribunal", check_with_tribunal), ("todc-utils", check_with_todc), ("stateright", check_with_stateright)];
 
-fn ours(events: &[Event]) -> bool {
-    let record = Record {
+fn check_with_tribunal(events: &[HistoryEvent]) -> bool {
+    let record = RunRecord {
         history: History::from_events(events.to_vec()).expect("a well-formed history"),
-        ..Record::default()
+        ..RunRecord::default()
     };
-    Linearizable.check(&record, Budget::default()).validity == Validity::Valid
+    LinearizableChecker.check(&record, Budget::default()).validity == Validity::Valid
 }
 
 /// An operation of the register, with its answer once it is known.
@@ -64,11 +67,11 @@ fn ours(events: &[Event]) -> bool {
 enum Op {
     Read(Option<Option<Scalar>>),
     Write(Scalar),
-    /// Whether it took effect.
+    /// The expected value, the new value, and whether the operation took effect.
     Cas(Scalar, Scalar, Option<bool>),
 }
 
-fn asked(operation: &Operation) -> Op {
+fn invoked_op(operation: &Operation) -> Op {
     match operation {
         Operation::Write { value, .. } => Op::Write(value.clone()),
         Operation::Cas { from, to, .. } => Op::Cas(from.clone(), to.clone(), None),
@@ -76,8 +79,8 @@ fn asked(operation: &Operation) -> Op {
     }
 }
 
-fn answered(operation: &Operation, outcome: &Outcome) -> Op {
-    match (asked(operation), outcome) {
+fn completed_op(operation: &Operation, outcome: &Outcome) -> Op {
+    match (invoked_op(operation), outcome) {
         (Op::Read(_), Outcome::Ok(Answer::Value(value))) => Op::Read(Some(value.clone())),
         (Op::Cas(from, to, _), outcome) => {
             Op::Cas(from, to, Some(matches!(outcome, Outcome::Ok(_))))
@@ -100,35 +103,35 @@ impl Specification for Register {
         match op {
             Op::Read(seen) => (seen.as_ref() == Some(state), state.clone()),
             Op::Write(value) => (true, Some(value.clone())),
-            Op::Cas(from, to, done) => {
-                let fits = state.as_ref() == Some(from);
-                let next = if fits { Some(to.clone()) } else { state.clone() };
-                (*done == Some(fits), next)
+            Op::Cas(from, to, has_succeeded) => {
+                let is_match = state.as_ref() == Some(from);
+                let next = if is_match { Some(to.clone()) } else { state.clone() };
+                (*has_succeeded == Some(is_match), next)
             }
         }
     }
 }
 
-fn process(event: &Event) -> usize {
+fn client_number(event: &HistoryEvent) -> usize {
     match event.process {
         Process::Client(process) => process as usize,
         Process::Nemesis => unreachable!("there is no nemesis"),
     }
 }
 
-fn todc(events: &[Event]) -> bool {
+fn check_with_todc(events: &[HistoryEvent]) -> bool {
     let actions = events.iter().map(|event| match &event.body {
-        Body::Invoke(operation) => (process(event), Action::Call(asked(operation))),
-        Body::Complete(operation, outcome) => {
-            let answer = answered(operation, outcome);
-            (process(event), Action::Response(answer))
+        EventBody::Invoke(operation) => (client_number(event), Action::Call(invoked_op(operation))),
+        EventBody::Complete(operation, outcome) => {
+            let answer = completed_op(operation, outcome);
+            (client_number(event), Action::Response(answer))
         }
         _ => unreachable!("there is no nemesis"),
     });
     WGLChecker::<Register>::is_linearizable(Log::from_actions(actions.collect()))
 }
 
-/// The register as a reference implementation.
+/// The sequential specification of a register, in the form that `stateright` expects.
 #[derive(Clone, Debug, Default)]
 struct Reference(Option<Scalar>);
 
@@ -151,27 +154,27 @@ impl SequentialSpec for Reference {
                 Returned::Written
             }
             Op::Cas(from, to, _) => {
-                let fits = self.0.as_ref() == Some(from);
-                if fits {
+                let is_match = self.0.as_ref() == Some(from);
+                if is_match {
                     self.0 = Some(to.clone());
                 }
-                Returned::Cas(fits)
+                Returned::Cas(is_match)
             }
         }
     }
 }
 
-fn stateright(events: &[Event]) -> bool {
+fn check_with_stateright(events: &[HistoryEvent]) -> bool {
     let mut tester = LinearizabilityTester::new(Reference::default());
     for event in events {
-        let thread = process(event);
+        let thread = client_number(event);
         match &event.body {
-            Body::Invoke(operation) => tester.on_invoke(thread, asked(operation)),
-            Body::Complete(operation, outcome) => {
-                let returned = match answered(operation, outcome) {
+            EventBody::Invoke(operation) => tester.on_invoke(thread, invoked_op(operation)),
+            EventBody::Complete(operation, outcome) => {
+                let returned = match completed_op(operation, outcome) {
                     Op::Read(seen) => Returned::Read(seen.flatten()),
                     Op::Write(_) => Returned::Written,
-                    Op::Cas(_, _, done) => Returned::Cas(done == Some(true)),
+                    Op::Cas(_, _, has_succeeded) => Returned::Cas(has_succeeded == Some(true)),
                 };
                 tester.on_return(thread, returned)
             }
@@ -189,16 +192,16 @@ fn cpu_nanos() -> u64 {
     first.parse().expect("nanoseconds")
 }
 
-fn peak_mib() -> u64 {
+fn peak_memory_mib() -> u64 {
     let text = fs::read_to_string("/proc/self/status").expect("Linux");
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let number = line.and_then(|line| line.split_whitespace().next());
     number.expect("a figure").parse::<u64>().expect("KiB") / 1024
 }
 
-fn measure(scenario: usize, checker: usize) {
-    let (_, mix, spoilt) = SCENARIOS[scenario];
-    let (_, check) = CHECKERS[checker];
+fn measure_and_print(scenario_index: usize, checker_index: usize) {
+    let (_, mix, spoilt) = SCENARIOS[scenario_index];
+    let (_, check) = CHECKERS[checker_index];
     let mut events = simulate(1, mix);
     if spoilt {
         spoil(&mut events);
@@ -208,33 +211,33 @@ fn measure(scenario: usize, checker: usize) {
     let nanos = cpu_nanos() - start;
     assert_eq!(valid, !spoilt, "a wrong verdict");
     let rate = mix.operations * 1_000_000_000 / nanos.max(1);
-    let (millis, mib) = (nanos as f64 / 1e6, peak_mib());
+    let (millis, mib) = (nanos as f64 / 1e6, peak_memory_mib());
     println!("{millis:>10.1} CPU-ms {rate:>10} ops/CPU-s {mib:>6} MiB");
 }
 
 fn main() {
     let numbers: Vec<usize> = std::env::args().skip(1).filter_map(|a| a.parse().ok()).collect();
     if let [scenario, checker] = numbers[..] {
-        // Peers recurse over the history.
+        // The other checkers recurse over the history, so they need a large stack.
         let work = std::thread::Builder::new().stack_size(1 << 30);
-        let work = work.spawn(move || measure(scenario, checker)).expect("a thread");
+        let work = work.spawn(move || measure_and_print(scenario, checker)).expect("a thread");
         return work.join().expect("a figure");
     }
     for (scenario, (name, ..)) in SCENARIOS.iter().enumerate() {
         println!("{name}");
-        for (checker, (whose, _)) in CHECKERS.iter().enumerate() {
-            let told = alone(scenario, checker).unwrap_or_else(|| {
+        for (checker, (checker_name, _)) in CHECKERS.iter().enumerate() {
+            let report = measure_in_child(scenario, checker).unwrap_or_else(|| {
                 format!("not done after {} s, or out of memory\n", LIMIT.as_secs())
             });
-            print!("  {whose:<12}{told}");
+            print!("  {checker_name:<12}{report}");
         }
     }
 }
 
-/// One measurement in a process of its own; `None` if it does not end well in time.
-fn alone(scenario: usize, checker: usize) -> Option<String> {
+/// Runs one measurement in a child process; `None` if it fails or times out.
+fn measure_in_child(scenario_index: usize, checker_index: usize) -> Option<String> {
     let mut child = Command::new(std::env::current_exe().ok()?)
-        .args([scenario.to_string(), checker.to_string()])
+        .args([scenario_index.to_string(), checker_index.to_string()])
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()

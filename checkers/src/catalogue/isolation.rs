@@ -1,8 +1,9 @@
-//! Verdicts on transactions at one level of isolation.
+//! Verdicts on a transactional history at a given isolation level.
 //!
-//! `list-append` and `rw-register` name what the transactions show; a table says which of that a
-//! level forbids. Where that does not settle the question, an exact checker does: that of the level,
-//! that of a stronger one which holds, or the search by the level's definition.
+//! The checkers `list-append` and `rw-register` classify the anomalies in the history, and a table
+//! lists which anomalies each level forbids. If that is not enough to decide whether a level holds,
+//! an exact check is run. It uses the level's own checker if there is one. Otherwise it tries to
+//! prove a stronger level, and finally runs a search based on the level's definition.
 
 use std::sync::OnceLock;
 
@@ -12,33 +13,34 @@ use tribunal_results::{History, MicroOp, Operation, RunRecord, Validity, Verdict
 use crate::catalogue::find;
 use crate::checker::{Budget, Checker};
 use crate::findings::explain;
-use crate::judge::{judge, judge_by};
+use crate::judge::{judge, judge_with};
 use crate::transactions::definitions;
 use crate::transactions::dependencies::{LevelStance, level_called, stance, tabled};
 use crate::transactions::{list_append, phantoms, rw_register};
 
-/// Levels at which a client, or one client after another, may read an older version than before.
-const VERSIONS_UNORDERED: [&str; 4] = [
+/// Levels that let a later transaction read an older version than an earlier one did.
+const LEVELS_WITH_UNORDERED_VERSIONS: [&str; 4] = [
     "read-uncommitted",
     "read-committed",
     "monotonic-atomic-view",
     "read-atomic",
 ];
 
-/// Of more calls than this, a weak level's own checker says alone what it forbids: to name all that
-/// the transactions show takes several times as long.
-const NAMED_MAX: usize = 10_000;
+/// The maximum history length, in calls, for which the anomalies are classified after the checker
+/// of a weak isolation level has found a violation. For longer histories only that checker's
+/// verdict is reported, because the classification takes several times as long.
+const CLASSIFIED_CALLS_MAX: usize = 10_000;
 
-/// Transactions that are compared with isolation levels.
+/// Checks one transactional history against isolation levels.
 pub struct IsolationJudge<'r> {
     record: &'r RunRecord,
     budget: Budget,
-    /// What the transactions show, whatever the level; empty until a level needs it.
-    named: OnceLock<Verdict>,
+    /// The anomalies in the history, regardless of level. Computed on first use.
+    classified: OnceLock<Verdict>,
 }
 
-/// Whether any operation appends to a list, so that `list-append` names the anomalies.
-fn has_appends(history: &History) -> bool {
+/// Whether any operation appends to a list, in which case `list-append` classifies the anomalies.
+fn has_list_appends(history: &History) -> bool {
     history.calls().iter().any(|call| match &call.operation {
         Operation::Append { .. } => true,
         Operation::Txn { micros } => micros.iter().any(|m| matches!(m, MicroOp::Append { .. })),
@@ -46,10 +48,10 @@ fn has_appends(history: &History) -> bool {
     })
 }
 
-/// The exact checker of a level, if it has one.
+/// Returns the checker that decides exactly whether this isolation level holds, if there is one.
 fn exact_checker(level: &str) -> Option<&'static dyn Checker> {
     find(match level {
-        // Without reads by predicate they are the same.
+        // Without predicate reads, repeatable read is the same as serializability.
         "repeatable-read" => "serializable",
         "strong-session-repeatable-read" => "strong-session-serializable",
         "strong-repeatable-read" => "strict-serializable",
@@ -57,8 +59,9 @@ fn exact_checker(level: &str) -> Option<&'static dyn Checker> {
     })
 }
 
-/// The weakest level above this one that has an exact checker, where its own name has none.
-fn stronger_checker(level: &str) -> Option<&'static dyn Checker> {
+/// Returns the checker of the weakest level that is stronger than `level` and has an exact checker.
+/// This is used for levels that have no exact checker of their own.
+fn next_stronger_checker(level: &str) -> Option<&'static dyn Checker> {
     find(if level == "update-serializable" {
         "serializable"
     } else if tabled(level).starts_with("strong-session-") {
@@ -71,120 +74,146 @@ fn stronger_checker(level: &str) -> Option<&'static dyn Checker> {
 }
 
 impl<'r> IsolationJudge<'r> {
-    /// Compares a history with levels. Its assumption of a level does not count.
+    /// Creates a judge for the record's history. The isolation level in the record's assumptions is
+    /// ignored, because the caller passes a level to [`Self::verdicts`].
     pub const fn new(record: &'r RunRecord, budget: Budget) -> Self {
         Self {
             record,
             budget,
-            named: OnceLock::new(),
+            classified: OnceLock::new(),
         }
     }
 
-    /// The verdict that names the anomalies of the history.
-    fn named(&self) -> &Verdict {
-        self.named.get_or_init(|| {
-            let is_of_lists = has_appends(&self.record.history);
-            let checker = if is_of_lists {
+    /// The verdict that classifies the anomalies of the history.
+    fn classified_verdict(&self) -> &Verdict {
+        self.classified.get_or_init(|| {
+            let has_lists = has_list_appends(&self.record.history);
+            let checker = if has_lists {
                 "list-append"
             } else {
                 "rw-register"
             };
-            judge_by(checker, self.record, |record| match is_of_lists {
-                true => list_append::infer(&record.history, None, self.budget),
-                false => rw_register::infer(&record.history, None, self.budget),
+            judge_with(checker, self.record, |record| match has_lists {
+                true => list_append::judge_list_append(&record.history, None, self.budget),
+                false => rw_register::judge_rw_register(&record.history, None, self.budget),
             })
         })
     }
 
-    /// The verdicts at a level, by any name that [`level_called`] knows; none if it is unknown. The
-    /// level holds if one of them is valid, and is violated if one is invalid.
+    /// Returns the verdicts that decide an isolation level. `level` is any name that
+    /// [`level_called`] accepts; for an unknown name, the result is empty. The level holds if any
+    /// of the verdicts is valid, and is violated if any of them is invalid.
     pub fn verdicts(&self, level: &str) -> Vec<Verdict> {
         let Some(level) = level_called(level) else {
             return Vec::new();
         };
+        // Only the checker `phantoms` understands predicate reads.
         if phantoms::has_tables(&self.record.history) {
-            return vec![judge_by("phantoms", self.record, |record| {
-                phantoms::at_level(&record.history, Some(&level), self.budget)
+            return vec![judge_with("phantoms", self.record, |record| {
+                phantoms::judge_tables_at_level(&record.history, Some(&level), self.budget)
             })];
         }
-        let own = exact_checker(&level).map(|checker| judge(checker, self.record, self.budget));
-        match own {
-            // The checkers of the levels judge lists by their last elements only.
-            Some(own) if own.validity == Validity::Valid && has_appends(&self.record.history) => {
-                let named = self.at_level(&level, Some(true));
-                vec![own, named]
+        let exact = exact_checker(&level).map(|checker| judge(checker, self.record, self.budget));
+        match exact {
+            // Check a history of list appends with `list-append` too. The exact checkers only look
+            // at the last element of each list that was read, so they can miss anomalies.
+            Some(exact)
+                if exact.validity == Validity::Valid && has_list_appends(&self.record.history) =>
+            {
+                let classified = self.judge_anomalies(&level, Some(true));
+                vec![exact, classified]
             }
-            Some(own) if own.validity == Validity::Valid => vec![own],
-            Some(own) if own.validity == Validity::Invalid => {
-                let is_weak =
-                    VERSIONS_UNORDERED.contains(&&*level) || level == "transactional-causal";
-                if is_weak && self.record.history.calls().len() > NAMED_MAX {
-                    return vec![own];
+            Some(exact) if exact.validity == Validity::Valid => vec![exact],
+            Some(exact) if exact.validity == Validity::Invalid => {
+                let is_weak = LEVELS_WITH_UNORDERED_VERSIONS.contains(&&*level)
+                    || level == "transactional-causal";
+                if is_weak && self.record.history.calls().len() > CLASSIFIED_CALLS_MAX {
+                    return vec![exact];
                 }
-                let named = self.at_level(&level, Some(false));
-                let is_named = !named.anomalies.is_empty();
-                [own].into_iter().chain(is_named.then_some(named)).collect()
+                let classified = self.judge_anomalies(&level, Some(false));
+                let has_anomalies = !classified.anomalies.is_empty();
+                [exact]
+                    .into_iter()
+                    .chain(has_anomalies.then_some(classified))
+                    .collect()
             }
-            Some(own) if is_reason(&own, &["budget", "self-check"]) => {
-                let named = self.at_level(&level, None);
-                vec![if named.validity == Validity::Unknown {
-                    own
+            // The exact checker gave up, but the classified anomalies may still decide the level.
+            Some(exact) if is_unknown_because(&exact, &["budget", "self-check"]) => {
+                let classified = self.judge_anomalies(&level, None);
+                vec![if classified.validity == Validity::Unknown {
+                    exact
                 } else {
-                    named
+                    classified
                 }]
             }
-            _ => vec![self.at_level(&level, None)],
+            _ => vec![self.judge_anomalies(&level, None)],
         }
     }
 
-    /// What the named anomalies say at a level, if it is known whether an exact checker accepts it.
-    fn at_level(&self, level: &str, holds: Option<bool>) -> Verdict {
-        let named = self.named();
-        let types = anomaly_types(named);
-        let stance = |name: &str| self.stance(level, name);
-        let of = |wanted: LevelStance| {
+    /// Judges an isolation level by the anomalies that `list-append` or `rw-register` classified.
+    /// `exact_result` says whether the level holds according to its exact checker, and is `None` if
+    /// there is no such result.
+    fn judge_anomalies(&self, level: &str, exact_result: Option<bool>) -> Verdict {
+        let classified = self.classified_verdict();
+        let types = anomaly_types(classified);
+        let stance = |name: &str| self.stance_on_anomaly(level, name);
+        let types_with_stance = |wanted: LevelStance| {
             let names = types.iter().filter(|name| stance(name) == wanted);
             names.cloned().collect::<Vec<String>>()
         };
-        let (mut against, open) = (of(LevelStance::Forbids), of(LevelStance::Depends));
-        let mut judged = if !against.is_empty() {
-            self.contradicted(level, &against)
+        let (mut forbidden, doubtful) = (
+            types_with_stance(LevelStance::Forbids),
+            types_with_stance(LevelStance::Depends),
+        );
+        let mut level_verdict = if !forbidden.is_empty() {
+            self.invalid_verdict(level, &forbidden)
         } else {
-            let known = holds.or((open.is_empty() && self.is_complete(&types)).then_some(true));
-            let decided = known.is_none().then(|| self.decide(level));
+            // No anomaly that was found is definitely forbidden at this level. The level holds if
+            // all of them are definitely allowed and the classification cannot have missed any.
+            // Otherwise an exact check has to decide.
+            let known_result = exact_result
+                .or((doubtful.is_empty() && self.found_all_anomalies(&types)).then_some(true));
+            let decided = known_result
+                .is_none()
+                .then(|| self.decide_level_exactly(level));
             let decision = decided.as_ref().map(|verdict| verdict.validity);
-            match (known, decision) {
-                (Some(true), _) | (_, Some(Validity::Valid)) => self.satisfied(level, &types),
-                (_, Some(Validity::Unknown)) => decided.unwrap_or_else(|| named.clone()),
-                _ if open.is_empty() => decided.unwrap_or_else(|| named.clone()),
+            match (known_result, decision) {
+                (Some(true), _) | (_, Some(Validity::Valid)) => self.valid_verdict(level, &types),
+                (_, Some(Validity::Unknown)) => decided.unwrap_or_else(|| classified.clone()),
+                _ if doubtful.is_empty() => decided.unwrap_or_else(|| classified.clone()),
+                // The exact check shows that the level is violated, although no anomaly is
+                // definitely forbidden. So report the anomalies that the level may forbid as the
+                // cause.
                 _ => {
-                    against = open;
-                    self.contradicted(level, &against)
+                    forbidden = doubtful;
+                    self.invalid_verdict(level, &forbidden)
                 }
             }
         };
-        let mut figures = named.figures.clone();
-        figures.append(&mut judged.figures);
-        judged.figures = figures;
+        let mut figures = classified.figures.clone();
+        figures.append(&mut level_verdict.figures);
+        level_verdict.figures = figures;
         if types.is_empty() {
-            return judged;
+            return level_verdict;
         }
-        let allowed = types.into_iter().filter(|name| !against.contains(name));
-        judged
+        let allowed = types.into_iter().filter(|name| !forbidden.contains(name));
+        level_verdict
             .figure("isolation", level)
             .figure("allowed-anomalies", allowed.collect::<Vec<_>>())
     }
 
-    /// How a level stands to an anomaly that `rw-register` or `list-append` found.
-    fn stance(&self, level: &str, anomaly: &str) -> LevelStance {
+    /// Whether a level forbids an anomaly that `rw-register` or `list-append` found.
+    fn stance_on_anomaly(&self, level: &str, anomaly: &str) -> LevelStance {
         let is_ordered = ["-process", "-realtime"].map(|order| anomaly.ends_with(order));
         let base = ["strong-session-", "strong-"].map(|strength| level.strip_prefix(strength));
         let base = base.into_iter().flatten().next();
         match stance(tabled(level), anomaly).unwrap_or(LevelStance::Forbids) {
-            // `rw-register` takes versions to follow the order of the transactions that read them.
+            // `rw-register` infers the version order from the order of the readers. These levels
+            // let a later reader see an older version, so the inferred order may be wrong, and the
+            // anomaly alone does not prove a violation.
             LevelStance::Forbids
                 if is_ordered.contains(&true)
-                    && base.is_some_and(|base| VERSIONS_UNORDERED.contains(&base)) =>
+                    && base.is_some_and(|base| LEVELS_WITH_UNORDERED_VERSIONS.contains(&base)) =>
             {
                 LevelStance::Depends
             }
@@ -192,71 +221,86 @@ impl<'r> IsolationJudge<'r> {
         }
     }
 
-    /// Whether these are all anomalies of any order of versions: no read was left out of that order.
-    fn is_complete(&self, types: &[String]) -> bool {
-        let is = |figure: &str| self.named().figures.get(figure) == Some(&true.into());
+    /// Whether the classification is known to have found every anomaly. That requires a complete
+    /// version order and a complete cycle search, and that each of the anomaly `types` found is a
+    /// cycle or a lost update.
+    fn found_all_anomalies(&self, types: &[String]) -> bool {
+        let is_set =
+            |figure: &str| self.classified_verdict().figures.get(figure) == Some(&true.into());
         let is_cycle = |name: &String| {
             let is_other = ["G1a", "G1b"].contains(&name.as_str());
             name == "lost-update" || (name.starts_with('G') && !is_other)
         };
-        self.named().validity != Validity::Unknown
-            && is("version-order-complete")
-            && is("search-complete")
+        self.classified_verdict().validity != Validity::Unknown
+            && is_set("version-order-complete")
+            && is_set("search-complete")
             && types.iter().all(is_cycle)
     }
 
-    /// Decides a level whose own checker does not, or that has none.
-    fn decide(&self, level: &str) -> Verdict {
-        if is_reason(self.named(), &["vacuous"]) {
-            return self.named().clone();
+    /// Decides a level that has no exact checker, or whose checker gave no result.
+    fn decide_level_exactly(&self, level: &str) -> Verdict {
+        if is_unknown_because(self.classified_verdict(), &["vacuous"]) {
+            return self.classified_verdict().clone();
         }
         let judge = |checker| judge(checker, self.record, self.budget);
         let is_valid = |verdict: &Verdict| verdict.validity == Validity::Valid;
-        if let Some(holds) = stronger_checker(level).map(judge).filter(is_valid) {
-            return holds;
+        // If a stronger level holds, so does this one. That avoids the expensive search that is
+        // based on this level's definition.
+        if let Some(stronger) = next_stronger_checker(level).map(judge).filter(is_valid) {
+            return stronger;
         }
-        let checker = &self.named().checker;
-        judge_by(checker, self.record, |record| {
-            definitions::judge(checker, &record.history, level, self.budget)
+        let checker = &self.classified_verdict().checker;
+        judge_with(checker, self.record, |record| {
+            definitions::judge_by_definition(checker, &record.history, level, self.budget)
         })
     }
 
-    fn satisfied(&self, level: &str, types: &[String]) -> Verdict {
-        let checker = &self.named().checker;
+    /// The verdict for a level that holds. `types` lists the anomalies that were found but are
+    /// allowed.
+    fn valid_verdict(&self, level: &str, types: &[String]) -> Verdict {
+        let checker = &self.classified_verdict().checker;
         if !types.is_empty() {
             let types = types.join(", ");
             let text = format!("{level} allows all anomalies that were found: {types}");
             return Verdict::valid(checker, text);
         }
-        let count = self.named().figures.get("transactions");
+        let count = self.classified_verdict().figures.get("transactions");
         let count = count.and_then(serde_json::Value::as_u64).unwrap_or(0);
-        let count = explain::count(count as usize, "transaction");
-        Verdict::valid(checker, format!("{count}: nothing contradicts {level}"))
+        let count = explain::pluralize(count as usize, "transaction");
+        Verdict::valid(checker, format!("{count}: no violation of {level}"))
     }
 
-    fn contradicted(&self, level: &str, against: &[String]) -> Verdict {
-        let named = self.named();
-        let proofs = named.proofs.iter().cloned().chain(std::iter::repeat(None));
-        let all = named.anomalies.iter().cloned().zip(proofs);
-        let rest = all.map(|(anomaly, proof)| ProvenAnomaly { anomaly, proof });
-        let rest: Vec<ProvenAnomaly> = rest.filter(|it| against.contains(&it.name)).collect();
-        let allowed = (named.anomalies.len() - rest.len()) as u64;
-        let total = named.anomalies_total.saturating_sub(allowed);
-        let mut verdict = Verdict::proven(&named.checker, rest, total);
+    /// The verdict for a violated level. It lists only the anomalies of the `forbidden` types.
+    fn invalid_verdict(&self, level: &str, forbidden: &[String]) -> Verdict {
+        let classified = self.classified_verdict();
+        let proofs = classified
+            .proofs
+            .iter()
+            .cloned()
+            .chain(std::iter::repeat(None));
+        let pairs = classified.anomalies.iter().cloned().zip(proofs);
+        let anomalies = pairs.map(|(anomaly, proof)| ProvenAnomaly { anomaly, proof });
+        let anomalies: Vec<ProvenAnomaly> = anomalies
+            .filter(|proven| forbidden.contains(&proven.name))
+            .collect();
+        let allowed = (classified.anomalies.len() - anomalies.len()) as u64;
+        let total = classified.anomalies_total.saturating_sub(allowed);
+        let mut verdict = Verdict::proven(&classified.checker, anomalies, total);
         if verdict.anomalies.is_empty() {
-            verdict.summary = format!("{level} forbids {}", against.join(", "));
+            verdict.summary = format!("{level} forbids {}", forbidden.join(", "));
         }
         verdict
     }
 }
 
-/// Whether a verdict is unknown for one of these reasons.
-fn is_reason(verdict: &Verdict, codes: &[&str]) -> bool {
+/// Whether a verdict is unknown, with one of `codes` as its reason code.
+fn is_unknown_because(verdict: &Verdict, codes: &[&str]) -> bool {
     let reason = verdict.unknown.as_ref();
     reason.is_some_and(|reason| codes.contains(&reason.code.as_str()))
 }
 
-/// The names of all anomalies that a verdict on transactions found, also where only some are listed.
+/// The names of all anomaly types that a checker found, including the types of anomalies that its
+/// verdict counts but does not list.
 fn anomaly_types(verdict: &Verdict) -> Vec<String> {
     let listed = verdict.figures.get("anomaly-types");
     let listed = listed.and_then(|types| types.as_array());

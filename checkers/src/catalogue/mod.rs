@@ -1,12 +1,13 @@
-//! Every checker, and which of them suit a history.
+//! The registry of checkers, and the selection of those that apply to a history.
 
 pub mod glossary;
 pub mod isolation;
 pub mod strongest;
 
+use tribunal_results::history::message::MessageAction;
 use tribunal_results::{
     Answer, Assumptions, Call, History, LockGrant, MessageEvent, MessageJournal, MicroOp,
-    Operation, OperationKind, Outcome, RunRecord, Validity, Verdict, message::MessageAction,
+    Operation, OperationKind, Outcome, RunRecord, Validity, Verdict,
 };
 
 use crate::checker::{Budget, Checker};
@@ -15,7 +16,7 @@ use crate::{clocks, collections, consistency, linearizability, locks, run, trans
 
 earlier_names!(catalogue);
 
-/// Every checker.
+/// The registry of all built-in checkers.
 pub static ALL: &[&dyn Checker] = &[
     &linearizability::linearizable::LinearizableChecker,
     &consistency::sequential::SequentialChecker,
@@ -76,21 +77,21 @@ pub static ALL: &[&dyn Checker] = &[
     &run::evidence::EvidenceChecker,
 ];
 
-/// The checker of that name.
+/// Looks up a checker by name.
 pub fn find(name: &str) -> Option<&'static dyn Checker> {
     ALL.iter().copied().find(|checker| checker.name() == name)
 }
 
-/// The checkers that are used if none are named: those that suit the operations of a history.
+/// The default checkers for a history: those that apply to its operations.
 pub fn applicable(history: &History) -> Vec<&'static dyn Checker> {
     checkers_for_calls(history.calls())
 }
 
-/// The same for some calls.
+/// The checkers that apply to the operations of these calls.
 pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
     let mut names: Vec<&str> = Vec::new();
     for call in calls {
-        let suited: &[&str] = match call.operation.kind() {
+        let applicable_names: &[&str] = match call.operation.kind() {
             OperationKind::Read
             | OperationKind::Write
             | OperationKind::Cas
@@ -104,7 +105,7 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             | OperationKind::Append
             | OperationKind::Elements => &["linearizable"],
             OperationKind::TryAcquire | OperationKind::Renew | OperationKind::Release
-                if is_bare(call) =>
+                if is_plain_lock_call(call) =>
             {
                 &["mutual-exclusion"]
             }
@@ -123,20 +124,21 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             OperationKind::Generate => &["unique-ids"],
             OperationKind::Transfer | OperationKind::Balances => &["bank"],
             OperationKind::Advance | OperationKind::Rows => &["monotonic"],
-            OperationKind::Txn => of_transaction(&call.operation),
+            OperationKind::Txn => checkers_for_transaction(&call.operation),
             OperationKind::TableTxn => &["phantoms"],
-            OperationKind::Custom => of_custom(&call.operation),
+            OperationKind::Custom => checkers_for_custom(&call.operation),
         };
-        if !suited.iter().all(|name| names.contains(name)) {
-            names.extend(suited);
+        if !applicable_names.iter().all(|name| names.contains(name)) {
+            names.extend(applicable_names);
         }
     }
-    let suits = |checker: &&&dyn Checker| names.contains(&checker.name());
-    ALL.iter().filter(suits).copied().collect()
+    let is_selected = |checker: &&&dyn Checker| names.contains(&checker.name());
+    // Filtering `ALL` removes duplicates and gives a stable order.
+    ALL.iter().filter(is_selected).copied().collect()
 }
 
-/// Judges whether a history is linearizable that comes in parts with different keys: each object can be
-/// judged alone (Herlihy & Wing 1990).
+/// Checks linearizability of a history that is given in parts with disjoint keys. This is sound
+/// because linearizability is local: each object can be checked alone (Herlihy & Wing 1990).
 pub fn judge_parts(
     parts: impl Iterator<Item = History>,
     assume: &Assumptions,
@@ -154,11 +156,12 @@ pub fn judge_parts(
             budget,
         )
     });
-    linearizability::linearizable::together(parts.collect())
+    linearizability::linearizable::merge_verdicts(parts.collect())
 }
 
-/// Whether a verdict has no say: its checker applies to the operations, but looks for something that
-/// this history lacks, and another one has decided the same operations.
+/// Whether `verdict`, whose result is unknown, can be ignored. It can if its checker tests a
+/// feature that this history does not use, such as fencing tokens, and one of the `others` has
+/// already decided whether the same operations are correct.
 pub fn is_moot(verdict: &Verdict, others: &[Verdict], history: &History) -> bool {
     let reason = verdict.unknown.as_ref();
     if reason.is_none_or(|reason| reason.code != "vacuous") {
@@ -166,9 +169,9 @@ pub fn is_moot(verdict: &Verdict, others: &[Verdict], history: &History) -> bool
     }
     let is_removal = |call: &Call| call.operation.kind() == OperationKind::Remove;
     let deciding = match verdict.checker.as_str() {
-        // Without tokens, or without clients that wait, locks exclude others all the same.
+        // A lock without fencing tokens or waiters can still be checked for mutual exclusion.
         "fencing" | "fifo" => "mutual-exclusion",
-        // An element that is removed never becomes stable.
+        // `set-full` cannot judge elements that clients remove, but `linearizable` can.
         "set-full" if history.calls().iter().any(is_removal) => "linearizable",
         _ => return false,
     };
@@ -176,8 +179,8 @@ pub fn is_moot(verdict: &Verdict, others: &[Verdict], history: &History) -> bool
     others.any(|other| other.validity != Validity::Unknown)
 }
 
-/// Whether a call on a lock shows neither a token nor a place in a queue.
-fn is_bare(call: &Call) -> bool {
+/// Whether a lock call involves neither a fencing token nor a queue position.
+fn is_plain_lock_call(call: &Call) -> bool {
     match call.operation {
         Operation::TryAcquire { .. } => {
             !matches!(&call.outcome, Outcome::Ok(Answer::Grant(grant)) if grant.fencing().is_some())
@@ -189,27 +192,34 @@ fn is_bare(call: &Call) -> bool {
     }
 }
 
-/// The checkers for each kind of clock in a message journal, and for the order of its deliveries.
+/// The checkers that apply to a message journal: one for each kind of logical clock that it
+/// records, and one for the order of its deliveries.
 pub fn of_messages(messages: &MessageJournal) -> Vec<&'static dyn Checker> {
-    let some = |wanted: fn(&MessageEvent) -> bool| messages.events.iter().any(wanted);
-    let shown = [
+    let has_event = |wanted: fn(&MessageEvent) -> bool| messages.events.iter().any(wanted);
+    let candidates = [
         (
             "lamport-clocks",
-            some(|event| event.clocks.lamport.is_some()),
+            has_event(|event| event.clocks.lamport.is_some()),
         ),
-        ("hybrid-clocks", some(|event| event.clocks.hybrid.is_some())),
-        ("vector-clocks", some(|event| event.clocks.vector.is_some())),
+        (
+            "hybrid-clocks",
+            has_event(|event| event.clocks.hybrid.is_some()),
+        ),
+        (
+            "vector-clocks",
+            has_event(|event| event.clocks.vector.is_some()),
+        ),
         (
             "causal-delivery",
-            some(|event| matches!(event.act, MessageAction::Deliver { .. })),
+            has_event(|event| matches!(event.act, MessageAction::Deliver { .. })),
         ),
     ];
-    let named = shown.into_iter().filter(|(_, shown)| *shown);
-    named.filter_map(|(name, _)| find(name)).collect()
+    let present = candidates.into_iter().filter(|(_, is_present)| *is_present);
+    present.filter_map(|(name, _)| find(name)).collect()
 }
 
 /// The checkers for the custom operations of built-in workloads.
-fn of_custom(operation: &Operation) -> &'static [&'static str] {
+fn checkers_for_custom(operation: &Operation) -> &'static [&'static str] {
     match operation {
         Operation::Custom { name, .. } if name == "echo" => &["echo"],
         Operation::Custom { name, value } if name == "send" && value.get("msg").is_some() => {
@@ -219,8 +229,8 @@ fn of_custom(operation: &Operation) -> &'static [&'static str] {
     }
 }
 
-/// The checkers that suit the steps of a transaction.
-fn of_transaction(operation: &Operation) -> &'static [&'static str] {
+/// The checkers that apply to the micro-operations of a transaction.
+fn checkers_for_transaction(operation: &Operation) -> &'static [&'static str] {
     let Operation::Txn { micros } = operation else {
         return &[];
     };

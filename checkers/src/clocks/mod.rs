@@ -1,4 +1,4 @@
-//! Logical clocks of nodes, judged by the message journal.
+//! Checkers for the nodes' logical clocks, based on the message journal.
 
 pub mod causal_delivery;
 pub mod hybrid_clocks;

@@ -2,11 +2,11 @@
 //! each key on as many nodes as configured, stays within its capacity, and evicts the least
 //! recently used entry first.
 //!
-//! Reads are judged by the clients' history alone. A value has *expired* if it is read more than
-//! `staleness_ms` after its write was acknowledged, even by a clock that is slow by
+//! Reads are checked against the client history alone. A value has *expired* if it is read more
+//! than `staleness_ms` after its write was acknowledged, even on a clock that is slow by
 //! `clock_drift_ppm`. It is *deleted* if a delete was invoked after the write was acknowledged, and
-//! itself acknowledged before the read was invoked. The rest is judged by what nodes report in
-//! answer to the custom operation `inspect`; see the target `cache` for the fields.
+//! was acknowledged before the read was invoked. The other properties are checked against the
+//! nodes' answers to the custom operation `inspect`; see the target `cache` for the fields.
 
 use rustc_hash::FxHashMap;
 use serde_json::Value as Json;
@@ -24,11 +24,11 @@ earlier_names!(collections::cache);
 
 define_checker! {
     CacheChecker, "cache";
-    about: "a cache returns nothing unwritten, deleted or expired, keeps its replicas and its \
-        capacity, and evicts the least recently used entry (as its nodes report)",
+    about: "a cache never returns an unwritten, deleted or expired value; its nodes report enough \
+            replicas, a size within capacity, and least-recently-used eviction",
     anomalies: &ANOMALIES,
-    blind_to: "values that were written more than once, or by a write with an unknown outcome; cache \
-        misses; wrong reports by nodes about owners, sizes and evictions",
+    blind_to: "values that were written more than once; values whose write has an unknown outcome; \
+               cache misses; nodes that misreport their replicas, size or evictions",
     check: check_record,
 }
 
@@ -42,30 +42,30 @@ const ANOMALIES: [&str; 6] = [
 ];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let mut account = CacheUpdates::new(record);
+    let mut updates = CacheUpdates::new(record);
     let mut findings = RankedFindings::new(&ANOMALIES);
     for call in record.history.calls() {
         match (&call.operation, &call.outcome) {
             (Operation::Read { key }, Outcome::Ok(Answer::Value(Some(value)))) => {
-                account.hit(key, value, call, &mut findings);
+                updates.check_cache_hit(key, value, call, &mut findings);
             }
-            (Operation::Custom { name, .. }, Outcome::Ok(Answer::Custom(told)))
+            (Operation::Custom { name, .. }, Outcome::Ok(Answer::Custom(report)))
                 if name == "inspect" =>
             {
-                account.inspected += 1;
-                inspect(call, told, &mut findings);
+                updates.inspected += 1;
+                check_inspection(call, report, &mut findings);
             }
             _ => {}
         }
     }
-    account.verdict(findings)
+    updates.into_verdict(findings)
 }
 
-/// The writes and deletes of clients, and how much was judged.
+/// Indexes the writes and deletes of a history, and counts the calls that were checked.
 struct CacheUpdates<'a> {
-    /// The writes of each value that may have taken effect.
+    /// For each key and value, the writes that may have taken effect.
     writes: FxHashMap<(&'a Scalar, &'a Scalar), Vec<&'a Call>>,
-    /// The deletes of each key that were acknowledged.
+    /// The acknowledged deletes of each key.
     deletes: FxHashMap<Scalar, Vec<&'a Call>>,
     assume: &'a Assumptions,
     hits: usize,
@@ -74,7 +74,7 @@ struct CacheUpdates<'a> {
 
 impl<'a> CacheUpdates<'a> {
     fn new(record: &'a RunRecord) -> Self {
-        let mut account = Self {
+        let mut updates = Self {
             writes: FxHashMap::default(),
             deletes: FxHashMap::default(),
             assume: &record.assume,
@@ -84,21 +84,22 @@ impl<'a> CacheUpdates<'a> {
         for call in record.history.calls().iter().filter(|call| !call.is_fail()) {
             match &call.operation {
                 Operation::Write { key, value } => {
-                    account.writes.entry((key, value)).or_default().push(call);
+                    updates.writes.entry((key, value)).or_default().push(call);
                 }
                 Operation::Custom { name, value } if name == "delete" && call.is_ok() => {
-                    // The number 5 and the text "5" are two keys.
+                    // The number 5 and the string "5" are different keys.
                     if let Ok(key) = serde_json::from_value(value["key"].clone()) {
-                        account.deletes.entry(key).or_default().push(call);
+                        updates.deletes.entry(key).or_default().push(call);
                     }
                 }
                 _ => {}
             }
         }
-        account
+        updates
     }
 
-    fn hit(
+    /// Reports a read whose value was never written, had been deleted, or had expired.
+    fn check_cache_hit(
         &mut self,
         key: &'a Scalar,
         value: &'a Scalar,
@@ -110,19 +111,21 @@ impl<'a> CacheUpdates<'a> {
             .writes
             .get(&(key, value))
             .map_or(&[][..], Vec::as_slice);
-        let mut begun = writes.iter();
-        if !begun.any(|write| write.invoked.index < tally::end(read)) {
+        let mut candidates = writes.iter();
+        if !candidates.any(|write| write.invoked.index < tally::effect_deadline(read)) {
             findings.add("unwritten-value", || {
-                let why = "which no client had written";
-                told(
+                let reason = "which no client had written";
+                invalid_read_finding(
                     (key, value),
                     &[read],
-                    why,
+                    reason,
                     Proof::unwritten(read, value, None),
                 )
             });
             return;
         }
+        // Deletion and expiry can only be proved for a value with a single, acknowledged write.
+        // Another write, or an indeterminate one, may have restored the value at any time.
         let (&[write], Some(acknowledged)) = (writes, writes.first().and_then(|w| w.completed))
         else {
             return;
@@ -130,11 +133,12 @@ impl<'a> CacheUpdates<'a> {
         if !write.is_ok() {
             return;
         }
-        let after = |delete: &&&Call| {
-            delete.invoked.index > acknowledged.index && tally::end(delete) < read.invoked.index
+        let is_between = |delete: &&&Call| {
+            delete.invoked.index > acknowledged.index
+                && tally::effect_deadline(delete) < read.invoked.index
         };
         let deletes = self.deletes.get(key);
-        if let Some(delete) = deletes.and_then(|deletes| deletes.iter().find(after)) {
+        if let Some(delete) = deletes.and_then(|deletes| deletes.iter().find(is_between)) {
             findings.add("deleted-value", || {
                 let overwritten = Fact::new(FactKind::Overwritten, [*delete, write, read]);
                 let proof = Proof::cycle(vec![
@@ -143,34 +147,36 @@ impl<'a> CacheUpdates<'a> {
                     overwritten.about(key).values([value]),
                 ]);
                 let calls = [write, delete, read];
-                told((key, value), &calls, "which had been deleted", proof)
+                invalid_read_finding((key, value), &calls, "which had been deleted", proof)
             });
         }
+        // Compute the smallest age that the value can have had when it was read: the write took
+        // effect no later than its acknowledgement, and the read no earlier than its invocation.
         let age = read.invoked.time.saturating_sub(acknowledged.time);
         if let Some(ttl) = self.assume.staleness_ms
-            && is_over(age, ttl, self.assume.clock_drift_ppm)
+            && is_expired(age, ttl, self.assume.clock_drift_ppm)
         {
-            let why = format!(
-                "at least {} ms after it was written, although it expires after {ttl} ms",
-                age / 1_000_000
+            let reason = format!(
+                "at least {age_ms} ms after it was written, although it expires after {ttl} ms",
+                age_ms = age / 1_000_000,
             );
             findings.add("expired-value", || {
                 let limits = (None, Some(ttl.into()));
                 let age = age.div_ceil(1_000_000).into();
                 let proof = Proof::beyond(read, Quantity::Age, age, limits);
                 let proof = proof.map(|proof| proof.with([write]));
-                told((key, value), &[write, read], &why, proof)
+                invalid_read_finding((key, value), &[write, read], &reason, proof)
             });
         }
     }
 
-    fn verdict(self, findings: RankedFindings) -> Verdict {
-        let verdict = findings.verdict(NAME, || {
+    fn into_verdict(self, findings: RankedFindings) -> Verdict {
+        let verdict = findings.into_verdict_or(NAME, || {
             if self.hits == 0 {
                 let text = "no read found a value, so there is nothing to judge";
                 return Verdict::unknown(NAME, "vacuous", text);
             }
-            let hits = explain::count(self.hits, "read");
+            let hits = explain::pluralize(self.hits, "read");
             Verdict::valid(NAME, format!("{hits} found a valid value"))
         });
         verdict
@@ -179,52 +185,58 @@ impl<'a> CacheUpdates<'a> {
     }
 }
 
-/// Whether an age exceeds the time to live by every allowed clock, however slow.
-fn is_over(age: Nanos, ttl_ms: u64, drift_ppm: u32) -> bool {
+/// Whether a value of this age has outlived its time to live, even if the cache's clock runs slow
+/// by `drift_ppm`.
+fn is_expired(age: Nanos, ttl_ms: u64, drift_ppm: u32) -> bool {
     let millionths = u128::from(1_000_000_u32.saturating_sub(drift_ppm));
     u128::from(age) * millionths > u128::from(ttl_ms) * 1_000_000 * 1_000_000
 }
 
-/// A node's name, or a key.
-fn text(node: &Json) -> String {
-    node.as_str()
-        .map_or_else(|| node.to_string(), str::to_owned)
+/// Formats a node name or key without JSON quotes.
+fn to_unquoted_string(json: &Json) -> String {
+    json.as_str()
+        .map_or_else(|| json.to_string(), str::to_owned)
 }
 
-fn told<'a>(
+fn invalid_read_finding<'a>(
     (key, value): (&'a Scalar, &Scalar),
     calls: &[&'a Call],
-    why: &str,
+    reason: &str,
     proof: impl Into<Option<Proof>>,
 ) -> ProvenFinding<'a> {
     let read = calls
         .last()
-        .map_or_else(String::new, |read| tally::read(read));
-    let sentence = format!("{read} and got {value}, {why}");
+        .map_or_else(String::new, |read| tally::describe_read(read));
+    let sentence = format!("{read} and got {value}, {reason}");
     ProvenFinding::new(key, sentence, calls.iter().copied(), proof)
 }
 
-/// Judges what a node reports about itself.
-fn inspect(call: &Call, told: &Json, findings: &mut RankedFindings) {
+/// Checks the replica count, size and eviction order in a node's response to `inspect`.
+fn check_inspection(call: &Call, report: &Json, findings: &mut RankedFindings) {
     let node = call.node.as_deref().unwrap_or("a node").to_owned();
-    let number = |field: &str| told[field].as_u64();
-    let mut say =
-        |name, sentence: String, shown: u64, (least, most): (Option<u64>, Option<u64>)| {
+    let number = |field: &str| report[field].as_u64();
+    let mut add_finding =
+        |name, sentence: String, reported: u64, (min, max): (Option<u64>, Option<u64>)| {
             findings.add(name, || {
-                let limits = (least.map(i128::from), most.map(i128::from));
-                let proof = Proof::beyond(call, Quantity::Reported, shown.into(), limits);
+                let limits = (min.map(i128::from), max.map(i128::from));
+                let proof = Proof::beyond(call, Quantity::Reported, reported.into(), limits);
                 ProvenFinding::new(None, sentence, [call], proof)
             });
         };
-    if let (Some(owners), Some(replicas)) = (told["owners"].as_array(), number("replicas")) {
-        let mut different: Vec<&Json> = owners.iter().collect();
-        different.sort_by_cached_key(|owner| owner.to_string());
-        different.dedup();
-        let count = different.len() as u64;
+    if let (Some(owners), Some(replicas)) = (report["owners"].as_array(), number("replicas")) {
+        let mut distinct: Vec<&Json> = owners.iter().collect();
+        distinct.sort_by_cached_key(|owner| owner.to_string());
+        distinct.dedup();
+        let count = distinct.len() as u64;
         if count < replicas {
-            let names: Vec<String> = different.iter().map(|owner| text(owner)).collect();
+            let names: Vec<String> = distinct
+                .iter()
+                .map(|owner| to_unquoted_string(owner))
+                .collect();
             let key = match &call.operation {
-                Operation::Custom { value, .. } if !value["key"].is_null() => text(&value["key"]),
+                Operation::Custom { value, .. } if !value["key"].is_null() => {
+                    to_unquoted_string(&value["key"])
+                }
                 other => other.to_string(),
             };
             let list = match names.is_empty() {
@@ -233,14 +245,14 @@ fn inspect(call: &Call, told: &Json, findings: &mut RankedFindings) {
             };
             let sentence =
                 format!("{key} has {count} of {replicas} replicas, according to {node}{list}");
-            say("too-few-replicas", sentence, count, (Some(replicas), None));
+            add_finding("too-few-replicas", sentence, count, (Some(replicas), None));
         }
     }
     if let (Some(bytes), Some(capacity)) = (number("bytes"), number("capacity"))
         && bytes > capacity
     {
         let sentence = format!("{node} stores {bytes} bytes, but its capacity is {capacity}");
-        say("over-capacity", sentence, bytes, (None, Some(capacity)));
+        add_finding("over-capacity", sentence, bytes, (None, Some(capacity)));
     }
     if let (Some(used), Some(oldest)) = (number("evicted-used"), number("oldest-used"))
         && used > oldest
@@ -249,7 +261,7 @@ fn inspect(call: &Call, told: &Json, findings: &mut RankedFindings) {
             "{node} evicted an entry that was last used at tick {used}, and kept one that was \
              last used at tick {oldest}"
         );
-        say(
+        add_finding(
             "not-least-recently-used",
             sentence,
             used,
@@ -291,15 +303,15 @@ mod tests {
         (operation, Answer::Custom(Json::Null))
     }
 
-    fn inspected(told: Json) -> (Operation, Answer) {
+    fn inspected(report: Json) -> (Operation, Answer) {
         (
             custom("inspect", json!({ "key": "k" })),
-            Answer::Custom(told),
+            Answer::Custom(report),
         )
     }
 
-    /// The names of what is found if each of these is done at once, 10 ms after the one before.
-    fn found(calls: Vec<(Operation, Answer)>, ttl_ms: u64) -> Vec<String> {
+    /// Runs the calls one after the other, 10 ms apart, and returns the names of the anomalies.
+    fn anomaly_names(calls: Vec<(Operation, Answer)>, ttl_ms: u64) -> Vec<String> {
         let mut record = RunRecord::default();
         let answered = |(operation, answer)| (1, operation, Outcome::Ok(answer));
         record.history = sequential_calls(10 * MS, calls.into_iter().map(answered));
@@ -311,24 +323,27 @@ mod tests {
     #[test]
     fn a_value_may_be_read_until_it_expires_or_was_deleted() {
         let none: [String; 0] = [];
-        assert_eq!(found(vec![write(), read()], 10), none);
-        assert_eq!(found(vec![write(), read()], 9), ["expired-value"]);
-        assert_eq!(found(vec![delete(), write(), read()], 50), none);
+        assert_eq!(anomaly_names(vec![write(), read()], 10), none);
+        assert_eq!(anomaly_names(vec![write(), read()], 9), ["expired-value"]);
+        assert_eq!(anomaly_names(vec![delete(), write(), read()], 50), none);
         assert_eq!(
-            found(vec![write(), delete(), read()], 50),
+            anomaly_names(vec![write(), delete(), read()], 50),
             ["deleted-value"]
         );
-        assert_eq!(found(vec![read(), write()], 50), ["unwritten-value"]);
+        assert_eq!(
+            anomaly_names(vec![read(), write()], 50),
+            ["unwritten-value"]
+        );
     }
 
     #[test]
-    fn nodes_are_taken_at_their_word_about_replicas_room_and_evictions() {
+    fn node_reports_about_replicas_capacity_and_evictions_are_checked() {
         let right = json!({ "owners": ["n1", "n2"], "replicas": 2, "bytes": 9, "capacity": 9,
             "evicted-used": 3, "oldest-used": 4 });
         let with = |field: &str, value: Json| {
-            let mut told = right.clone();
-            told[field] = value;
-            found(vec![inspected(told)], 50)
+            let mut report = right.clone();
+            report[field] = value;
+            anomaly_names(vec![inspected(report)], 50)
         };
         assert_eq!(with("evicted-used", Json::Null).len(), 0);
         assert_eq!(with("owners", json!(["n1", "n1"])), ["too-few-replicas"]);

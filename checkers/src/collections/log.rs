@@ -1,21 +1,23 @@
 //! `log`: a log contains each acknowledged message at exactly one offset, and nothing else.
 //!
-//! The operations are those of Maelstrom's `kafka` workload, whose properties these are
-//! (<https://github.com/jepsen-io/maelstrom>, `doc/workloads.md`): `send`, `poll`,
-//! `commit-offsets` and `list-committed-offsets`. Offsets may have gaps.
+//! The operations and properties are those of Maelstrom's `kafka` workload
+//! (<https://github.com/jepsen-io/maelstrom>, `doc/workloads.md`): `send`, `poll`, `commit-offsets`
+//! and `list-committed-offsets`. Offsets may have gaps.
 
-mod account;
-mod speech;
+mod parse;
+mod topics;
 
 use tribunal_results::{RunRecord, Verdict};
 
-use self::account::LogTopics;
+use self::topics::LogTopics;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 use crate::findings::tally::RankedFindings;
 
-use self::speech::shape_error;
-pub(crate) use self::speech::{LogOperation, cross_polls, polled, sent};
+use self::parse::answer_format_error;
+pub(crate) use self::parse::{
+    LogOperation, count_cross_client_polls, polled_messages, sent_message,
+};
 
 earlier_names!(collections::log);
 
@@ -24,7 +26,7 @@ define_checker! {
     about: "each acknowledged message stays in its log at one offset, and no poll skips it \
         (Maelstrom's `kafka`)",
     anomalies: &ANOMALIES,
-    blind_to: "commits that were overwritten by older ones",
+    blind_to: "committed offsets that move backwards",
     check: check_record,
 }
 
@@ -41,23 +43,29 @@ const ANOMALIES: [&str; 8] = [
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let mut findings = RankedFindings::new(&ANOMALIES);
-    let account = LogTopics::of(&record.history);
-    account.judge(&mut findings);
-    let (sent, polled, unread) = account.figures();
-    let strange = || record.history.calls().iter().filter_map(shape_error);
-    let verdict = findings.verdict(NAME, || match (sent, polled) {
-        _ if strange().next().is_some() => unreadable(strange()),
+    let topics = LogTopics::from_history(&record.history);
+    topics.find_anomalies(&mut findings);
+    let (sent, polled, unread) = topics.message_counts();
+    let unparsable = || {
+        record
+            .history
+            .calls()
+            .iter()
+            .filter_map(answer_format_error)
+    };
+    let verdict = findings.into_verdict_or(NAME, || match (sent, polled) {
+        _ if unparsable().next().is_some() => unparsable_verdict(unparsable()),
         (0, _) => Verdict::unknown(NAME, "vacuous", "no message was acknowledged"),
         (_, 0) => Verdict::unknown(NAME, "vacuous", "no message was polled"),
         _ if unread > 0 => {
             let text = format!(
-                "{} never polled, so a loss would go unnoticed",
-                explain::count(unread, "acknowledged message")
+                "{messages} never polled, so a loss would go unnoticed",
+                messages = explain::pluralize(unread, "acknowledged message"),
             );
             Verdict::unknown(NAME, "vacuous", text)
         }
         _ => {
-            let sent = explain::count(sent, "message");
+            let sent = explain::pluralize(sent, "message");
             Verdict::valid(NAME, format!("{sent} acknowledged, none lost"))
         }
     });
@@ -67,10 +75,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         .figure("unread", unread)
 }
 
-/// Answers in an unknown format may contradict the others.
-fn unreadable(mut answers: impl Iterator<Item = String>) -> Verdict {
+/// Returns the verdict for a history in which some answers cannot be parsed. `answers` yields a
+/// description of each. The verdict is unknown, because such an answer could hide a violation.
+fn unparsable_verdict(mut answers: impl Iterator<Item = String>) -> Verdict {
     let first = answers.next().unwrap_or_default();
-    let count = explain::count(answers.count() + 1, "answer");
-    let text = format!("{count} in an unknown format, such as the {first}");
+    let count = explain::pluralize(answers.count() + 1, "answer");
+    let text = format!("cannot parse {count}; the first is the {first}");
     Verdict::unknown(NAME, "unsupported", text)
 }

@@ -1,4 +1,4 @@
-//! Sets, queues, counters, logs, caches and generators of identifiers.
+//! Checkers for sets, queues, counters, logs, caches and ID generators.
 
 pub mod cache;
 pub mod counter;

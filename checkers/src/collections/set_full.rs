@@ -1,14 +1,15 @@
-//! `set-full`: judges each element of a set by all reads: stable, lost, stale or never read, and
-//! after how long.
+//! `set-full`: classifies each element of a set as stable, lost, stale or never read, using all
+//! reads, and measures the latencies.
 //!
 //! An element is *known* as soon as its add was acknowledged or a read returned it. It is *stable*
 //! if the last read with it was invoked after the last one without it; *lost* if the last read
 //! without it was invoked after it was known and after the last read with it; otherwise *never
-//! read*. These are Jepsen's definitions, with two additions that never pass:
+//! read*. These are Jepsen's definitions, but in two further cases the verdict is unknown:
 //!
-//! - An element is *undecided* if the last reads lack it, but may only lag: by `staleness_ms`, or,
-//!   without that bound, while an overlapping read has it.
-//! - An element that is known, but was never read, may be lost without a trace.
+//! - An element is *undecided* if the last reads lack it, but replication lag may explain that.
+//!   The allowed lag is `staleness_ms`. If that is not set, lag is only assumed if an overlapping
+//!   read returned the element.
+//! - An element that is known but was never read may have been lost unnoticed.
 
 use serde_json::{Value as Json, json};
 use tribunal_results::verdict::proof::Proof;
@@ -17,7 +18,7 @@ use tribunal_results::{
 };
 
 use crate::checker::{Budget, define_checker};
-use crate::collections::set::{unexpected, unread};
+use crate::collections::set::{describe_unexpected, unread_verdict};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
@@ -43,69 +44,78 @@ const ANOMALIES: [&str; 4] = [
 const WORST_STALE_MAX: usize = 8;
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let mut account = SetFullTally::default();
+    let mut sets = SetFullTally::default();
     let mut findings = RankedFindings::new(&ANOMALIES);
-    for (key, calls) in tally::by_key(&record.history, &SetCalls::KINDS) {
-        account.take(&SetCalls::of(key, &calls), &record.assume, &mut findings);
+    for (key, calls) in tally::group_by_key(&record.history, &SetCalls::KINDS) {
+        sets.check_set(
+            &SetCalls::from_calls(key, &calls),
+            &record.assume,
+            &mut findings,
+        );
     }
-    account.verdict(findings)
+    sets.into_verdict(findings)
 }
 
-/// The reads with and without one element. Reads are numbered in the order of invocation.
+/// The reads of a set that determine how one element is classified. Each read is identified by its
+/// position in the order of invocation.
 #[derive(Clone, Copy, Default)]
 struct ElementReads {
-    /// The read with it that was answered first.
+    /// Of the reads that contain the element, the one that completed first.
     first: Option<u32>,
-    /// The last read with it.
+    /// The last read that contains the element.
     present: Option<u32>,
-    /// The last read without it.
+    /// The last read that lacks the element.
     absent: Option<u32>,
-    /// The read with it that was answered last.
+    /// Of the reads that contain the element, the one that completed last.
     latest: Option<u32>,
 }
 
-/// Finds which reads returned which elements, in time linear in the size of their answers.
-fn sightings<'a>(
+/// Computes the [`ElementReads`] of every element, in time linear in the total size of the reads.
+/// Calls `on_duplicate` for an element that one read lists twice, and `on_unexpected` for one that
+/// no add explains.
+fn index_reads_by_element<'a>(
     set: &SetCalls<'a>,
-    mut repeated: impl FnMut(&'a Scalar, &'a Call),
-    mut strange: impl FnMut(&'a Scalar, &'a Call),
+    mut on_duplicate: impl FnMut(&'a Scalar, &'a Call),
+    mut on_unexpected: impl FnMut(&'a Scalar, &'a Call),
 ) -> Vec<ElementReads> {
     let mut seen = vec![ElementReads::default(); set.elements.len()];
     let mut returned: Vec<Vec<u32>> = Vec::with_capacity(set.reads.len());
-    for (at, &(read, values)) in set.reads.iter().enumerate() {
-        let at = at as u32;
+    for (position, &(read, values)) in set.reads.iter().enumerate() {
+        let position = position as u32;
         let mut numbers = Vec::with_capacity(values.len());
         let mut unknown: Vec<&Scalar> = Vec::new();
         for element in values {
-            let Some(number) = set.number(element) else {
+            let Some(number) = set.element_index(element) else {
                 unknown.push(element);
                 continue;
             };
-            let sight = &mut seen[number];
-            if sight.present == Some(at) {
-                repeated(element, read);
+            let element_reads = &mut seen[number];
+            // Reads are visited in order, so if the last read with this element is the current one,
+            // the current read lists the element twice.
+            if element_reads.present == Some(position) {
+                on_duplicate(element, read);
                 continue;
             }
-            sight.present = Some(at);
+            element_reads.present = Some(position);
             let end_of = |number: u32| {
                 set.reads
                     .get(number as usize)
-                    .map(|(read, _)| tally::end(read))
+                    .map(|(read, _)| tally::effect_deadline(read))
             };
-            if sight
+            if element_reads
                 .first
-                .is_none_or(|first| Some(tally::end(read)) < end_of(first))
+                .is_none_or(|first| Some(tally::effect_deadline(read)) < end_of(first))
             {
-                sight.first = Some(at);
+                element_reads.first = Some(position);
             }
-            if sight
+            if element_reads
                 .latest
-                .is_none_or(|latest| Some(tally::end(read)) > end_of(latest))
+                .is_none_or(|latest| Some(tally::effect_deadline(read)) > end_of(latest))
             {
-                sight.latest = Some(at);
+                element_reads.latest = Some(position);
             }
-            if !set.elements[number].possible_until(tally::end(read)) {
-                strange(element, read);
+            if !set.elements[number].may_exist_before(tally::effect_deadline(read)) {
+                on_unexpected(element, read);
             }
             numbers.push(number as u32);
         }
@@ -113,73 +123,81 @@ fn sightings<'a>(
         for same in unknown.chunk_by(|a, b| a == b) {
             same.iter()
                 .take(1)
-                .for_each(|element| strange(element, read));
+                .for_each(|element| on_unexpected(element, read));
             same.iter()
                 .skip(1)
-                .for_each(|element| repeated(element, read));
+                .for_each(|element| on_duplicate(element, read));
         }
         returned.push(numbers);
     }
-    absences(&returned, &mut seen);
+    find_last_absences(&returned, &mut seen);
     seen
 }
 
-/// From the last read to the first: what a read lacks and all later ones have is absent last
-/// there. Each element is looked at once for each later read that has it.
-fn absences(returned: &[Vec<u32>], seen: &mut [ElementReads]) {
-    let mut left: Vec<u32> = (0..seen.len() as u32).collect();
+/// Finds the last read that lacks each element.
+fn find_last_absences(returned: &[Vec<u32>], seen: &mut [ElementReads]) {
+    // Scan the reads backwards. `remaining` holds the elements that every read scanned so far
+    // contains. So it is never larger than the previous read, and the total cost is bounded by the
+    // total size of the reads.
+    let mut remaining: Vec<u32> = (0..seen.len() as u32).collect();
     let mut marks = vec![u32::MAX; seen.len()];
-    for (at, numbers) in returned.iter().enumerate().rev() {
-        if left.is_empty() {
+    for (position, numbers) in returned.iter().enumerate().rev() {
+        if remaining.is_empty() {
             break;
         }
         for &number in numbers {
-            marks[number as usize] = at as u32;
+            marks[number as usize] = position as u32;
         }
-        left.retain(|&number| {
-            let has = marks[number as usize] == at as u32;
+        remaining.retain(|&number| {
+            let has = marks[number as usize] == position as u32;
             if !has {
-                seen[number as usize].absent = Some(at as u32);
+                seen[number as usize].absent = Some(position as u32);
             }
             has
         });
     }
 }
 
-/// Counts of the elements of all sets, by their fate.
+/// The elements of all sets, classified by outcome.
 #[derive(Default)]
 struct SetFullTally<'a> {
     attempted: usize,
     stable: usize,
-    /// Missing in one of the last reads, which may only lag.
+    /// Elements that one of the last reads lacks, but that may not be lost, because that read may
+    /// have come from a lagging replica.
     undecided: ElementListing<'a>,
-    /// Those of `never_read` that were acknowledged, and that no read returned.
+    /// The subset of `never_read` that was acknowledged and appears in no read.
     unread: ElementListing<'a>,
     lost: ElementListing<'a>,
     never_read: ElementListing<'a>,
     stale: ElementListing<'a>,
     duplicated: ElementListing<'a>,
-    /// For how long each element was stale, with its set.
+    /// For each stale element: how long reads missed it, the key of its set, and the element.
     stale_for: Vec<(Nanos, &'a Scalar, &'a Scalar)>,
     stable_latencies: Vec<Nanos>,
     lost_latencies: Vec<Nanos>,
 }
 
 impl<'a> SetFullTally<'a> {
-    fn take(&mut self, set: &SetCalls<'a>, assume: &Assumptions, findings: &mut RankedFindings) {
+    fn check_set(
+        &mut self,
+        set: &SetCalls<'a>,
+        assume: &Assumptions,
+        findings: &mut RankedFindings,
+    ) {
         let mut repeated: Vec<(&Scalar, &Call)> = Vec::new();
-        let mut strange: Vec<(&Scalar, &Call)> = Vec::new();
-        let seen = sightings(
+        let mut unexplained: Vec<(&Scalar, &Call)> = Vec::new();
+        let seen = index_reads_by_element(
             set,
             |element, read| repeated.push((element, read)),
-            |element, read| strange.push((element, read)),
+            |element, read| unexplained.push((element, read)),
         );
-        for (element, read) in strange {
+        for (element, read) in unexplained {
             let added = set
-                .number(element)
+                .element_index(element)
                 .and_then(|number| set.elements.get(number));
             findings.add("unexpected-element", || {
-                unexpected(set.key, element, read, added)
+                describe_unexpected(set.key, element, read, added)
             });
         }
         let mut twice: Vec<&Scalar> = repeated.iter().map(|(element, _)| *element).collect();
@@ -189,16 +207,19 @@ impl<'a> SetFullTally<'a> {
             self.duplicated.add(set.key, element);
         }
         for (element, read) in repeated {
-            findings.add("duplicate-element", || duplicate(set.key, element, read));
+            findings.add("duplicate-element", || {
+                describe_duplicate(set.key, element, read)
+            });
         }
         for (added, seen) in set.elements.iter().zip(seen) {
+            // An element that a client may have removed can be absent legitimately.
             if added.attempt.is_some() && !added.removed {
-                self.judge(set, added, seen, assume, findings);
+                self.check_element(set, added, seen, assume, findings);
             }
         }
     }
 
-    fn judge(
+    fn check_element(
         &mut self,
         set: &SetCalls<'a>,
         added: &ElementCalls<'a>,
@@ -208,21 +229,23 @@ impl<'a> SetFullTally<'a> {
     ) {
         self.attempted += 1;
         let bound = assume.staleness_ms.map(|ms| ms.saturating_mul(1_000_000));
-        let life = ElementLifetime::of(set, added, seen);
-        // Whether a read that lacks the element may only lag. If an overlapping read has it, the
-        // replicas disagree, which they may for `settle_ms`.
+        let lifetime = ElementLifetime::new(set, added, seen);
+        // Decides whether replication lag can explain that the read `absent` lacks the element. The
+        // allowed lag is `staleness_ms`. If that is not set, it is `settle_ms`, provided that an
+        // overlapping read returned the element.
         let may_lag = |known: (&Call, EventStamp), absent: &Call| {
             let latency = (absent.invoked.time + 1).saturating_sub(known.1.time);
-            let overlaps = |read: &Call| tally::end(read) > absent.invoked.index;
+            let overlaps = |read: &Call| tally::effect_deadline(read) > absent.invoked.index;
             let settle = assume.settle_ms.saturating_mul(1_000_000);
-            let limit = bound.or(life.latest.is_some_and(overlaps).then_some(settle));
+            let limit = bound.or(lifetime.latest.is_some_and(overlaps).then_some(settle));
             limit.is_some_and(|limit| latency <= limit)
         };
         let element = added.element;
-        match life.fate() {
+        match lifetime.classify_outcome() {
             ElementOutcome::NeverRead => {
                 self.never_read.add(set.key, element);
-                if life.known.is_some_and(|(call, _)| call.is_recorded()) && life.present.is_none()
+                if lifetime.known.is_some_and(|(call, _)| call.is_recorded())
+                    && lifetime.present.is_none()
                 {
                     self.unread.add(set.key, element);
                 }
@@ -230,19 +253,20 @@ impl<'a> SetFullTally<'a> {
             ElementOutcome::Lost { known, absent } if may_lag(known, absent) => {
                 self.undecided.add(set.key, element);
             }
-            // The last reads overlap and disagree. Their order of invocation says nothing.
+            // The last reads overlap in time, and only some of them contain the element. They may
+            // have taken effect in any order, so the element is not provably stable.
             ElementOutcome::Stable {
                 late: Some((_, absent, present)),
-            } if bound.is_none() && present.invoked.index < tally::end(absent) => {
+            } if bound.is_none() && present.invoked.index < tally::effect_deadline(absent) => {
                 self.undecided.add(set.key, element);
             }
             ElementOutcome::Lost { known, absent } => {
                 self.lost.add(set.key, element);
-                let gone = life.present.map_or(0, |read| read.invoked.time + 1);
-                let since = gone.saturating_sub(known.1.time);
+                let last_seen = lifetime.present.map_or(0, |read| read.invoked.time + 1);
+                let since = last_seen.saturating_sub(known.1.time);
                 self.lost_latencies.push(since);
                 findings.add("lost-element", || {
-                    missing(set.key, element, known.0, absent, None)
+                    describe_missing(set.key, element, known.0, absent, None)
                 });
             }
             ElementOutcome::Stable { late } => {
@@ -255,95 +279,101 @@ impl<'a> SetFullTally<'a> {
                 self.stable_latencies.push(latency);
                 self.stale.add(set.key, element);
                 self.stale_for.push((latency, set.key, element));
+                // If `staleness_ms` is not set, staleness is measured but is never a violation.
                 if bound.is_some_and(|bound| latency > bound) {
                     findings.add("stale-element", || {
-                        missing(set.key, element, known.0, absent, Some(present))
+                        describe_missing(set.key, element, known.0, absent, Some(present))
                     });
                 }
             }
         }
     }
 
-    fn verdict(mut self, findings: RankedFindings) -> Verdict {
+    fn into_verdict(mut self, findings: RankedFindings) -> Verdict {
         let (stable, lost) = (self.stable, self.lost.len());
         let never_read = self.never_read.len();
-        let verdict = findings.verdict(NAME, || {
+        let verdict = findings.into_verdict_or(NAME, || {
             if self.undecided.len() > 0 {
                 let text = format!(
-                    "{} undecided: missing in one of the last reads, which may only lag; read again \
-                     after the replicas have settled",
-                    explain::count(self.undecided.len(), "element")
+                    "{elements} undecided: missing from a final read that may just be stale; read \
+                     again after the replicas have settled",
+                    elements = explain::pluralize(self.undecided.len(), "element"),
                 );
                 return Verdict::unknown(NAME, "unsettled", text);
             }
             if self.unread.len() > 0 {
-                return unread(NAME, self.unread.len());
+                return unread_verdict(NAME, self.unread.len());
             }
             if stable == 0 {
-                let text = "no element became stable, so there is nothing to judge";
+                let text =
+                    "no element was present in the final reads, so there is nothing to judge";
                 return Verdict::unknown(NAME, "vacuous", text);
             }
-            let stay = explain::count(stable, "element");
+            let stable_count = explain::pluralize(stable, "element");
             let stale = self.stale.len();
             Verdict::valid(
                 NAME,
-                format!("{stay} stable ({stale} stale at first), {never_read} never read"),
+                format!("{stable_count} stable ({stale} stale at first), {never_read} never read"),
             )
         });
         verdict
             .figure("attempt-count", self.attempted)
             .figure("stable-count", stable)
             .figure("lost-count", lost)
-            .figure("lost", self.lost.json())
+            .figure("lost", self.lost.into_json())
             .figure("never-read-count", never_read)
-            .figure("never-read", self.never_read.json())
+            .figure("never-read", self.never_read.into_json())
             .figure("unread-count", self.unread.len())
-            .figure("unread", self.unread.json())
+            .figure("unread", self.unread.into_json())
             .figure("undecided-count", self.undecided.len())
-            .figure("undecided", self.undecided.json())
+            .figure("undecided", self.undecided.into_json())
             .figure("stale-count", self.stale.len())
-            .figure("stale", self.stale.json())
-            .figure("worst-stale", worst(&mut self.stale_for))
+            .figure("stale", self.stale.into_json())
+            .figure("worst-stale", worst_stale_to_json(&mut self.stale_for))
             .figure("duplicated-count", self.duplicated.len())
-            .figure("duplicated", self.duplicated.json())
-            .figure("stable-latencies", tally::quantiles(self.stable_latencies))
-            .figure("lost-latencies", tally::quantiles(self.lost_latencies))
+            .figure("duplicated", self.duplicated.into_json())
+            .figure(
+                "stable-latencies",
+                tally::quantiles_json(self.stable_latencies),
+            )
+            .figure("lost-latencies", tally::quantiles_json(self.lost_latencies))
     }
 }
 
-fn worst(stale: &mut [(Nanos, &Scalar, &Scalar)]) -> Json {
+fn worst_stale_to_json(stale: &mut [(Nanos, &Scalar, &Scalar)]) -> Json {
     stale.sort_by(|a, b| b.0.cmp(&a.0).then((a.1, a.2).cmp(&(b.1, b.2))));
     let entry = |(latency, key, element): &(Nanos, &Scalar, &Scalar)| json!({"key": key, "element": element, "latency-ms": latency / 1_000_000});
     stale.iter().take(WORST_STALE_MAX).map(entry).collect()
 }
 
 struct ElementLifetime<'a> {
-    /// The call after whose return it was known, and when that was.
+    /// The first call that showed the element to be in the set (its acknowledged add, or a read
+    /// that returned it), and the completion event of that call.
     known: Option<(&'a Call, EventStamp)>,
     present: Option<&'a Call>,
     absent: Option<&'a Call>,
-    /// The read with it that was answered last.
+    /// Of the reads that contain the element, the one that completed last.
     latest: Option<&'a Call>,
 }
 
 enum ElementOutcome<'a> {
-    /// The last reads have it. If a read missed it although it was known: since when it was known,
-    /// the last read that missed it, and a later one that has it.
+    /// The last reads contain the element. If a read missed it after it was known, `late` holds the
+    /// moment it became known, the last read that missed it, and a later read that has it.
     Stable {
         late: Option<((&'a Call, EventStamp), &'a Call, &'a Call)>,
     },
-    /// It was known, but the last reads do not have it.
+    /// The element was known, but the last reads lack it.
     Lost {
         known: (&'a Call, EventStamp),
         absent: &'a Call,
     },
-    /// No read shows its fate.
+    /// No read shows whether the element survived.
     NeverRead,
 }
 
 impl<'a> ElementLifetime<'a> {
-    fn of(set: &SetCalls<'a>, added: &ElementCalls<'a>, seen: ElementReads) -> Self {
-        let read = |at: Option<u32>| Some(set.reads.get(at? as usize)?.0);
+    fn new(set: &SetCalls<'a>, added: &ElementCalls<'a>, seen: ElementReads) -> Self {
+        let read = |position: Option<u32>| Some(set.reads.get(position? as usize)?.0);
         let known = [added.acknowledged, read(seen.first)]
             .into_iter()
             .flatten()
@@ -357,7 +387,8 @@ impl<'a> ElementLifetime<'a> {
         }
     }
 
-    fn fate(&self) -> ElementOutcome<'a> {
+    fn classify_outcome(&self) -> ElementOutcome<'a> {
+        // A read misses an element only if it was invoked after the element became known.
         let missed = self
             .known
             .zip(self.absent)
@@ -376,8 +407,10 @@ impl<'a> ElementLifetime<'a> {
     }
 }
 
-/// An element that was known before a read that lacks it. If it is only stale, it comes back.
-fn missing<'a>(
+/// Describes an element that the read `absent` lacks, although the call `known` had shown it to be
+/// in the set. If the element was only stale and not lost, `again` is a later read that contains
+/// it.
+fn describe_missing<'a>(
     key: &'a Scalar,
     element: &Scalar,
     known: &'a Call,
@@ -386,33 +419,36 @@ fn missing<'a>(
 ) -> ProvenFinding<'a> {
     let (since, proof) = match known.operation.kind() {
         OperationKind::Members => (
-            format!("{} and got {element}", tally::read(known)),
+            format!("{} and got {element}", tally::describe_read(known)),
             Proof::went_back(known, absent, element),
         ),
         _ => (
-            explain::acknowledged(known),
+            explain::describe_ack(known),
             Proof::unseen(known, absent, element),
         ),
     };
-    let what = match again {
+    let problem = match again {
         Some(_) => "was missing",
         None => "is lost",
     };
     let sentence = format!(
-        "element {element} of {key} {what}: {since}, and {} without it",
-        tally::read(absent)
+        "element {element} of {key} {problem}: {since}, but {client_read_set} and did not find it",
+        client_read_set = tally::describe_read(absent),
     );
     let calls = [known, absent].into_iter().chain(again);
     let proof = proof.with(again);
-    let mut found = ProvenFinding::new(key, sentence, calls, proof);
-    found.remarks.push(match again {
-        Some(again) => format!("{} and got {element} again.", tally::read(again)),
+    let mut finding = ProvenFinding::new(key, sentence, calls, proof);
+    finding.remarks.push(match again {
+        Some(again) => format!("{} and got {element} again.", tally::describe_read(again)),
         None => format!("No read that was invoked later returned {element}."),
     });
-    found
+    finding
 }
 
-fn duplicate<'a>(key: &'a Scalar, element: &Scalar, read: &'a Call) -> ProvenFinding<'a> {
-    let sentence = format!("{} and got {element} more than once", tally::read(read));
+fn describe_duplicate<'a>(key: &'a Scalar, element: &Scalar, read: &'a Call) -> ProvenFinding<'a> {
+    let sentence = format!(
+        "{client_read_set} and got {element} more than once",
+        client_read_set = tally::describe_read(read),
+    );
     ProvenFinding::new(key, sentence, [read], Proof::repeated([read], element))
 }

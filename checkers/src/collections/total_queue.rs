@@ -1,9 +1,10 @@
-//! `total-queue`: each element that is put into a queue is taken out again, in any order.
+//! `total-queue`: every enqueued element is eventually dequeued, in any order.
 //!
 //! An element is lost if its enqueue was acknowledged before a client saw the queue empty (by an
-//! empty dequeue, or a drain) and no client got it. A dequeue with an unknown outcome may have
-//! taken one element. So these dequeues are matched with missing elements, the earliest with the
-//! element that must have been taken first. Only the remaining elements are lost.
+//! empty dequeue or a drain), and no client received it. However, each dequeue with an unknown
+//! outcome may have removed one element. So these dequeues are matched with the missing elements,
+//! starting with the element after which the queue was first seen empty. Only the unmatched
+//! elements are lost.
 
 use smallvec::SmallVec;
 use tribunal_results::verdict::proof::{Proof, Quantity};
@@ -21,9 +22,9 @@ earlier_names!(collections::total_queue);
 
 define_checker! {
     TotalQueueChecker, "total-queue";
-    about: "each element that is put into a queue is taken out at least once (Jepsen's `total-queue`)",
+    about: "each enqueued element is dequeued at least once (Jepsen's `total-queue`)",
     anomalies: &ANOMALIES,
-    blind_to: "the order of elements; elements that are taken twice (they are only counted); elements \
+    blind_to: "the order of elements; elements that are dequeued twice (they are only counted); elements \
         that come back after the queue was empty",
     check: check_record,
 }
@@ -36,26 +37,28 @@ const KINDS: [OperationKind; 3] = [
 ];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let mut account = TotalQueueTally::default();
+    let mut queues = TotalQueueTally::default();
     let mut findings = RankedFindings::new(&ANOMALIES);
-    for (key, calls) in tally::by_key(&record.history, &KINDS) {
-        let queue = QueueCalls::of(&calls);
-        account.check_dequeued_elements(key, &queue, &mut findings);
-        account.went_missing(key, &queue, &mut findings);
+    for (key, calls) in tally::group_by_key(&record.history, &KINDS) {
+        let queue = QueueCalls::from_calls(&calls);
+        queues.check_dequeued_elements(key, &queue, &mut findings);
+        queues.find_missing_elements(key, &queue, &mut findings);
     }
-    account.verdict(findings)
+    queues.into_verdict(findings)
 }
 
 struct QueuedValue<'a> {
     value: &'a Scalar,
-    /// Enqueues that may have taken effect, and the one that was invoked first.
+    /// The number of enqueues that may have taken effect.
     attempts: usize,
+    /// The first of these enqueues.
     first: Option<&'a Call>,
     acknowledged: SmallVec<[&'a Call; 1]>,
     refused: Option<&'a Call>,
-    /// How often it was taken, and the call that took it first.
-    taken: usize,
-    taker: Option<&'a Call>,
+    /// How often the value was dequeued.
+    dequeues: usize,
+    /// Of the calls that dequeued the value, the one that completed first.
+    first_dequeue: Option<&'a Call>,
 }
 
 #[derive(Default)]
@@ -64,39 +67,42 @@ struct QueueCalls<'a> {
     numbers: ScalarInterner,
     /// Calls that saw the queue empty, in the order of invocation.
     empty: Vec<&'a Call>,
-    /// Invocations of dequeues with an unknown outcome, in order.
-    unknown: Vec<u64>,
-    /// The first invocation of a drain with an unknown outcome: it may have taken everything.
-    unknown_drain: Option<u64>,
+    /// Invocation indices of the indeterminate dequeues, in order.
+    indeterminate_dequeues: Vec<u64>,
+    /// The invocation index of the first drain with an unknown outcome. Such a drain may have
+    /// removed every element.
+    indeterminate_drain: Option<u64>,
 }
 
 impl<'a> QueueCalls<'a> {
-    fn of(calls: &[&'a Call]) -> Self {
+    fn from_calls(calls: &[&'a Call]) -> Self {
         let mut queue = Self {
-            numbers: ScalarInterner::expecting(calls.len()),
+            numbers: ScalarInterner::with_expected_len(calls.len()),
             ..Self::default()
         };
         queue.entries.reserve(calls.len() / 2);
         for call in calls {
             match (&call.operation, &call.outcome) {
-                (Operation::Enqueue { value, .. }, _) => queue.entry(value).enqueue(call),
+                (Operation::Enqueue { value, .. }, _) => {
+                    queue.get_or_insert_value(value).record_enqueue(call)
+                }
                 (Operation::Dequeue { .. }, Outcome::Ok(Answer::Value(None))) => {
                     queue.empty.push(call);
                 }
                 (Operation::Dequeue { .. }, Outcome::Ok(Answer::Value(Some(value)))) => {
-                    queue.entry(value).take(call);
+                    queue.get_or_insert_value(value).record_dequeue(call);
                 }
                 (Operation::Dequeue { .. }, Outcome::Info(_)) => {
-                    queue.unknown.push(call.invoked.index);
+                    queue.indeterminate_dequeues.push(call.invoked.index);
                 }
                 (Operation::Drain { .. }, Outcome::Ok(Answer::Values(values))) => {
                     for value in values {
-                        queue.entry(value).take(call);
+                        queue.get_or_insert_value(value).record_dequeue(call);
                     }
                     queue.empty.push(call);
                 }
                 (Operation::Drain { .. }, Outcome::Info(_)) => {
-                    queue.unknown_drain.get_or_insert(call.invoked.index);
+                    queue.indeterminate_drain.get_or_insert(call.invoked.index);
                 }
                 _ => {}
             }
@@ -104,9 +110,9 @@ impl<'a> QueueCalls<'a> {
         queue
     }
 
-    fn entry(&mut self, value: &'a Scalar) -> &mut QueuedValue<'a> {
+    fn get_or_insert_value(&mut self, value: &'a Scalar) -> &mut QueuedValue<'a> {
         let next = self.entries.len();
-        let number = self.numbers.number(value) as usize;
+        let number = self.numbers.intern(value) as usize;
         if number == next {
             self.entries.push(QueuedValue {
                 value,
@@ -114,18 +120,19 @@ impl<'a> QueueCalls<'a> {
                 first: None,
                 acknowledged: SmallVec::new(),
                 refused: None,
-                taken: 0,
-                taker: None,
+                dequeues: 0,
+                first_dequeue: None,
             });
         }
         &mut self.entries[number]
     }
 
-    /// For each call that saw the queue empty: of those invoked no earlier, which returned first.
-    fn soonest(&self) -> Vec<&'a Call> {
+    /// Returns a list whose entry `i` is the call that completed first among `empty[i..]`, the
+    /// calls that saw the queue empty from position `i` on.
+    fn earliest_empty_completions(&self) -> Vec<&'a Call> {
         let mut soonest = self.empty.clone();
         for at in (1..soonest.len()).rev() {
-            if tally::end(soonest[at]) < tally::end(soonest[at - 1]) {
+            if tally::effect_deadline(soonest[at]) < tally::effect_deadline(soonest[at - 1]) {
                 soonest[at - 1] = soonest[at];
             }
         }
@@ -134,7 +141,7 @@ impl<'a> QueueCalls<'a> {
 }
 
 impl<'a> QueuedValue<'a> {
-    fn enqueue(&mut self, call: &'a Call) {
+    fn record_enqueue(&mut self, call: &'a Call) {
         if call.is_fail() {
             self.refused = Some(call);
             return;
@@ -146,22 +153,22 @@ impl<'a> QueuedValue<'a> {
         }
     }
 
-    fn take(&mut self, call: &'a Call) {
-        self.taken += 1;
-        if self
-            .taker
-            .is_none_or(|taker| tally::end(call) < tally::end(taker))
-        {
-            self.taker = Some(call);
+    fn record_dequeue(&mut self, call: &'a Call) {
+        self.dequeues += 1;
+        if self.first_dequeue.is_none_or(|first_dequeue| {
+            tally::effect_deadline(call) < tally::effect_deadline(first_dequeue)
+        }) {
+            self.first_dequeue = Some(call);
         }
     }
 }
 
-/// An element that was put in and not taken out.
+/// An element that was enqueued and never dequeued.
 struct MissingElement<'a> {
     value: &'a Scalar,
     enqueue: &'a Call,
-    /// The call that saw the queue empty after that.
+    /// A call that saw the queue empty after the enqueue. The element must have been dequeued
+    /// before this call completed.
     empty: &'a Call,
 }
 
@@ -171,9 +178,10 @@ struct TotalQueueTally<'a> {
     acknowledged: usize,
     ok: usize,
     remaining: usize,
-    /// Missing elements that are matched with an indeterminate dequeue.
+    /// The number of missing elements that an indeterminate dequeue may have removed.
     possibly_taken: usize,
-    /// Missing elements after an indeterminate drain, which would excuse any number of them.
+    /// The number of missing elements that an indeterminate drain may have removed. One such drain
+    /// can explain any number of them.
     possibly_drained: usize,
     lost: ElementListing<'a>,
     unexpected: ElementListing<'a>,
@@ -191,18 +199,21 @@ impl<'a> TotalQueueTally<'a> {
         for entry in &queue.entries {
             self.attempted += entry.attempts;
             self.acknowledged += entry.acknowledged.len();
-            let ok = entry.taken.min(entry.attempts);
+            let ok = entry.dequeues.min(entry.attempts);
             self.ok += ok;
-            let Some(taker) = entry.taker else {
+            let Some(first_dequeue) = entry.first_dequeue else {
                 continue;
             };
-            let early = |first: &&Call| tally::end(taker) < first.invoked.index;
+            let early = |first: &&Call| tally::effect_deadline(first_dequeue) < first.invoked.index;
             if entry.first.is_none_or(|first| early(&first)) {
                 self.unexpected.add(key, entry.value);
-                findings.add("unexpected-element", || unexpected(key, entry, taker));
+                findings.add("unexpected-element", || {
+                    describe_unexpected(key, entry, first_dequeue)
+                });
             }
             if entry.attempts > 0 {
-                for _ in entry.attempts..entry.taken {
+                // Delivery is at least once, so duplicates are counted but allowed.
+                for _ in entry.attempts..entry.dequeues {
                     self.duplicated.add(key, entry.value);
                 }
             }
@@ -212,35 +223,43 @@ impl<'a> TotalQueueTally<'a> {
         }
     }
 
-    fn went_missing(
+    fn find_missing_elements(
         &mut self,
         key: &'a Scalar,
         queue: &QueueCalls<'a>,
         findings: &mut RankedFindings,
     ) {
-        let soonest = queue.soonest();
+        let soonest = queue.earliest_empty_completions();
         let seen_empty = |enqueue: &Call| {
-            let after = |call: &&Call| call.invoked.index < tally::end(enqueue);
+            // Only a call that was invoked after the enqueue completed must have seen the element.
+            let after = |call: &&Call| call.invoked.index < tally::effect_deadline(enqueue);
             let at = queue.empty.partition_point(after);
             soonest.get(at).copied()
         };
         let mut missing: Vec<MissingElement<'_>> = Vec::new();
         for entry in &queue.entries {
-            if entry.acknowledged.len() <= entry.taken {
+            if entry.acknowledged.len() <= entry.dequeues {
                 continue;
             }
-            let mut stay: SmallVec<[_; 1]> = entry
+            let mut copies: SmallVec<[_; 1]> = entry
                 .acknowledged
                 .iter()
                 .map(|enqueue| (seen_empty(enqueue), *enqueue))
                 .collect();
-            // The elements that were taken are assumed to be those that had to be taken first.
-            stay.sort_by_key(|(empty, _)| empty.map_or(u64::MAX, tally::end));
-            for (empty, enqueue) in stay.into_iter().skip(entry.taken) {
+            // A value can be enqueued more than once. Assume that its dequeues removed the copies
+            // that had to be gone first (those after which the queue was first seen empty). This
+            // assignment leaves the fewest lost elements.
+            copies.sort_by_key(|(empty, _)| empty.map_or(u64::MAX, tally::effect_deadline));
+            for (empty, enqueue) in copies.into_iter().skip(entry.dequeues) {
                 let value = entry.value;
                 match empty {
+                    // The element may still be in the queue.
                     None => self.remaining += 1,
-                    Some(empty) if queue.unknown_drain.is_some_and(|d| d < tally::end(empty)) => {
+                    Some(empty)
+                        if queue
+                            .indeterminate_drain
+                            .is_some_and(|d| d < tally::effect_deadline(empty)) =>
+                    {
                         self.possibly_drained += 1;
                     }
                     Some(empty) => missing.push(MissingElement {
@@ -251,51 +270,54 @@ impl<'a> TotalQueueTally<'a> {
                 }
             }
         }
-        missing.sort_by_key(|m| (tally::end(m.empty), m.enqueue.invoked.index));
-        self.judge(key, &missing, &queue.unknown, findings);
+        missing.sort_by_key(|m| (tally::effect_deadline(m.empty), m.enqueue.invoked.index));
+        self.report_unmatched_as_lost(key, &missing, &queue.indeterminate_dequeues, findings);
     }
 
-    /// Matches missing elements with the calls that may have taken them in time.
-    fn judge(
+    /// Matches missing elements with indeterminate dequeues, and reports the rest as lost.
+    fn report_unmatched_as_lost(
         &mut self,
         key: &'a Scalar,
         missing: &[MissingElement<'a>],
-        unknown: &[u64],
+        indeterminate_dequeues: &[u64],
         findings: &mut RankedFindings,
     ) {
+        // Match greedily: each missing element takes the earliest unused indeterminate dequeue that
+        // was invoked before the queue was seen empty. The matching is maximal, because both lists
+        // are sorted by time, so a dequeue that fits one element also fits all later ones.
         let mut matched: Vec<&MissingElement<'a>> = Vec::new();
         for element in missing {
-            let taker = unknown.get(matched.len());
-            if taker.is_some_and(|&taker| taker < tally::end(element.empty)) {
+            let invoked = indeterminate_dequeues.get(matched.len());
+            if invoked.is_some_and(|&invoked| invoked < tally::effect_deadline(element.empty)) {
                 matched.push(element);
             } else {
                 self.lost.add(key, element.value);
-                findings.add("lost-element", || lost(key, element, &matched));
+                findings.add("lost-element", || describe_lost(key, element, &matched));
             }
         }
         self.possibly_taken += matched.len();
     }
 
-    fn verdict(self, findings: RankedFindings) -> Verdict {
-        let verdict = findings.verdict(NAME, || {
+    fn into_verdict(self, findings: RankedFindings) -> Verdict {
+        let verdict = findings.into_verdict_or(NAME, || {
             if self.ok == 0 {
-                let text = "no element that was put in was taken out, so there is nothing to judge";
+                let text = "no enqueued element was dequeued, so there is nothing to judge";
                 Verdict::unknown(NAME, "vacuous", text)
             } else if self.remaining > 0 {
-                let left = explain::count(self.remaining, "element");
+                let left = explain::pluralize(self.remaining, "element");
                 let text =
-                    format!("{left} not taken out, and no client saw the queue empty after that");
+                    format!("{left} may still be in the queue; end the history with a drain of each queue");
                 Verdict::unknown(NAME, "undrained", text)
             } else if self.possibly_drained > 0 {
-                let missing = explain::count(self.possibly_drained, "element");
+                let missing = explain::pluralize(self.possibly_drained, "element");
                 let text = format!("{missing} either lost or taken by an indeterminate drain");
                 Verdict::unknown(NAME, "undrained", text)
             } else {
-                let out = explain::count(self.ok, "element");
+                let dequeued = explain::pluralize(self.ok, "element");
                 let text = match self.possibly_taken {
-                    0 => format!("{out} taken out, none lost"),
-                    taken => {
-                        format!("{out} taken out, and {taken} attributed to indeterminate dequeues")
+                    0 => format!("{dequeued} dequeued, none lost"),
+                    attributed => {
+                        format!("{dequeued} dequeued, and {attributed} attributed to indeterminate dequeues")
                     }
                 };
                 Verdict::valid(NAME, text)
@@ -314,87 +336,93 @@ impl<'a> TotalQueueTally<'a> {
                 "possibly-taken-count",
                 self.possibly_taken + self.possibly_drained,
             )
-            .figure("lost", self.lost.json())
-            .figure("unexpected", self.unexpected.json())
-            .figure("duplicated", self.duplicated.json())
-            .figure("recovered", self.recovered.json())
+            .figure("lost", self.lost.into_json())
+            .figure("unexpected", self.unexpected.into_json())
+            .figure("duplicated", self.duplicated.into_json())
+            .figure("recovered", self.recovered.into_json())
     }
 }
 
-/// That a call found the queue empty, or emptied it.
-fn saw_empty(call: &Call) -> String {
-    let what = match call.operation.kind() {
+/// Describes a call that found the queue empty or drained it.
+fn describe_empty_result(call: &Call) -> String {
+    let action = match call.operation.kind() {
         OperationKind::Drain => "had drained",
         _ => "found nothing in",
     };
     let queue = call.operation.key().map(ToString::to_string);
     format!(
-        "p{} {what} {} at {}{}",
+        "p{} {action} {} at {}{}",
         call.process,
         queue.unwrap_or_default(),
-        explain::seconds(explain::ended(call)),
-        explain::place(call)
+        explain::format_seconds(explain::end_time(call)),
+        explain::node_suffix(call)
     )
 }
 
-fn lost<'a>(
+fn describe_lost<'a>(
     key: &'a Scalar,
     element: &MissingElement<'a>,
     others: &[&MissingElement<'a>],
 ) -> ProvenFinding<'a> {
     let value = element.value;
-    let all = || others.iter().copied().chain([element]);
-    // The last of these calls saw the queue empty after all elements were put in.
-    let asked = |missing: &&MissingElement<'a>| missing.empty.invoked.index;
-    let empty = all()
-        .max_by_key(asked)
+    let elements = || others.iter().copied().chain([element]);
+    // Of the calls that saw the queue empty, the last one was invoked after all of these elements
+    // had been enqueued, so it alone is evidence for all of them.
+    let empty_invoked = |missing: &&MissingElement<'a>| missing.empty.invoked.index;
+    let empty = elements()
+        .max_by_key(empty_invoked)
         .map_or(element.empty, |missing| missing.empty);
     let mut sentence = format!(
-        "element {value} of {key} is lost: {}, {}, and no client got it",
-        explain::acknowledged(element.enqueue),
-        saw_empty(empty),
+        "element {value} of {key} is lost: {enqueue_acknowledged}, {queue_seen_empty}, but no \
+         client ever dequeued it",
+        enqueue_acknowledged = explain::describe_ack(element.enqueue),
+        queue_seen_empty = describe_empty_result(empty),
     );
     if !others.is_empty() {
-        let takers = explain::count(others.len(), "dequeue");
+        let dequeue_count = explain::pluralize(others.len(), "dequeue");
         sentence.push_str(&format!(
-            " (the {takers} with an unknown outcome by then can only have taken the others)"
+            " (the {dequeue_count} with an unknown outcome can only explain other missing elements)"
         ));
     }
-    let enqueues = all().map(|missing| missing.enqueue);
-    let takers = others.len() as i128;
+    let enqueues = elements().map(|missing| missing.enqueue);
+    let dequeue_count = others.len() as i128;
     let proof = Proof::beyond(
         empty,
         Quantity::LostElements,
-        takers + 1,
-        (None, Some(takers)),
+        dequeue_count + 1,
+        (None, Some(dequeue_count)),
     );
     let proof = proof.map(|proof| proof.with(enqueues.clone()));
     ProvenFinding::new(key, sentence, enqueues.chain([empty]), proof)
 }
 
-fn unexpected<'a>(key: &'a Scalar, entry: &QueuedValue<'a>, taker: &'a Call) -> ProvenFinding<'a> {
+fn describe_unexpected<'a>(
+    key: &'a Scalar,
+    entry: &QueuedValue<'a>,
+    dequeue: &'a Call,
+) -> ProvenFinding<'a> {
     let value = entry.value;
-    let (why, cause) = match (entry.first, entry.refused) {
+    let (reason, cause) = match (entry.first, entry.refused) {
         (Some(first), _) => (
-            format!("{}, after that", explain::invoked(first)),
+            format!("{}, after that dequeue", explain::describe_invoke(first)),
             Some(first),
         ),
-        (None, Some(add)) => (tally::refused(add), Some(add)),
+        (None, Some(add)) => (tally::describe_refusal(add), Some(add)),
         (None, None) => (format!("no client put {value} into {key}"), None),
     };
-    let got = format!(
-        "p{} got {value} out of {key} at {}{}",
-        taker.process,
-        explain::seconds(explain::ended(taker)),
-        explain::place(taker)
+    let observation = format!(
+        "p{process} got {value} out of {key} at {time}{at_node}",
+        process = dequeue.process,
+        time = explain::format_seconds(explain::end_time(dequeue)),
+        at_node = explain::node_suffix(dequeue),
     );
-    let sentence = format!("{got}, though {why}");
+    let sentence = format!("{observation}, though {reason}");
     let refused = cause.filter(|call| call.is_fail());
-    let calls = cause.into_iter().chain([taker]);
+    let calls = cause.into_iter().chain([dequeue]);
     ProvenFinding::new(
         key,
         sentence,
         calls,
-        Proof::unwritten(taker, value, refused),
+        Proof::unwritten(dequeue, value, refused),
     )
 }

@@ -1,6 +1,7 @@
-//! `convergence`: when all is settled, replicas agree, on what their updates explain.
+//! `convergence`: once the system has settled, all replicas agree on a state that the updates
+//! explain.
 //!
-//! When an object counts as settled, and which reads are final, is defined in `replicas/settle.rs`.
+//! `replicas/settle.rs` defines when an object has settled, and which reads are final.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +9,17 @@ use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{History, Nanos, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
-use crate::consistency::replicas::agree::{Agreement, compare};
-use crate::consistency::replicas::explained::{Explanation, ExplanationError};
-use crate::consistency::replicas::{ReplicatedObject, monotone, objects, settle};
+use crate::consistency::replicas::agree::{Agreement, compare_final_reads};
+use crate::consistency::replicas::final_state::{FinalStateError, UpdateSummary};
+use crate::consistency::replicas::{ReplicatedObject, group_by_object, monotone, settle};
 use crate::findings::explain;
 
 earlier_names!(consistency::convergence);
 
 define_checker! {
     ConvergenceChecker, "convergence";
-    about: "the final reads of all nodes agree on what the updates explain, and replicas of lattice \
-        types never go back (strong eventual consistency: Shapiro et al. 2011)",
+    about: "the final reads of all nodes agree on a state that the updates explain, and replicas of \
+            lattice types never regress (strong eventual consistency: Shapiro et al. 2011)",
     anomalies: &[
         "diverged",
         "lost-update-after-settling",
@@ -26,35 +27,37 @@ define_checker! {
         "resurrected",
         "replica-went-back",
     ],
-    blind_to: "which of several written values wins, in what order a list keeps its elements, elements \
-        that were both added and removed by calls that saw nothing, and differences that an \
-        update of unknown end explains if it landed late",
+    blind_to: "which of several written values a register keeps; the order of list elements; \
+               elements that were added and removed before any read saw them; differences \
+               between nodes that an indeterminate update could cause by taking effect late",
     check: check_record,
 }
 
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let mut tally = ConvergenceTally {
-        is_alone: is_alone(&record.history),
+        has_single_node: has_single_node(&record.history),
         steps: budget.steps,
         ..ConvergenceTally::default()
     };
-    let cured = settle::last_heal_time(&record.history);
+    let healed = settle::last_heal_time(&record.history);
     let settle = record.assume.settle_ms.saturating_mul(1_000_000);
-    let lossy = settle::lossy_spans(&record.history, record.assume.may_lose_ms);
-    for object in &objects(&record.history) {
+    let lossy = settle::allowed_loss_intervals(&record.history, record.assume.may_lose_ms);
+    for object in &group_by_object(&record.history) {
+        // If a crash may lose updates, a replica may legitimately regress.
         if record.assume.monotone && lossy.is_empty() {
-            tally.back.extend(monotone::went_back(object));
+            tally.regressions.extend(monotone::find_regressions(object));
         }
-        if let Ok(cured) = cured {
-            tally.judge(object, &lossy, (cured, settle));
+        if let Ok(healed) = healed {
+            tally.check_object(object, &lossy, (healed, settle));
         }
     }
-    tally.verdict(cured.err())
+    tally.into_verdict(healed.err())
 }
 
-/// Whether clients can ask only one node, so that there are no answers to compare. Of a system with
-/// groups of nodes (`api.n1`, `store.n1`), only the groups that clients use count.
-fn is_alone(history: &History) -> bool {
+/// Whether clients can reach only one node, in which case there are no replicas to compare. If the
+/// nodes form groups (such as `api.n1` and `store.n1`), only the groups to which clients send
+/// requests are considered.
+fn has_single_node(history: &History) -> bool {
     fn group(node: &str) -> Option<&str> {
         node.rsplit_once('.').map(|(group, _)| group)
     }
@@ -63,7 +66,7 @@ fn is_alone(history: &History) -> bool {
         .iter()
         .filter_map(|call| call.node.as_deref());
     let used: BTreeSet<Option<&str>> = used.map(group).collect();
-    // Without names of nodes, nobody knows how many there are.
+    // Without node names, the number of nodes is unknown.
     if used.is_empty() {
         return true;
     }
@@ -75,97 +78,107 @@ fn is_alone(history: &History) -> bool {
 
 #[derive(Default)]
 struct ConvergenceTally {
-    is_alone: bool,
+    has_single_node: bool,
     steps: u64,
     compared: usize,
-    apart: usize,
+    not_compared: usize,
     reads: usize,
     late: usize,
     exhausted: usize,
     diverged: Vec<ProvenAnomaly>,
     unexplained: Vec<ProvenAnomaly>,
-    back: Vec<ProvenAnomaly>,
+    regressions: Vec<ProvenAnomaly>,
 }
 
 impl ConvergenceTally {
-    fn judge(
+    fn check_object(
         &mut self,
         object: &ReplicatedObject<'_>,
-        lossy: &[(Nanos, Nanos)],
-        (cured, settle): (Nanos, Nanos),
+        allowed_loss_intervals: &[(Nanos, Nanos)],
+        (healed_at, settle_duration): (Nanos, Nanos),
     ) {
-        let Some(settled) = settle::settled(object, cured, settle) else {
-            self.apart += 1;
+        let Some(settled) = settle::settle_time(object, healed_at, settle_duration) else {
+            self.not_compared += 1;
             return;
         };
-        let finals = settle::finals(object, settled);
+        let finals = settle::final_reads(object, settled);
         self.reads += finals.len();
-        let is_read = finals.len() >= if self.is_alone { 1 } else { 2 };
+        // An object counts as compared only if it has an acknowledged update and enough final
+        // reads: two, or one if the system has a single node.
+        let is_read = finals.len() >= if self.has_single_node { 1 } else { 2 };
         if is_read && object.updates.iter().any(|update| update.is_ok()) {
             self.compared += 1;
         } else {
-            self.apart += 1;
+            self.not_compared += 1;
         }
-        match compare(object, &finals) {
+        match compare_final_reads(object, &finals) {
             Agreement::Agreed => {}
-            Agreement::PerhapsLate => self.late += 1,
+            Agreement::PossiblyDelayed => self.late += 1,
             Agreement::Diverged(anomaly) => self.diverged.push(*anomaly),
         }
-        let explanation = Explanation::new(object, lossy);
+        let explanation = UpdateSummary::new(object, allowed_loss_intervals);
         let mut explained = Vec::new();
         for (call, state) in finals.into_values() {
+            // Replicas usually return the same state, so check each distinct state against the
+            // updates only once.
             if explained.contains(&state) {
                 continue;
             }
             explained.push(state);
-            match explanation.of(call, state, &mut self.steps) {
+            match explanation.check_state(call, state, &mut self.steps) {
                 Ok(()) => {}
-                Err(ExplanationError::Budget) => self.exhausted += 1,
-                Err(ExplanationError::Contradiction(anomaly)) => self.unexplained.push(*anomaly),
+                Err(FinalStateError::Budget) => self.exhausted += 1,
+                Err(FinalStateError::Contradiction(anomaly)) => self.unexplained.push(*anomaly),
             }
         }
     }
 
-    fn verdict(mut self, never_cured: Option<String>) -> Verdict {
+    fn into_verdict(mut self, unhealed_reason: Option<String>) -> Verdict {
         let mut anomalies = std::mem::take(&mut self.diverged);
         anomalies.append(&mut self.unexplained);
-        anomalies.append(&mut self.back);
-        let objects = explain::count(self.compared, "object");
+        anomalies.append(&mut self.regressions);
+        let objects = explain::pluralize(self.compared, "object");
         let verdict = if !anomalies.is_empty() {
             let total = anomalies.len() as u64;
             Verdict::proven(NAME, anomalies, total)
-        } else if let Some(text) = never_cured {
-            Verdict::unknown(NAME, "unsettled", format!("{text}: nothing could settle"))
+        } else if let Some(text) = unhealed_reason {
+            Verdict::unknown(
+                NAME,
+                "unsettled",
+                format!("{text}, so the replicas could not settle"),
+            )
         } else if self.exhausted > 0 {
             let text = format!(
-                "{objects} compared; too many increments of unknown end in {} of them",
-                self.exhausted
+                "{objects} compared, but {unchecked} had too many indeterminate increments to \
+                 check",
+                unchecked = self.exhausted,
             );
             Verdict::unknown(NAME, "budget", text)
         } else if self.late > 0 {
             let text = format!(
-                "the nodes differ on {} in what updates of unknown end may have done late",
-                explain::count(self.late, "object")
+                "the nodes differ on {differing_objects}, but indeterminate updates that took \
+                 effect late may explain the difference",
+                differing_objects = explain::pluralize(self.late, "object"),
             );
             Verdict::unknown(NAME, "late-update", text)
         } else if self.compared == 0 {
-            let text = if self.is_alone {
-                "no updated object was read after all was settled"
+            let text = if self.has_single_node {
+                "no updated object was read after the system had settled"
             } else {
-                "no updated object was read at two nodes after all was settled"
+                "no updated object was read at two nodes after the system had settled"
             };
             Verdict::unknown(NAME, "vacuous", text)
         } else {
-            let text = if self.is_alone && self.reads <= self.compared {
-                format!("the only node came to show {objects} as the updates explain")
+            let text = if self.has_single_node && self.reads <= self.compared {
+                format!("the only node converged on {objects}, consistent with the updates")
             } else {
-                format!("all nodes came to agree on {objects}, as the updates explain")
+                format!("all nodes converged on {objects}, consistent with the updates")
             };
             Verdict::valid(NAME, text)
         };
         verdict
             .figure("objects-compared", self.compared)
-            .figure("objects-not-compared", self.apart)
+            .figure("objects-not-compared", self.not_compared)
             .figure("final-reads", self.reads)
     }
 }

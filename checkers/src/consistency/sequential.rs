@@ -1,4 +1,5 @@
-//! `sequential`: one order of all operations, which keeps each session's, explains every read.
+//! `sequential`: a total order of all operations respects each session's order and explains every
+//! read.
 
 use crate::checker::define_checker;
 use crate::consistency::order;
@@ -7,8 +8,8 @@ earlier_names!(consistency::sequential);
 
 define_checker! {
     SequentialChecker, "sequential";
-    about: "one order of all operations keeps each session's own (Lamport 1979; Gibbons & Korach 1997)",
+    about: "a single order of all operations respects session order and explains every read (Lamport 1979)",
     anomalies: &["phantom-read", "aborted-read", "not-sequential"],
     blind_to: "real time; operations on anything but registers",
-    check: |record, budget| order::sequential(record, budget),
+    check: |record, budget| order::check_sequential(record, budget),
 }

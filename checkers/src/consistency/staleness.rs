@@ -1,38 +1,40 @@
-//! `staleness`: how old is what reads return, and is it older than allowed?
+//! `staleness`: measures how stale reads are, and checks them against a bound.
 //!
-//! All figures are certain: lower bounds that hold in every order of the updates that their times
-//! allow (`replicas/stale.rs`).
+//! All figures are lower bounds that hold in every order of the updates that real time allows (see
+//! `replicas/stale.rs`).
 
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly, Quantity};
 use tribunal_results::{Nanos, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
-use crate::consistency::replicas::stale::{StaleRead, UpdateVersions, of_elements, of_register};
-use crate::consistency::replicas::visible::{VisibilityLatencies, quantile};
-use crate::consistency::replicas::{ReplicatedKind, ReplicatedObject, node, objects};
+use crate::consistency::replicas::stale::{
+    StaleRead, UpdateVersions, collection_staleness, register_staleness,
+};
+use crate::consistency::replicas::visible::{VisibilityLatencies, percentile_with_zeros};
+use crate::consistency::replicas::{ReplicatedKind, ReplicatedObject, group_by_object, node_name};
 use crate::findings::contradiction::ProvenFinding;
-use crate::findings::explain::{self, milliseconds};
+use crate::findings::explain::{self, to_milliseconds};
 
 earlier_names!(consistency::staleness);
 
 define_checker! {
     StalenessChecker, "staleness";
-    about: "how many versions and how long reads are behind, for certain, and whether longer than \
-        allowed (bounded staleness: Terry 2013)",
+    about: "reads lag by at most `staleness_ms`; also measures the lag in versions and in time \
+            (bounded staleness: Terry 2013)",
     anomalies: &["too-stale"],
-    blind_to: "staleness of values that were written more than once, of counters, of elements that are \
-        removed, and what only the order of overlapping updates would show",
+    blind_to: "values that were written more than once; counters; removed elements; staleness that \
+               depends on the order of overlapping updates",
     check: check_record,
 }
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let objects = objects(&record.history);
+    let objects = group_by_object(&record.history);
     let mut tally = StalenessTally::default();
     for object in &objects {
-        tally.learn(object);
+        tally.add_object(object);
     }
-    tally.verdict(record.assume.staleness_ms)
+    tally.into_verdict(record.assume.staleness_ms)
 }
 
 #[derive(Default)]
@@ -45,30 +47,31 @@ struct StalenessTally<'o, 'a> {
 }
 
 impl<'o, 'a> StalenessTally<'o, 'a> {
-    fn learn(&mut self, object: &'o ReplicatedObject<'a>) {
+    fn add_object(&mut self, object: &'o ReplicatedObject<'a>) {
         let is_register = object.family == ReplicatedKind::Register;
         if object.family == ReplicatedKind::Counter {
             return;
         }
-        let versions = UpdateVersions::of(object, is_register);
+        let versions = UpdateVersions::new(object, is_register);
         let staleness = match is_register {
-            true => of_register(object, &versions),
-            false => of_elements(object, &versions),
+            true => register_staleness(object, &versions),
+            false => collection_staleness(object, &versions),
         };
-        self.visible.learn(object, &versions);
+        self.visible.add_object(object, &versions);
         self.updates += versions.all.iter().filter(|v| v.effect.is_some()).count();
         self.judged += staleness.judged;
         self.ambiguous += staleness.ambiguous;
-        let found = staleness.stale.into_iter();
-        self.stale.extend(found.map(|stale| (object, stale)));
+        let reads = staleness.stale.into_iter();
+        self.stale.extend(reads.map(|stale| (object, stale)));
     }
 
-    fn verdict(mut self, allowed_ms: Option<u64>) -> Verdict {
+    fn into_verdict(mut self, allowed_ms: Option<u64>) -> Verdict {
         self.stale
             .sort_by_key(|(_, stale)| (std::cmp::Reverse(stale.age), stale.read.invoked.index));
-        let verdict = self.judge(allowed_ms);
+        let verdict = self.check_staleness_limit(allowed_ms);
         let mut ages: Vec<Nanos> = self.stale.iter().map(|(_, stale)| stale.age).collect();
         ages.reverse();
+        // Reads that were not stale are included in the percentiles, with a staleness of zero.
         let fresh = self.judged - ages.len();
         let behind = self.stale.iter().map(|(_, stale)| stale.behind).max();
         let worst = self.stale.first();
@@ -77,69 +80,77 @@ impl<'o, 'a> StalenessTally<'o, 'a> {
             .figure("reads-ambiguous", self.ambiguous)
             .figure("stale-reads", ages.len())
             .figure("versions-behind-max", behind.unwrap_or(0))
-            .figure("staleness-ms-p50", milliseconds(quantile(&ages, fresh, 50)))
-            .figure("staleness-ms-p99", milliseconds(quantile(&ages, fresh, 99)))
+            .figure(
+                "staleness-ms-p50",
+                to_milliseconds(percentile_with_zeros(&ages, fresh, 50)),
+            )
+            .figure(
+                "staleness-ms-p99",
+                to_milliseconds(percentile_with_zeros(&ages, fresh, 99)),
+            )
             .figure(
                 "staleness-ms-max",
-                milliseconds(ages.last().copied().unwrap_or(0)),
+                to_milliseconds(ages.last().copied().unwrap_or(0)),
             )
-            .figure("visible-ms", self.visible.figure());
+            .figure("visible-ms", self.visible.into_json());
         if let Some((_, stale)) = worst {
             verdict = verdict.figure("worst-read", stale.read.event());
         }
         verdict
     }
 
-    fn judge(&self, allowed_ms: Option<u64>) -> Verdict {
+    fn check_staleness_limit(&self, allowed_ms: Option<u64>) -> Verdict {
         if self.judged == 0 || self.updates == 0 {
             let text = "no read could be compared with an update that took effect";
             return Verdict::unknown(NAME, "vacuous", text);
         }
-        let reads = explain::count(self.judged, "read");
+        let reads = explain::pluralize(self.judged, "read");
         let worst = match self.stale.first() {
-            None => format!("none of {reads} is stale for certain"),
+            None => format!("none of {reads} is provably stale"),
             Some((_, worst)) => format!(
-                "{} of {reads} {} stale, by at least {} ms at worst (p{} at {})",
-                self.stale.len(),
-                explain::are(self.stale.len()),
-                milliseconds(worst.age),
-                worst.read.process,
-                explain::seconds(explain::ended(worst.read))
+                "{stale_count} of {reads} {are} stale, by at least {age_ms} ms at worst \
+                 (p{process} at {time})",
+                stale_count = self.stale.len(),
+                are = explain::is_or_are(self.stale.len()),
+                age_ms = to_milliseconds(worst.age),
+                process = worst.read.process,
+                time = explain::format_seconds(explain::end_time(worst.read)),
             ),
         };
         let Some(allowed) = allowed_ms else {
-            return Verdict::valid(NAME, format!("{worst}; any age is allowed"));
+            return Verdict::valid(NAME, format!("{worst}; no limit is set (`staleness_ms`)"));
         };
         let too_old =
             |(_, stale): &&(_, StaleRead<'_>)| stale.age > allowed.saturating_mul(1_000_000);
-        let found = self.stale.iter().take_while(too_old);
-        let total = found.clone().count() as u64;
+        // `stale` is sorted by decreasing age, so the violations are a prefix.
+        let violations = self.stale.iter().take_while(too_old);
+        let total = violations.clone().count() as u64;
         if total == 0 {
-            return Verdict::valid(NAME, format!("{worst}; {allowed} ms are allowed"));
+            return Verdict::valid(NAME, format!("{worst}; the limit is {allowed} ms"));
         }
-        let listed = found.take(ANOMALIES_LISTED_MAX);
-        let anomalies = listed.map(|(object, stale)| too_stale(object, stale, allowed));
+        let listed = violations.take(ANOMALIES_LISTED_MAX);
+        let anomalies = listed.map(|(object, stale)| describe_stale_read(object, stale, allowed));
         Verdict::proven(NAME, anomalies.collect(), total)
     }
 }
 
-fn too_stale(
+fn describe_stale_read(
     object: &ReplicatedObject<'_>,
     stale: &StaleRead<'_>,
     allowed_ms: u64,
 ) -> ProvenAnomaly {
-    let (noun, key) = (object.family.noun(), object.key);
-    let place = match node(stale.read) {
+    let (noun, key) = (object.family.type_name(), object.key);
+    let place = match node_name(stale.read) {
         "" => String::new(),
         node => format!(" at {node}"),
     };
-    let age = milliseconds(stale.age);
+    let age = to_milliseconds(stale.age);
     let sentence = format!(
-        "p{}'s read of {noun} {key}{place} at {} misses {}, which had taken effect {age} ms \
-         before; {allowed_ms} ms are allowed",
-        stale.read.process,
-        explain::seconds(explain::ended(stale.read)),
-        stale.missed.operation,
+        "p{process}'s read of {noun} {key}{place} at {time} misses {missed_update}, which had \
+         taken effect {age} ms earlier; the limit is {allowed_ms} ms",
+        process = stale.read.process,
+        time = explain::format_seconds(explain::end_time(stale.read)),
+        missed_update = stale.missed.operation,
     );
     let (read, old) = (stale.read, stale.old.map(|old| old.call));
     let limits = (None, Some(allowed_ms.into()));
@@ -148,8 +159,10 @@ fn too_stale(
     let others = [stale.missed, stale.effect.call].into_iter().chain(old);
     let proof = proof.map(|proof| proof.with(others.clone()));
     let calls = others.chain([read]);
-    let mut found = ProvenFinding::new(key, sentence, calls, proof);
-    let behind = explain::count(stale.behind, "update");
-    found.remarks.push(format!("It misses {behind}."));
-    found.into_anomaly("too-stale")
+    let mut finding = ProvenFinding::new(key, sentence, calls, proof);
+    let behind = explain::pluralize(stale.behind, "update");
+    finding
+        .remarks
+        .push(format!("The read is {behind} behind."));
+    finding.into_anomaly("too-stale")
 }

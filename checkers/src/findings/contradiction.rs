@@ -1,24 +1,24 @@
-//! Calls that contradict each other, in words.
+//! Builders for anomalies: the calls that show a violation, with a description.
 
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly};
 use tribunal_results::{Anomaly, Call, Scalar};
 
 use super::{explain, facts};
 
-/// A contradiction, before it is written out as an [`Anomaly`].
+/// A violation that a checker found, before it is converted to an [`Anomaly`].
 #[derive(Debug)]
 pub(crate) struct AnomalyFinding<'a> {
     pub(crate) name: &'a str,
     pub(crate) sentence: String,
     pub(crate) calls: Vec<&'a Call>,
-    /// What explains it besides its proof.
+    /// Additional explanations that are not part of the proof.
     pub(crate) remarks: Vec<String>,
 }
 
 impl AnomalyFinding<'_> {
-    /// The anomaly of a key, or of none alone.
-    pub(crate) fn about(self, key: Option<&Scalar>) -> Anomaly {
-        let (calls, span) = explain::extent(&self.calls);
+    /// Builds the anomaly. `key` is `None` if it concerns no single key.
+    pub(crate) fn into_anomaly(self, key: Option<&Scalar>) -> Anomaly {
+        let (calls, span) = explain::events_and_span(&self.calls);
         let facts = facts::describe_calls(&self.calls).into_iter();
         Anomaly {
             name: self.name.into(),
@@ -31,17 +31,19 @@ impl AnomalyFinding<'_> {
     }
 }
 
+/// A violation with a machine-checkable proof, if there is one.
 pub(crate) struct ProvenFinding<'a> {
     key: Option<&'a Scalar>,
     sentence: String,
     calls: Vec<&'a Call>,
     proof: Option<Proof>,
-    /// What explains the contradiction besides its proof.
+    /// Additional explanations that are not part of the proof.
     pub(crate) remarks: Vec<String>,
 }
 
 impl<'a> ProvenFinding<'a> {
-    /// The sentence says what happened; the calls are those of the proof, and others that explain it.
+    /// Creates a finding in which `sentence` describes the violation. `calls` must contain the
+    /// calls that the proof refers to, and may contain others that help the reader.
     pub(crate) fn new(
         key: impl Into<Option<&'a Scalar>>,
         sentence: String,
@@ -57,9 +59,10 @@ impl<'a> ProvenFinding<'a> {
         }
     }
 
-    /// The anomaly of that name, with the facts of the proof in words.
+    /// Converts the finding to an anomaly with this name, and renders the facts of its proof as
+    /// sentences.
     pub(crate) fn into_anomaly(self, name: &str) -> ProvenAnomaly {
-        let (calls, span) = explain::extent(&self.calls);
+        let (calls, span) = explain::events_and_span(&self.calls);
         let find = |event| {
             self.calls
                 .iter()
@@ -67,7 +70,7 @@ impl<'a> ProvenFinding<'a> {
                 .find(|call| call.event() == event)
         };
         let proven = self.proof.iter();
-        let facts = proven.flat_map(|proof| facts::sentences(proof, find));
+        let facts = proven.flat_map(|proof| facts::describe_proof(proof, find));
         let anomaly = Anomaly {
             name: name.into(),
             sentence: self.sentence,
@@ -76,7 +79,8 @@ impl<'a> ProvenFinding<'a> {
             facts: facts.chain(self.remarks).collect(),
             span,
         };
-        // A fact cannot name a call that creates the initial state, since it has no event.
+        // The synthetic calls that set up the initial state have no event number, so a proof cannot
+        // refer to them. If the finding involves such a call, drop its proof.
         let initial = self.calls.iter().find(|call| !call.is_recorded());
         let proof = self.proof.filter(|proof| {
             let mut events = proof.facts.iter().flat_map(|fact| &fact.calls);

@@ -1,48 +1,56 @@
-//! Proofs in words.
+//! Renders proofs as sentences.
 
 use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof, Quantity};
 use tribunal_results::{Answer, Call, OperationKind, Outcome, Scalar};
 
-use super::explain::{ended, invoked, lasted, name, returned, seconds, whose};
+use super::explain::{
+    call_name, call_with_result, describe_interval, describe_invoke, describe_return, end_time,
+    format_seconds,
+};
 
-/// More facts than this are no explanation.
+/// The maximum number of facts in an explanation; more would be unreadable.
 const FACTS_MAX: usize = 24;
-/// The most calls that a number is said to follow from.
-const OTHERS_MAX: usize = 8;
+/// The maximum number of other calls that a sentence lists to show how a quantity, such as a number
+/// of held permits, was computed.
+const SUPPORTING_CALLS_MAX: usize = 8;
 
-/// What calls did and when: all that can be said without a proof.
+/// Describes each call and its timing. Used when there is no proof.
 pub(crate) fn describe_calls(calls: &[&Call]) -> Vec<String> {
     let mut calls = calls.to_vec();
     calls.sort_by_key(|call| call.invoked.index);
     calls.dedup_by_key(|call| call.invoked.index);
     let more = calls.len().saturating_sub(FACTS_MAX);
-    let told = calls
+    let sentences = calls
         .iter()
         .take(FACTS_MAX)
         .map(|call| match call.is_info() {
             _ if !call.is_recorded() => format!("Before the history began: {}.", call.operation),
-            true => format!(
-                "{}; it may have taken effect at any time after that.",
-                invoked(call)
-            ),
-            false => format!("{}.", lasted(call)),
+            true => {
+                let call_was_invoked = describe_invoke(call);
+                format!("{call_was_invoked}; it may have taken effect at any time after that.")
+            }
+            false => format!("{}.", describe_interval(call)),
         });
-    let more = (more > 0).then(|| format!("And {more} more."));
-    told.chain(more).collect()
+    let more = (more > 0).then(|| format!("{more} more calls are not listed."));
+    sentences.chain(more).collect()
 }
 
-/// What each transaction did, then a sentence for each fact. `find` gives the call of an event.
-pub(crate) fn sentences<'a>(proof: &Proof, find: impl Fn(u64) -> Option<&'a Call>) -> Vec<String> {
+/// Describes each transaction of a proof, then each fact. `find_call` looks up the call of an event.
+pub(crate) fn describe_proof<'a>(
+    proof: &Proof,
+    find_call: impl Fn(u64) -> Option<&'a Call>,
+) -> Vec<String> {
     let (mut steps, mut facts): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
     for fact in &proof.facts {
-        let calls = fact.calls.iter().map(|event| find(*event));
+        let calls = fact.calls.iter().map(|event| find_call(*event));
         let Some(calls) = calls.collect::<Option<Vec<&Call>>>() else {
             continue;
         };
         let transactions = calls.iter().filter(|call| is_transaction(call));
-        steps.extend(transactions.map(|call| format!("{}.", returned(call))));
+        steps.extend(transactions.map(|call| format!("{}.", describe_return(call))));
         facts.extend(describe_fact(fact, &calls));
     }
+    // A transaction can take part in several facts; describe it only once.
     let mut sentences: Vec<String> = Vec::new();
     for sentence in steps.into_iter().chain(facts) {
         if !sentences.contains(&sentence) {
@@ -55,196 +63,208 @@ pub(crate) fn sentences<'a>(proof: &Proof, find: impl Fn(u64) -> Option<&'a Call
     sentences
 }
 
+fn describe_conflict(calls: &[&Call]) -> String {
+    let answers: Vec<String> = calls.iter().map(|call| describe_return(call)).collect();
+    match answers.as_slice() {
+        [answer] => format!("{answer}: a correct system cannot return this result."),
+        // Do not repeat the results of transactions: `describe_proof` has already listed them.
+        _ if calls.iter().all(|call| is_transaction(call)) => {
+            "These results contradict each other.".to_owned()
+        }
+        _ => format!(
+            "{}: these results contradict each other.",
+            answers.join("; ")
+        ),
+    }
+}
+
 const fn is_transaction(call: &Call) -> bool {
     call.operation.kind().is_transaction()
 }
 
-/// The call with its answer, unless that may be long; a read also with its time.
+/// Returns a short name for a call, for use in a sentence. It includes the call's result, except
+/// for operations whose results can be long. The name of a read also includes its completion time.
 fn call_label(call: &Call) -> String {
     match call.operation.kind() {
-        OperationKind::Txn | OperationKind::TableTxn => name(call),
-        OperationKind::Read => format!("{} ({})", whose(call), seconds(ended(call))),
+        OperationKind::Txn | OperationKind::TableTxn => call_name(call),
+        OperationKind::Read => format!(
+            "{} ({})",
+            call_with_result(call),
+            format_seconds(end_time(call))
+        ),
         OperationKind::Members | OperationKind::Elements | OperationKind::Rows => {
             format!("p{}'s {}", call.process, call.operation)
         }
-        _ => whose(call),
+        _ => call_with_result(call),
     }
 }
 
-/// What a call shows of a quantity, and the limit.
+/// Describes an observed quantity and the limit that it violates.
 fn describe_amount(fact: &Fact, shown: &Scalar, limit: &Scalar) -> String {
-    let most = match fact.fact {
-        FactKind::TooMuch => "most",
-        _ => "least",
+    let extreme = match fact.fact {
+        FactKind::TooMuch => "maximum",
+        _ => "minimum",
     };
-    let what = match fact.quantity {
+    let label = match fact.quantity {
         Some(Quantity::Total) => {
             return format!("the balances add up to {shown}, but must add up to exactly {limit}");
         }
-        Some(Quantity::Balance) => "an account is worth",
-        Some(Quantity::Permits) => "permits held, at least:",
-        Some(Quantity::Releases) => "released",
-        Some(Quantity::Entries) => "entered at once",
-        Some(Quantity::FreePermits) => "permits that earlier requests left free:",
-        Some(Quantity::LostElements) => "elements that never came out:",
-        Some(Quantity::Rows) => "rows of unknown origin:",
-        Some(Quantity::Age) => "milliseconds since the value was written:",
-        Some(Quantity::Staleness) => "milliseconds since the answer was outdated:",
-        Some(Quantity::Count | Quantity::Reported) | None => "it shows",
+        Some(Quantity::Balance) => "an account has a balance of",
+        Some(Quantity::Permits) => "the number of permits held is at least",
+        Some(Quantity::Releases) => "the number of locks or permits that the client released is",
+        Some(Quantity::Entries) => "the re-entry depth is",
+        Some(Quantity::FreePermits) => "the number of permits that earlier requests left free is",
+        Some(Quantity::LostElements) => "the number of elements that were never dequeued is",
+        Some(Quantity::Rows) => "the number of rows that no acknowledged insert explains is",
+        Some(Quantity::Age) => "the age of the value in milliseconds is",
+        Some(Quantity::Staleness) => "the staleness of the result in milliseconds is",
+        Some(Quantity::Count | Quantity::Reported) | None => "the value is",
     };
-    format!("{what} {shown}, and {limit} is the {most} that is possible")
+    format!("{label} {shown}, but the {extreme} possible is {limit}")
 }
 
-/// The fact in words; `None` if it has not the calls and values that it needs.
+/// Describes a fact in one sentence; `None` if it lacks the calls or values that its kind needs.
 fn describe_fact(fact: &Fact, calls: &[&Call]) -> Option<String> {
     let names: Vec<String> = calls.iter().map(|call| call_label(call)).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let key = fact.key.as_ref().map_or(String::new(), Scalar::to_string);
     Some(
         match (fact.fact, names.as_slice(), fact.values.as_slice()) {
-            (FactKind::RealTime, [first, then], _) => {
-                let (end, begin) = (ended(calls[0]), calls[1].invoked.time);
-                let (end, begin) = (seconds(end), seconds(begin));
-                format!("{first} had returned at {end}, before {then} was invoked at {begin}.")
+            (FactKind::RealTime, [first, second], _) => {
+                let (end, begin) = (end_time(calls[0]), calls[1].invoked.time);
+                let (end, begin) = (format_seconds(end), format_seconds(begin));
+                format!("{first} had returned at {end}, before {second} was invoked at {begin}.")
             }
-            (FactKind::SameClient, [first, then], _) => {
-                format!("{first} came before {then} in the same session.")
+            (FactKind::SameClient, [first, second], _) => {
+                format!("{first} came before {second} in the same session.")
             }
-            (FactKind::ReadFrom, [first, then], [value]) => match is_transaction(calls[1]) {
-                true => format!("{then} read {value} from {key}, which {first} wrote."),
-                false => format!("{then} returned what {first} wrote."),
+            (FactKind::ReadFrom, [first, second], [value]) => match is_transaction(calls[1]) {
+                true => format!("{second} read {value} from {key}, which {first} wrote."),
+                false => format!("{second} returned what {first} wrote."),
             },
-            (FactKind::Replaced, [first, then, by], [old, new]) if then == by => {
+            (FactKind::Replaced, [first, second, by], [old, new]) if second == by => {
                 format!(
-                    "{then} read {old} from {key}, which {first} wrote, and replaced it by {new}."
+                    "{second} read {old} from {key}, which {first} wrote, and replaced it by {new}."
                 )
             }
-            (FactKind::Replaced, [first, then, by], [old, new]) => format!(
-                "{by} shows {old} before {new} in {key}: so {first}, which wrote the one, came before \
-                 {then}, which wrote the other."
+            (FactKind::Replaced, [first, second, by], [old, new]) => format!(
+                "{by} shows {old} before {new} in {key}, so {first}, which wrote {old}, came before \
+                 {second}, which wrote {new}."
             ),
-            (FactKind::Missed, [first, then, ..], [value]) => match calls[0].operation.kind() {
+            (FactKind::Missed, [first, second, ..], [value]) => match calls[0].operation.kind() {
                 OperationKind::Read | OperationKind::Cas => {
-                    format!("{first} did not see {then}, so it came first.")
+                    format!("{first} did not see {second}, so the former call must come first.")
                 }
-                _ => format!("{first} lacks {value} in {key}, which {then} wrote."),
+                _ => format!("{first} did not see {value} in {key}, which {second} wrote."),
             },
-            (FactKind::Overwritten, [first, then, read], _) => format!(
-                "{read} came after {first} but returned what {then} wrote, so {first} would have to precede {then}."
+            (FactKind::Overwritten, [first, second, read], _) => format!(
+                "{read} came after {first} but returned what {second} wrote, so {first} would have to precede {second}."
             ),
-            (FactKind::Older, [first, then, ..], [value]) => {
-                format!("{first} does not show {value} in {key}, which {then} does.")
+            (FactKind::Older, [first, second, ..], [value]) => {
+                format!("{first} does not show {value} in {key}, although {second} shows it.")
             }
-            (FactKind::Older, [first, then], _) => {
-                format!("{first} has a smaller token than {then}.")
+            (FactKind::Older, [first, second], _) => {
+                format!("{first} has a smaller token than {second}.")
             }
-            (FactKind::Newer, [first, then], [value]) => format!(
-                "{then} returned {value}, which nobody had begun to write when {first} returned."
+            (FactKind::Newer, [first, second], [value]) => format!(
+                "{second} returned {value}, which no client had begun to write when {first} returned."
             ),
             (FactKind::NoOrder | FactKind::NoSnapshots, ..) => {
                 let kept = match fact.keeps? {
                     KeptOrder::Nothing => "",
-                    KeptOrder::Clients => " that keeps the order of each client",
-                    KeptOrder::RealTime => " that keeps the order of real time",
+                    KeptOrder::Clients => " that respects each client's order",
+                    KeptOrder::RealTime => " that respects real time",
                 };
-                format!("No order of these operations{kept} explains their answers.")
+                format!("No order of these operations{kept} explains their results.")
             }
-            _ => return describe_impossible(fact, calls),
+            _ => return describe_other_fact(fact, calls),
         },
     )
 }
 
-/// `p3 held a (token 7) from 1.200 s, when its acquire was answered (n2)`
-fn held_since(grant: &Call) -> String {
+/// Returns a clause that says which client held a lock and since when, such as `p3 held a (token 7)
+/// from 1.200 s, when its acquire was answered (n2)` for the lock `a`.
+fn describe_hold(grant: &Call) -> String {
     let token = match &grant.outcome {
         Outcome::Ok(Answer::Grant(grant)) => grant.fencing(),
         _ => None,
     };
     let token = token.map_or_else(String::new, |token| format!(" (token {token})"));
     let node = grant.node.as_ref().map(|node| format!(" ({node})"));
-    format!(
-        "p{} held {}{token} from {}, when its {} was answered{}",
-        grant.process,
-        grant
-            .operation
-            .key()
-            .map_or_else(String::new, Scalar::to_string),
-        seconds(ended(grant)),
-        grant.operation.kind().name(),
-        node.unwrap_or_default()
-    )
+    let node = node.unwrap_or_default();
+    let lock = grant
+        .operation
+        .key()
+        .map_or_else(String::new, Scalar::to_string);
+    let (process, operation) = (grant.process, grant.operation.kind().name());
+    let time = format_seconds(end_time(grant));
+    format!("p{process} held {lock}{token} from {time}, when its {operation} was answered{node}")
 }
 
-/// The same of facts that cannot be, and of locks.
-fn describe_impossible(fact: &Fact, calls: &[&Call]) -> Option<String> {
+/// Describes the facts that [`describe_fact`] does not cover: impossible results, and facts about
+/// locks.
+fn describe_other_fact(fact: &Fact, calls: &[&Call]) -> Option<String> {
     let names: Vec<String> = calls.iter().map(|call| call_label(call)).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let key = fact.key.as_ref().map_or(String::new(), Scalar::to_string);
-    let all = || calls.iter().map(|call| returned(call)).collect::<Vec<_>>();
+    let answers = || {
+        calls
+            .iter()
+            .map(|call| describe_return(call))
+            .collect::<Vec<_>>()
+    };
     Some(
         match (fact.fact, names.as_slice(), fact.values.as_slice()) {
-            (FactKind::Granted, [first, then, ..], _) => format!(
-                "{first} was granted before {then}, which still held {key} when it returned at {}.",
-                seconds(ended(calls[1]))
+            (FactKind::Granted, [first, second, ..], _) => format!(
+                "{first} was granted before {second}, which still held {key} when it returned at {time}.",
+                time = format_seconds(end_time(calls[1]))
             ),
-            (FactKind::Queued, [_, _, request, asked], _) => format!(
-                "{request} was in the queue of {key} from {} on, before {asked} at {}.",
-                seconds(ended(calls[2])),
-                seconds(calls[3].invoked.time)
+            (FactKind::Queued, [_, _, request, overtaker], _) => format!(
+                "{request} was already in the queue of {key} at {queued}, before {overtaker} was invoked at {invoked}.",
+                queued = format_seconds(end_time(calls[2])),
+                invoked = format_seconds(calls[3].invoked.time)
             ),
             (FactKind::Unwritten, [read], [value]) => {
-                format!("Nobody had begun to write {value} when {read} returned.")
+                format!("No client had begun to write {value} when {read} returned.")
             }
             (FactKind::Unwritten, [_, _], [value]) => format!(
-                "{} and was refused at {}, and nobody else had begun to write {value}.",
-                invoked(calls[1]),
-                seconds(ended(calls[1]))
+                "{write_was_invoked} and was refused at {time}, and no other client had begun to write {value}.",
+                write_was_invoked = describe_invoke(calls[1]),
+                time = format_seconds(end_time(calls[1]))
             ),
-            (FactKind::Repeated, _, [value]) => {
-                format!(
-                    "{value} was returned more often than it was there: {}.",
-                    all().join("; ")
-                )
+            (FactKind::Repeated, _, [value]) => format!(
+                "{value} was returned more often than it was added or issued: {}.",
+                answers().join("; ")
+            ),
+            (FactKind::Repeated, ..) => {
+                format!("{}: both got the same token.", answers().join("; "))
             }
-            (FactKind::Repeated, ..) => format!("{}: the same token.", all().join("; ")),
-            (FactKind::Differ, [_], _) => {
-                format!(
-                    "{}: a correct system cannot give this answer.",
-                    all().join("")
-                )
-            }
-            // The steps of transactions are listed before the facts.
-            (FactKind::Differ, ..) if calls.iter().all(|call| is_transaction(call)) => {
-                "These answers contradict each other.".to_owned()
-            }
-            (FactKind::Differ, ..) => {
-                format!("{}: these answers contradict each other.", all().join("; "))
-            }
+            (FactKind::Differ, ..) => describe_conflict(calls),
             (FactKind::TooMuch | FactKind::TooLittle, [_, others @ ..], [shown, limit]) => {
-                let more = others.len().saturating_sub(OTHERS_MAX);
+                let more = others.len().saturating_sub(SUPPORTING_CALLS_MAX);
                 let others = others.get(..others.len() - more).unwrap_or_default();
                 let others = match (others.join("; "), more) {
                     (none, _) if none.is_empty() => none,
-                    (others, 0) => format!(" It follows from {others}."),
-                    (others, more) => format!(" It follows from {others}; and {more} more calls."),
+                    (others, 0) => format!(" The other calls involved are: {others}."),
+                    (others, more) => {
+                        format!(" The other calls involved are: {others} (and {more} more).")
+                    }
                 };
                 let amount = describe_amount(fact, shown, limit);
-                format!("{}: {amount}.{others}", returned(calls[0]))
+                format!("{}: {amount}.{others}", describe_return(calls[0]))
             }
-            (FactKind::Held, [_, kept @ ..], [Scalar::Int(time)]) => {
-                let kept = kept.iter().map(|by| format!(", prolonged by {by}"));
-                // The proof is about the instant at which the overlap began, not about its end.
-                let instant = seconds(u64::try_from(*time).unwrap_or_default());
-                let still = if instant == seconds(ended(calls[0])) {
+            (FactKind::Held, [_, renewals @ ..], [Scalar::Int(time)]) => {
+                let renewals = renewals.iter().map(|by| format!(", renewed by {by}"));
+                // The fact's time is the instant at which two holds began to overlap, not the end
+                // of this hold. Mention it only if it differs from the time of the grant.
+                let instant = format_seconds(u64::try_from(*time).unwrap_or_default());
+                let still = if instant == format_seconds(end_time(calls[0])) {
                     String::new()
                 } else {
                     format!(", and still at {instant}")
                 };
-                format!(
-                    "{}{still}{}.",
-                    held_since(calls[0]),
-                    kept.collect::<String>()
-                )
+                let (hold, renewals) = (describe_hold(calls[0]), renewals.collect::<String>());
+                format!("{hold}{still}{renewals}.")
             }
             _ => return None,
         },

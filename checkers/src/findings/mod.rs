@@ -1,4 +1,4 @@
-//! What checkers found, in words: ranked and limited, with the calls that prove it.
+//! Turns the checkers' findings into ranked, bounded lists of anomalies with descriptions and proofs.
 
 pub(crate) mod contradiction;
 pub(crate) mod explain;

@@ -1,23 +1,25 @@
-//! Keys and values as small numbers, in the order of their first appearance.
+//! Interns keys and values as small numbers, in order of first appearance.
 //!
-//! Most histories use counters as names, so a small integer is its own index in a table. That saves
-//! hashing, and values that are close in time are close in memory. All others are hashed.
+//! Most histories use counters as names, so a small integer directly indexes a table. That avoids
+//! hashing, and keeps values that are close in time close in memory. Other scalars are hashed.
 
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use tribunal_results::Scalar;
 
-/// Integers below this are in the table, even if few scalars are expected.
-const TABLE_MIN: usize = 256;
-/// Size of the table for each expected scalar.
-const PLACES_EACH: usize = 2;
+/// Non-negative integers below this limit are always looked up in the table instead of being
+/// hashed, even if few scalars are expected.
+const TABLE_SLOTS_MIN: usize = 256;
+/// The number of table slots per expected scalar.
+const SLOTS_PER_SCALAR: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct ScalarInterner {
-    /// The number of each small integer plus one; 0 if it has none.
+    /// A lookup table for scalars that are small integers, indexed by the integer. Each slot holds
+    /// the scalar's interned number plus one, or 0 if the scalar has not been interned.
     table: Vec<u32>,
-    places: usize,
+    table_limit: usize,
     integers: FxHashMap<i64, u32>,
     texts: FxHashMap<Arc<str>, u32>,
     next: u32,
@@ -25,29 +27,32 @@ pub(crate) struct ScalarInterner {
 
 impl ScalarInterner {
     /// Sizes the table for about this many scalars.
-    pub(crate) fn expecting(scalars: usize) -> Self {
+    pub(crate) fn with_expected_len(scalar_count: usize) -> Self {
         Self {
-            places: scalars.saturating_mul(PLACES_EACH).max(TABLE_MIN),
+            table_limit: scalar_count
+                .saturating_mul(SLOTS_PER_SCALAR)
+                .max(TABLE_SLOTS_MIN),
             ..Self::default()
         }
     }
 
     pub(crate) fn get(&self, scalar: &Scalar) -> Option<u32> {
         match scalar {
-            Scalar::Int(n) => match self.place(*n) {
-                Some(place) => self.table.get(place)?.checked_sub(1),
+            Scalar::Int(n) => match self.table_slot(*n) {
+                Some(slot) => self.table.get(slot)?.checked_sub(1),
                 None => self.integers.get(n).copied(),
             },
             Scalar::Text(text) => self.texts.get(text).copied(),
         }
     }
 
-    /// Returns the number of a scalar. A new one gets the next number.
-    pub(crate) fn number(&mut self, scalar: &Scalar) -> u32 {
+    /// Returns the number assigned to a scalar. A scalar that was not seen before gets the next
+    /// unused number.
+    pub(crate) fn intern(&mut self, scalar: &Scalar) -> u32 {
         let next = self.next;
         let number = match scalar {
-            Scalar::Int(n) => match self.place(*n) {
-                Some(place) => self.tabled(place),
+            Scalar::Int(n) => match self.table_slot(*n) {
+                Some(slot) => self.intern_in_table(slot),
                 None => *self.integers.entry(*n).or_insert(next),
             },
             Scalar::Text(text) => match self.texts.get(text) {
@@ -59,17 +64,17 @@ impl ScalarInterner {
         number
     }
 
-    fn place(&self, n: i64) -> Option<usize> {
-        let place = usize::try_from(n).ok()?;
-        (place < self.places).then_some(place)
+    fn table_slot(&self, integer: i64) -> Option<usize> {
+        let slot = usize::try_from(integer).ok()?;
+        (slot < self.table_limit).then_some(slot)
     }
 
-    fn tabled(&mut self, place: usize) -> u32 {
-        if place >= self.table.len() {
-            let wide = (place + 1).next_power_of_two().min(self.places);
-            self.table.resize(wide, 0);
+    fn intern_in_table(&mut self, slot: usize) -> u32 {
+        if slot >= self.table.len() {
+            let new_len = (slot + 1).next_power_of_two().min(self.table_limit);
+            self.table.resize(new_len, 0);
         }
-        match self.table.get_mut(place) {
+        match self.table.get_mut(slot) {
             Some(entry) => {
                 if *entry == 0 {
                     *entry = self.next + 1;
@@ -81,65 +86,75 @@ impl ScalarInterner {
     }
 }
 
-/// Items by a client and a number that the client was given, such as a token.
+/// A map whose keys are pairs of a client and a number that the client received, such as a fencing
+/// token or a ticket.
 #[derive(Debug, Default)]
 pub(crate) struct TokenMap<T> {
-    /// For each small number, the place of its first item plus one; 0 if there is none.
+    /// A lookup table for small tokens, indexed by the token. Each slot holds one plus the index of
+    /// the first item with that token, or 0 if there is no such item.
     table: Vec<u32>,
     items: Vec<((u64, u64), T)>,
-    /// The places of all other items.
-    more: FxHashMap<(u64, u64), u32>,
+    /// The indices of the items that are not in `table`, because their token is large or its slot
+    /// is taken.
+    overflow: FxHashMap<(u64, u64), u32>,
 }
 
 impl<T: Default> TokenMap<T> {
     pub(crate) fn get(&self, key: (u64, u64)) -> Option<&T> {
-        self.items.get(self.find(key)?).map(|(_, item)| item)
+        self.items
+            .get(self.find_item_index(key)?)
+            .map(|(_, item)| item)
     }
 
     pub(crate) fn get_mut(&mut self, key: (u64, u64)) -> Option<&mut T> {
-        let at = self.find(key)?;
+        let at = self.find_item_index(key)?;
         self.items.get_mut(at).map(|(_, item)| item)
     }
 
     /// Returns the item, and whether it was created by this call.
-    pub(crate) fn entry(&mut self, key: (u64, u64)) -> (&mut T, bool) {
-        let found = self.find(key);
-        let at = found.unwrap_or(self.items.len());
-        if found.is_none() {
+    pub(crate) fn get_or_insert_default(&mut self, key: (u64, u64)) -> (&mut T, bool) {
+        let existing = self.find_item_index(key);
+        let at = existing.unwrap_or(self.items.len());
+        if existing.is_none() {
             self.items.push((key, T::default()));
-            self.place(key, at as u32);
+            self.add_to_index(key, at as u32);
         }
-        (&mut self.items[at].1, found.is_none())
+        (&mut self.items[at].1, existing.is_none())
     }
 
-    fn find(&self, key: (u64, u64)) -> Option<usize> {
-        let place = usize::try_from(key.1).ok();
-        let tabled = place.and_then(|place| self.table.get(place)?.checked_sub(1));
-        let of = |at: u32| {
+    fn find_item_index(&self, key: (u64, u64)) -> Option<usize> {
+        let slot = usize::try_from(key.1).ok();
+        let tabled = slot.and_then(|slot| self.table.get(slot)?.checked_sub(1));
+        let has_key = |at: u32| {
             self.items
                 .get(at as usize)
-                .is_some_and(|(of, _)| *of == key)
+                .is_some_and(|(stored, _)| *stored == key)
         };
-        let at = match tabled.filter(|at| of(*at)) {
+        let at = match tabled.filter(|at| has_key(*at)) {
             Some(at) => at,
-            None if self.more.is_empty() => return None,
-            None => *self.more.get(&key)?,
+            // Usually every item is in the table, so a miss needs no hashing.
+            None if self.overflow.is_empty() => return None,
+            None => *self.overflow.get(&key)?,
         };
         Some(at as usize)
     }
 
-    fn place(&mut self, key: (u64, u64), at: u32) {
-        let most = self.items.len().saturating_mul(PLACES_EACH).max(TABLE_MIN);
-        let place = usize::try_from(key.1).ok().filter(|place| *place < most);
-        if let Some(place) = place
-            && place >= self.table.len()
+    fn add_to_index(&mut self, key: (u64, u64), item_index: u32) {
+        let limit = self
+            .items
+            .len()
+            .saturating_mul(SLOTS_PER_SCALAR)
+            .max(TABLE_SLOTS_MIN);
+        let slot = usize::try_from(key.1).ok().filter(|slot| *slot < limit);
+        if let Some(slot) = slot
+            && slot >= self.table.len()
         {
-            self.table.resize((place + 1).next_power_of_two(), 0);
+            self.table.resize((slot + 1).next_power_of_two(), 0);
         }
-        match place.and_then(|place| self.table.get_mut(place)) {
-            Some(entry) if *entry == 0 => *entry = at + 1,
+        match slot.and_then(|slot| self.table.get_mut(slot)) {
+            Some(entry) if *entry == 0 => *entry = item_index + 1,
             _ => {
-                self.more.insert(key, at);
+                self.overflow.insert(key, item_index);
             }
         }
     }
@@ -162,11 +177,11 @@ mod tests {
             255.into(),
             256.into(),
         ];
-        let mut numbers = ScalarInterner::expecting(2);
+        let mut numbers = ScalarInterner::with_expected_len(2);
         assert!(scalars.iter().all(|scalar| numbers.get(scalar).is_none()));
         for _ in 0..2 {
             for (number, scalar) in (0..).zip(&scalars) {
-                assert_eq!(numbers.number(scalar), number, "{scalar}");
+                assert_eq!(numbers.intern(scalar), number, "{scalar}");
             }
         }
         for (number, scalar) in (0..).zip(&scalars) {
@@ -191,14 +206,14 @@ mod tests {
         let mut items: TokenMap<usize> = TokenMap::default();
         for (at, key) in keys.into_iter().enumerate() {
             assert_eq!(items.get(key), None);
-            let (item, is_new) = items.entry(key);
+            let (item, is_new) = items.get_or_insert_default(key);
             assert!(is_new);
             *item = at;
         }
         for (at, key) in keys.into_iter().enumerate() {
             assert_eq!(items.get(key), Some(&at));
             assert_eq!(items.get_mut(key).copied(), Some(at));
-            assert_eq!(items.entry(key), (&mut at.clone(), false));
+            assert_eq!(items.get_or_insert_default(key), (&mut at.clone(), false));
         }
         assert_eq!(items.get((2, 5)), None);
     }

@@ -1,4 +1,4 @@
-//! The forms in which checkers read a history: with numbered values, in columns, or event by event.
+//! Representations of a history for the checkers: interned values, columns, and a stream of events.
 
 pub(crate) mod intern;
 pub mod normal;

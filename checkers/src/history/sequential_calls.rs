@@ -2,7 +2,7 @@
 
 use tribunal_results::{EventBody, History, HistoryEvent, Nanos, Operation, Outcome, Process};
 
-/// Calls of clients with their ends, each at once, one `pause` after the other.
+/// Builds a history in which each call completes instantly, `pause` after the previous one.
 pub(crate) fn sequential_calls(
     pause: Nanos,
     calls: impl IntoIterator<Item = (u64, Operation, Outcome)>,

@@ -1,8 +1,8 @@
-//! Checkers that follow a run while it is on.
+//! Incremental checking of a run in progress.
 //!
-//! A [`HistoryFold`] gets each operation twice: when it is called and when it returns, in the order
-//! of the events. It gets the outcome with the call, so [`CallEventFeed`] holds back everything
-//! after an operation that has not ended.
+//! A [`HistoryFold`] receives each operation twice, at its invocation and at its completion, in
+//! event order. A fold needs to know an operation's outcome already at its invocation. So while an
+//! operation is pending, [`CallEventFeed`] delays its invocation and all later events.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,71 +11,80 @@ use tribunal_results::{History, Verdict};
 
 earlier_names!(history::stream);
 
-/// The call or the return of an operation, which is given by its place in [`History::calls`].
+/// The invocation or completion of an operation, identified by its index in [`History::calls`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallEvent {
     /// The operation was invoked.
     Called(usize),
-    /// The operation ended, as `ok` or `fail`. An indeterminate operation never returns.
+    /// The operation completed as `ok` or `fail`. An indeterminate operation never returns.
     Returned(usize),
 }
 
 /// A checker that processes a history event by event.
 pub trait HistoryFold: Send {
-    /// Processes the next event. The history holds at least everything up to this event.
-    fn step(&mut self, history: &History, moment: CallEvent);
+    /// Updates the checker's state with the next event. `history` holds at least everything up to
+    /// this event.
+    fn step(&mut self, history: &History, event: CallEvent);
 
-    /// Whether the events so far are contradictory for good. The answer may be late by a second.
+    /// Whether the events so far contain a violation that no later event can make valid. A checker
+    /// may notice a violation up to a second after the event that caused it.
     fn contradicted(&self) -> bool;
 
-    /// The verdict if nothing more happens.
+    /// The verdict if the history ends here.
     fn verdict(&self, history: &History) -> Verdict;
 }
 
-/// Returns the events of a history that may still grow, each once, in order.
+/// Yields the events of a growing history, each once and in order.
 #[derive(Debug, Default)]
 pub struct CallEventFeed {
-    /// The next operation to be called, by its place.
+    /// The index of the next operation to invoke.
     next: usize,
-    /// Operations that were called and will return: the index of that event, and the place.
-    due: BinaryHeap<Reverse<(u64, usize)>>,
+    /// Pending completions, as the event index and the operation's index.
+    pending_returns: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
 impl CallEventFeed {
-    /// Returns the next event, or `None` until more is known. Unless the history is `whole`, an
-    /// operation that has not ended holds back itself and everything after its call.
-    pub fn next(&mut self, history: &History, whole: bool) -> Option<CallEvent> {
-        let due = self.due.peek().map(|Reverse((index, _))| *index);
+    /// Returns the next event, or `None` if there is none yet. `is_complete` says that the history
+    /// will not grow any more. Until then, an operation whose outcome is still unknown delays its
+    /// own invocation and all later events.
+    pub fn next(&mut self, history: &History, is_complete: bool) -> Option<CallEvent> {
+        let pending_returns = self
+            .pending_returns
+            .peek()
+            .map(|Reverse((index, _))| *index);
         let called = history.calls().get(self.next);
-        let called = called.filter(|call| due.is_none_or(|due| call.invoked.index < due));
-        // A pending return precedes every call that is not known yet.
+        let called = called.filter(|call| {
+            pending_returns.is_none_or(|pending_returns| call.invoked.index < pending_returns)
+        });
+        // If no recorded invocation precedes the earliest pending completion, yield that
+        // completion. Any call that is recorded later is invoked after it, so the order is kept.
         let Some(call) = called else {
             return self
-                .due
+                .pending_returns
                 .pop()
                 .map(|Reverse((_, at))| CallEvent::Returned(at));
         };
-        if call.completed.is_none() && !whole {
+        if call.completed.is_none() && !is_complete {
             return None;
         }
-        let place = self.next;
+        let position = self.next;
         self.next += 1;
-        let ended = call.returned().map(|index| Reverse((index, place)));
-        self.due.extend(ended);
-        Some(CallEvent::Called(place))
+        let completion = call.returned().map(|index| Reverse((index, position)));
+        self.pending_returns.extend(completion);
+        Some(CallEvent::Called(position))
     }
 }
 
-/// All events of a history, in order.
+/// The invocations and completions of a complete history, in event order.
 pub fn moments(history: &History) -> impl Iterator<Item = CallEvent> {
     let mut feed = CallEventFeed::default();
     std::iter::from_fn(move || feed.next(history, true))
 }
 
-/// Folds a whole history.
+/// Runs a fold over a complete history.
 pub fn fold(mut fold: impl HistoryFold, history: &History) -> Verdict {
-    for moment in moments(history) {
-        fold.step(history, moment);
+    for event in moments(history) {
+        fold.step(history, event);
     }
     fold.verdict(history)
 }
@@ -122,8 +131,9 @@ mod tests {
         for (event, expected) in events {
             builder.push(event).expect("well-formed");
             let history = builder.history();
-            let told: Vec<CallEvent> = std::iter::from_fn(|| feed.next(history, false)).collect();
-            assert_eq!(told, expected);
+            let yielded: Vec<CallEvent> =
+                std::iter::from_fn(|| feed.next(history, false)).collect();
+            assert_eq!(yielded, expected);
         }
         let history = builder.finish();
         assert_eq!(feed.next(&history, true), Some(Called(3)));

@@ -1,44 +1,46 @@
-//! A second opinion on every anomaly before it is reported.
+//! Verifies every anomaly independently before it is reported.
 
 use serde_json::{Value as Json, json};
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly};
 use tribunal_results::{Anomaly, Call, RunRecord, Validity, Verdict};
 
 use crate::findings::facts;
-use crate::judge::cycle::drawn_cycle;
+use crate::judge::cycle::cycle_for_report;
 use crate::judge::types;
 use crate::judge::verify::{self, VerificationError};
 
-/// Figures that name what was found.
-const NAMES: [&str; 2] = ["names", "anomaly-types"];
+/// The keys of the verdict figures that list anomaly names. These lists must not include anomalies
+/// that the verifier refuted.
+const ANOMALY_NAME_FIGURES: [&str; 2] = ["names", "anomaly-types"];
 
-/// The verdict without the anomalies that `verify` refutes. If none is left, the verdict is
-/// unknown and states both opinions, since one of them is wrong.
+/// Removes from a verdict the anomalies that the independent verifier refutes. If no anomaly
+/// remains, the verdict becomes unknown and quotes both the checker and the verifier, because one
+/// of them has a bug.
 ///
-/// An anomaly that `verify` can neither confirm nor refute stays, and is labelled as unconfirmed.
+/// An anomaly that `verify` can neither confirm nor refute is kept, and labelled as unconfirmed.
 ///
-/// The figure `unconfirmed` lists the refuted anomalies with the reasons; `not-verified` counts
-/// those that are not listed, or cannot be decided.
+/// The figure `unconfirmed` lists the refuted anomalies with the reasons. The figure `not-verified`
+/// counts the anomalies that the verdict does not list, or that the verifier could not decide.
 pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
     if verdict.validity != Validity::Invalid {
         return verdict;
     }
-    let opinions = verify::confirmed_proofs(record, &verdict);
+    let results = verify::confirmed_proofs(record, &verdict);
     let (mut confirmed, mut kept, mut refuted) = (0, Vec::new(), Vec::new());
-    for (mut anomaly, opinion) in std::mem::take(&mut verdict.anomalies)
+    for (mut anomaly, result) in std::mem::take(&mut verdict.anomalies)
         .into_iter()
-        .zip(opinions)
+        .zip(results)
     {
-        match opinion {
+        match result {
             Ok(proof) => {
                 confirmed += 1;
-                describe_anomaly(record, &mut anomaly, &proof);
+                apply_proof_description(record, &mut anomaly, &proof);
                 let proof = Some(proof);
                 kept.push(ProvenAnomaly { anomaly, proof });
             }
             Err(VerificationError::Refuted(reason)) => refuted.push((anomaly, reason)),
             Err(VerificationError::Unable(reason)) => {
-                if !verify::is_observation(&anomaly) {
+                if !verify::is_direct_observation(&anomaly) {
                     anomaly.mark_unconfirmed(&reason);
                 }
                 kept.push(anomaly.into());
@@ -47,61 +49,73 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
     }
     let total = verdict.anomalies_total.saturating_sub(refuted.len() as u64);
     let mut figures = std::mem::take(&mut verdict.figures);
-    let cycles = kept.iter().filter_map(|kept| drawn_cycle(record, kept));
+    let cycles = kept
+        .iter()
+        .filter_map(|kept| cycle_for_report(record, kept));
     let cycles = cycles.collect();
-    let mut told = match (kept.is_empty(), refuted.first()) {
-        (true, Some((anomaly, why))) => doubted(&verdict, anomaly, why),
-        // The checker said that something is wrong, but named no calls.
+    let mut checked = match (kept.is_empty(), refuted.first()) {
+        (true, Some((anomaly, refutation))) => self_check_failure(&verdict, anomaly, refutation),
+        // The checker reported a violation, but listed no anomaly.
         (true, None) => verdict,
         (false, _) => Verdict::proven(&verdict.checker, kept, total).with_cycles(cycles),
     };
-    let is = |anomaly: &Anomaly, name: &Json| Some(anomaly.name.as_str()) == name.as_str();
-    for figure in NAMES {
+    let has_name = |anomaly: &Anomaly, name: &Json| Some(anomaly.name.as_str()) == name.as_str();
+    for figure in ANOMALY_NAME_FIGURES {
         if let Some(names) = figures.get_mut(figure).and_then(Json::as_array_mut) {
             names.retain(|name| {
-                told.anomalies.iter().any(|anomaly| is(anomaly, name))
-                    || !refuted.iter().any(|(anomaly, _)| is(anomaly, name))
+                checked
+                    .anomalies
+                    .iter()
+                    .any(|anomaly| has_name(anomaly, name))
+                    || !refuted.iter().any(|(anomaly, _)| has_name(anomaly, name))
             });
         }
     }
-    figures.append(&mut told.figures);
-    told.figures = figures;
-    let is_derivable = confirmed > 0 || told.anomalies.iter().any(|a| !a.calls.is_empty());
-    if told.validity == Validity::Invalid && is_derivable && confirmed < total {
-        told = told.figure("not-verified", total - confirmed);
+    figures.append(&mut checked.figures);
+    checked.figures = figures;
+    let is_derivable = confirmed > 0 || checked.anomalies.iter().any(|a| !a.calls.is_empty());
+    if checked.validity == Validity::Invalid && is_derivable && confirmed < total {
+        checked = checked.figure("not-verified", total - confirmed);
     }
-    let told = types::noted(record, told);
+    let checked = types::add_type_mismatch_hints(record, checked);
     if refuted.is_empty() {
-        return told;
+        return checked;
     }
     let refuted = refuted.into_iter();
-    let refuted = refuted.map(|(anomaly, why)| json!({ "anomaly": anomaly, "refuted": why }));
-    told.figure("unconfirmed", refuted.collect::<Vec<_>>())
+    let refuted =
+        refuted.map(|(anomaly, refutation)| json!({ "anomaly": anomaly, "refuted": refutation }));
+    checked.figure("unconfirmed", refuted.collect::<Vec<_>>())
 }
 
-/// The verdict where the checker and the second opinion differ.
-fn doubted(verdict: &Verdict, anomaly: &Anomaly, why: &str) -> Verdict {
+/// The verdict when the checker and the verifier disagree.
+fn self_check_failure(verdict: &Verdict, anomaly: &Anomaly, refutation: &str) -> Verdict {
     let text = format!(
-        "{} found {}: {}. But a second check of the same operations says: {why}. One of them is \
-         wrong: please report this with the history",
-        verdict.checker, anomaly.name, anomaly.sentence
+        "{checker} found {name}: {sentence}. But the independent verifier disagrees: {refutation}. \
+         This is a bug in Tribunal: please report this with the history",
+        checker = verdict.checker,
+        name = anomaly.name,
+        sentence = anomaly.sentence,
     );
     Verdict::unknown(&verdict.checker, "self-check", text)
 }
 
-/// Puts the proof of an anomaly in the place of what its calls did.
-fn describe_anomaly(record: &RunRecord, anomaly: &mut Anomaly, proof: &Proof) {
+/// Replaces the plain description of an anomaly's calls with the sentences of its proof.
+fn apply_proof_description(record: &RunRecord, anomaly: &mut Anomaly, proof: &Proof) {
     let find = |event| record.history.call_at(event);
     let calls: Vec<&Call> = anomaly.calls.iter().copied().filter_map(find).collect();
-    let told = facts::describe_calls(&calls);
-    let remarks = match anomaly.facts.strip_prefix(told.as_slice()) {
+    let descriptions = facts::describe_calls(&calls);
+    // If the anomaly's facts start with the default descriptions of its calls, replace only those,
+    // and keep the remarks that follow them. Otherwise the checker wrote its own facts, which stay
+    // unchanged.
+    let remarks = match anomaly.facts.strip_prefix(descriptions.as_slice()) {
         Some(remarks) if !calls.is_empty() => remarks.to_vec(),
         _ if anomaly.facts.is_empty() => Vec::new(),
         _ => return,
     };
-    // An order of all calls says nothing without them.
-    let is_of_all = proof.facts.iter().all(|fact| fact.calls.is_empty());
-    let told = told.into_iter().filter(|_| is_of_all);
-    let sentences = facts::sentences(proof, find);
-    anomaly.facts = told.chain(sentences).chain(remarks).collect();
+    // A proof whose facts name no calls applies to all calls of the anomaly, so keep the
+    // descriptions of these calls.
+    let is_about_all_calls = proof.facts.iter().all(|fact| fact.calls.is_empty());
+    let descriptions = descriptions.into_iter().filter(|_| is_about_all_calls);
+    let sentences = facts::describe_proof(proof, find);
+    anomaly.facts = descriptions.chain(sentences).chain(remarks).collect();
 }

@@ -1,8 +1,9 @@
-//! Gives nil and lists their meaning as values of registers.
+//! Normalizes reads of registers that hold nil or lists as ordinary values.
 //!
-//! A history that writes nil, or compares with it, makes nil an ordinary value: every register holds
-//! it at first, and a read that found nothing returned it. A transaction's read of a list is a read of
-//! a value if lists are written to that key. After this step, no checker has to know of either case.
+//! If a history writes nil to a register or compares with it, nil becomes an ordinary value: the
+//! register holds it initially, and an empty read returns it. If lists are written to a key, a
+//! transaction's read of a list from that key is a read of one value. After this step, no checker
+//! needs to handle either case.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use tribunal_results::{
     Answer, Call, History, MicroOp, Operation, Outcome, ReadObservation, Scalar,
 };
 
-/// The registers whose reads have to be rewritten.
+/// The registers that hold nil or whole lists as ordinary values. Their reads have to be rewritten
+/// before a checker sees them.
 #[derive(Default)]
 pub(super) struct SpecialRegisters {
     pub(super) nullable: BTreeSet<Scalar>,
@@ -18,19 +20,19 @@ pub(super) struct SpecialRegisters {
 }
 
 impl SpecialRegisters {
-    pub(super) fn of(history: &History) -> Self {
+    pub(super) fn from_history(history: &History) -> Self {
         let mut registers = Self::default();
         for call in history.calls() {
             match &call.operation {
-                Operation::Write { key, value } => registers.note(key, value),
+                Operation::Write { key, value } => registers.record_if_nil(key, value),
                 Operation::Cas { key, from, to } => {
-                    registers.note(key, from);
-                    registers.note(key, to);
+                    registers.record_if_nil(key, from);
+                    registers.record_if_nil(key, to);
                 }
                 Operation::Txn { micros } => {
                     for micro in micros {
                         if let MicroOp::Write { key, value } = micro {
-                            registers.note(key, value);
+                            registers.record_if_nil(key, value);
                             if value.document().is_some_and(|it| it.starts_with('[')) {
                                 registers.with_lists.insert(key.clone());
                             }
@@ -43,7 +45,7 @@ impl SpecialRegisters {
         registers
     }
 
-    fn note(&mut self, key: &Scalar, value: &Scalar) {
+    fn record_if_nil(&mut self, key: &Scalar, value: &Scalar) {
         if value.is_null() {
             self.nullable.insert(key.clone());
         }
@@ -53,6 +55,7 @@ impl SpecialRegisters {
         self.nullable.is_empty() && self.with_lists.is_empty()
     }
 
+    /// Rewrites the call's reads of nil or of a list as reads of one ordinary value.
     pub(super) fn rewrite_reads(&self, call: &mut Call) {
         match (&call.operation, &mut call.outcome) {
             (Operation::Read { key }, Outcome::Ok(Answer::Value(value @ None)))
@@ -63,7 +66,7 @@ impl SpecialRegisters {
             (_, Outcome::Ok(Answer::Txn(micros))) => {
                 for micro in micros {
                     if let MicroOp::Read { key, seen } = micro
-                        && self.is_value(key, seen)
+                        && self.is_opaque_value(key, seen)
                     {
                         *seen = ReadObservation::Value(std::mem::take(seen).into_value());
                     }
@@ -73,7 +76,7 @@ impl SpecialRegisters {
         }
     }
 
-    fn is_value(&self, key: &Scalar, seen: &ReadObservation) -> bool {
+    fn is_opaque_value(&self, key: &Scalar, seen: &ReadObservation) -> bool {
         match seen {
             ReadObservation::Nothing => self.nullable.contains(key),
             ReadObservation::Value(_) => false,

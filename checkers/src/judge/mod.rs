@@ -1,9 +1,8 @@
-//! The one way from a record to what is told of it.
+//! Runs a checker and verifies its findings.
 //!
-//! A checker's verdict is the beginning: what objects held before the history began is told to it
-//! ([`initial`]), and what it finds is derived again by code that shares nothing with it
-//! ([`confirmed`]). Whoever tells people a verdict gets it here, with the orders of calls that were
-//! refuted ([`orders`]).
+//! Every verdict that users see comes from here. The checker first receives the assumed initial
+//! state ([`initial`]). Its anomalies are then derived again by independent code ([`confirmed`]),
+//! and annotated with the orders of calls that were ruled out ([`orders`]).
 
 mod confirm;
 mod cycle;
@@ -22,32 +21,33 @@ pub use initial::with_initial;
 use self::documents::SpecialRegisters;
 use crate::checker::{Budget, Checker};
 
-/// What a checker makes of a record, after a second opinion on each contradiction.
+/// Runs a checker on a record, and verifies each anomaly independently.
 pub fn judge(checker: &dyn Checker, record: &RunRecord, budget: Budget) -> Verdict {
-    judge_by(checker.name(), record, |record| {
+    judge_with(checker.name(), record, |record| {
         checker.check(record, budget)
     })
 }
 
-/// Whether a history writes nil or lists to registers. Only [`judge`] gives these their meaning, so
-/// what an incremental checker finds in it does not count.
+/// Whether a history writes nil or lists to registers. Only [`judge`] interprets these correctly,
+/// so the findings of an incremental checker on such a history must be ignored.
 pub fn has_special_values(history: &History) -> bool {
-    !SpecialRegisters::of(history).is_empty()
+    !SpecialRegisters::from_history(history).is_empty()
 }
 
-/// The same as [`judge`] for a part of what a checker does.
-pub(crate) fn judge_by(
+/// Like [`judge`], but runs the function `check` instead of a [`Checker`]. `checker` is the name
+/// under which the verdict is reported.
+pub(crate) fn judge_with(
     checker: &str,
     record: &RunRecord,
     check: impl Fn(&RunRecord) -> Verdict,
 ) -> Verdict {
-    let opinion = |record: &RunRecord| confirmed(record, check(record));
+    let check_and_verify = |record: &RunRecord| confirmed(record, check(record));
     let verdict = match &record.assume.initial {
         None if !has_special_values(&record.history) => {
-            initial::suggest_initial_state(record, opinion(record), opinion)
+            initial::suggest_initial_state(record, check_and_verify(record), check_and_verify)
         }
-        Some(_) if initial::is_unheeded(checker) => initial::unsupported(checker),
-        _ => opinion(&with_initial(record)),
+        Some(_) if initial::ignores_initial_state(checker) => initial::unsupported_verdict(checker),
+        _ => check_and_verify(&with_initial(record)),
     };
-    orders::noted(&record.history, verdict)
+    orders::add_refuted_orders(&record.history, verdict)
 }

@@ -1,16 +1,16 @@
-//! Numbers that come back as texts, and texts as numbers.
+//! Detects values and keys that were written as numbers and read as strings, or vice versa.
 //!
-//! They are different values, so a checker says that nobody wrote what was read. Most often the
-//! client is wrong, not the system: the anomaly says so.
+//! These are different values, so a checker reports a read of an unwritten value. The client is
+//! usually at fault, not the system, so the anomaly gets a hint.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::{Anomaly, Call, History, RunRecord, Scalar, Validity, Verdict};
 
-use super::values::{self, Held};
-use crate::findings::explain::{self, name};
+use super::values::{self, KeyValue};
+use crate::findings::explain::{self, call_name};
 
-/// The anomalies that are nothing but a value that nobody brought.
-const UNWRITTEN: [&str; 6] = [
+/// The anomalies that consist only of a read of an unwritten value.
+const UNWRITTEN_VALUE_ANOMALIES: [&str; 6] = [
     "phantom-message",
     "phantom-read",
     "phantom-value",
@@ -18,21 +18,24 @@ const UNWRITTEN: [&str; 6] = [
     "unexpected-element",
     "unwritten-value",
 ];
-const ADVICE: &str = "To a checker these are different. If the system keeps no types, its client has \
-                      to return the type that was written.";
+const ADVICE: &str = "To a checker these are different values. If the system does not store types, \
+                      its client must return the type that was written.";
 
-/// The verdict; anomalies whose calls found a value or a key of another type than was written say so.
-pub(super) fn noted(record: &RunRecord, mut verdict: Verdict) -> Verdict {
+/// Adds a hint to each anomaly whose calls read a value or key with a different type than was
+/// written.
+pub(super) fn add_type_mismatch_hints(record: &RunRecord, mut verdict: Verdict) -> Verdict {
     if verdict.validity != Validity::Invalid {
         return verdict;
     }
-    let written = Written::of(&record.history, &verdict.anomalies);
+    let written = WrittenValues::new(&record.history, &verdict.anomalies);
     for anomaly in &mut verdict.anomalies {
         let calls = anomaly.calls.iter();
         let calls: Vec<&Call> = calls.filter_map(|at| record.history.call_at(*at)).collect();
-        let found = calls.iter().find_map(|call| written.mistyped(call));
-        if let Some((sentence, facts)) = found {
-            if UNWRITTEN.contains(&anomaly.name.as_str()) {
+        let mismatch = calls
+            .iter()
+            .find_map(|call| written.describe_mistyped_read(call));
+        if let Some((sentence, facts)) = mismatch {
+            if UNWRITTEN_VALUE_ANOMALIES.contains(&anomaly.name.as_str()) {
                 if verdict.summary == anomaly.sentence {
                     verdict.summary.clone_from(&sentence);
                 }
@@ -44,47 +47,52 @@ pub(super) fn noted(record: &RunRecord, mut verdict: Verdict) -> Verdict {
                 anomaly.facts.push(format!("{sentence}."));
                 anomaly.facts.push(ADVICE.to_owned());
             }
-        } else if let Some(key) = calls.iter().find_map(|call| written.other_key(call)) {
+        } else if let Some(key) = calls
+            .iter()
+            .find_map(|call| written.describe_mistyped_key(call))
+        {
             anomaly.facts.push(key);
         }
     }
     verdict
 }
 
-/// What was written of all that the calls of anomalies found, or that looks the same.
-struct Written<'a> {
-    values: FxHashMap<Held, &'a Call>,
-    /// Keys that look like those of these calls and are of the other type.
+/// An index of the writes that may explain the reads in the anomalies. It includes writes whose key
+/// or value differs from the one that was read only in type, such as 5 and "5".
+struct WrittenValues<'a> {
+    values: FxHashMap<KeyValue, &'a Call>,
+    /// The keys in the history that differ only in type from a key that an anomaly's call touches.
     keys: FxHashSet<&'a Scalar>,
 }
 
-/// The same with the types of key and value changed, in all ways.
-fn alike((key, value): &Held) -> impl Iterator<Item = Held> {
+/// The variants of a key-value pair in which the key, the value or both are converted from number
+/// to string, or from string to number.
+fn retyped_variants((key, value): &KeyValue) -> impl Iterator<Item = KeyValue> {
     let (other_key, other) = (key.of_other_type(), value.of_other_type());
     let pair = |key: Option<&Scalar>, value: Option<&Scalar>| Some((key?.clone(), value?.clone()));
-    let all = [
+    let variants = [
         pair(Some(key), other.as_ref()),
         pair(other_key.as_ref(), Some(value)),
         pair(other_key.as_ref(), other.as_ref()),
     ];
-    all.into_iter().flatten()
+    variants.into_iter().flatten()
 }
 
-impl<'a> Written<'a> {
-    fn of(history: &'a History, anomalies: &[Anomaly]) -> Self {
+impl<'a> WrittenValues<'a> {
+    fn new(history: &'a History, anomalies: &[Anomaly]) -> Self {
         let events = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
         let calls = events.filter_map(|event| history.call_at(*event));
-        let mut wanted: FxHashSet<Held> = FxHashSet::default();
+        let mut wanted: FxHashSet<KeyValue> = FxHashSet::default();
         let mut wanted_keys: FxHashSet<Scalar> = FxHashSet::default();
         for call in calls {
             wanted_keys.extend(
-                values::keys(call)
+                values::touched_keys(call)
                     .into_iter()
                     .filter_map(Scalar::of_other_type),
             );
-            for held in values::found(call) {
-                wanted.extend(alike(&held));
-                wanted.insert(held);
+            for pair in values::read_values(call) {
+                wanted.extend(retyped_variants(&pair));
+                wanted.insert(pair);
             }
         }
         let mut written = Self {
@@ -92,55 +100,64 @@ impl<'a> Written<'a> {
             keys: FxHashSet::default(),
         };
         for call in history.calls() {
-            let keys = values::keys(call).into_iter();
+            let keys = values::touched_keys(call).into_iter();
             written
                 .keys
                 .extend(keys.filter(|key| wanted_keys.contains(*key)));
-            for held in values::brought(call) {
-                if wanted.contains(&held) {
-                    written.values.entry(held).or_insert(call);
+            for pair in values::written_values(call) {
+                if wanted.contains(&pair) {
+                    written.values.entry(pair).or_insert(call);
                 }
             }
         }
         written
     }
 
-    /// That a call found what was written with another type: a sentence, and facts.
-    fn mistyped(&self, call: &Call) -> Option<(String, Vec<String>)> {
-        let found = values::found(call);
-        let mut unwritten = found.iter().filter(|held| !self.values.contains_key(*held));
-        let ((key, value), ((right_key, right), writer)) = unwritten.find_map(|held| {
-            let meant = alike(held).find_map(|meant| self.values.get_key_value(&meant))?;
-            Some((held, meant))
-        })?;
-        let reader = name(call);
-        let sentence = if value == right {
+    /// Describes a read whose key or value was written with another type, such as 5 instead of "5".
+    /// Returns the anomaly's sentence and its supporting facts, or `None` if `call` is no such
+    /// read.
+    fn describe_mistyped_read(&self, call: &Call) -> Option<(String, Vec<String>)> {
+        let read = values::read_values(call);
+        let mut unwritten = read.iter().filter(|pair| !self.values.contains_key(*pair));
+        let ((key, value), ((written_key, written_value), writer)) =
+            unwritten.find_map(|pair| {
+                let variant = retyped_variants(pair)
+                    .find_map(|variant| self.values.get_key_value(&variant))?;
+                Some((pair, variant))
+            })?;
+        let reader = call_name(call);
+        let sentence = if value == written_value {
             format!(
-                "{reader} found {value} in {}, but it was written to {}",
-                key.with_type(),
-                right_key.with_type()
+                "{reader} found {value} in {typed_read_key}, but it was written to \
+                 {typed_written_key}",
+                typed_read_key = key.with_type(),
+                typed_written_key = written_key.with_type(),
             )
         } else {
             format!(
-                "{reader} found {} in {key}, but {} was written",
-                value.with_type(),
-                right.with_type()
+                "{reader} found {typed_read_value} in {key}, but {typed_written_value} was written",
+                typed_read_value = value.with_type(),
+                typed_written_value = written_value.with_type(),
             )
         };
-        let facts = [explain::returned(call), explain::invoked(writer)];
+        let facts = [
+            explain::describe_return(call),
+            explain::describe_invoke(writer),
+        ];
         let facts = facts.into_iter().map(|fact| format!("{fact}."));
         Some((sentence, facts.chain([ADVICE.to_owned()]).collect()))
     }
 
-    /// That a key of the call is elsewhere one of the other type.
-    fn other_key(&self, call: &Call) -> Option<String> {
-        values::keys(call).into_iter().find_map(|key| {
+    /// A hint if one of the call's keys also occurs in the history with the other type.
+    fn describe_mistyped_key(&self, call: &Call) -> Option<String> {
+        values::touched_keys(call).into_iter().find_map(|key| {
             let other = key.of_other_type()?;
             self.keys.contains(&other).then(|| {
                 format!(
-                    "The history has both {} and {} as keys: they are different objects.",
-                    key.with_type(),
-                    other.with_type()
+                    "The history has both {typed_key} and {typed_other_key} as keys: they differ \
+                     in type, so they are different objects.",
+                    typed_key = key.with_type(),
+                    typed_other_key = other.with_type(),
                 )
             })
         })

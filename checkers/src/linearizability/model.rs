@@ -12,7 +12,7 @@ use tribunal_results::Call;
 pub trait Model {
     /// The object's state.
     type State: Clone + Eq + Hash;
-    /// An operation together with its answer.
+    /// An operation together with its result.
     type Step: Clone + Eq + Hash;
 
     /// The state before the first operation.
@@ -22,27 +22,29 @@ pub trait Model {
     fn apply(&self, state: &Self::State, step: &Self::Step) -> Option<Self::State>;
 
     /// Whether the step is read-only: it changes *no* state in which it can happen. A write of the
-    /// present value is not read-only: the search may need it later to restore that value.
+    /// current value is not read-only, because the search may need it later to restore that value.
     fn observes(&self, step: &Self::Step) -> bool {
         let _ = step;
         false
     }
 
-    /// Whether the step can happen in every state and always leads to the same one, as a write.
+    /// Whether the step, like a write, can happen in every state and always leads to the same one.
     fn overwrites(&self, step: &Self::Step) -> bool {
         let _ = step;
         false
     }
 
-    /// A step that has the same effect wherever this one can happen, and can happen in every state:
-    /// for a compare-and-set, the write of its new value. `None` if there is no other one.
+    /// Returns a step that can substitute for `step`: it is possible in every state, and has the
+    /// same effect wherever `step` is possible. For a compare-and-set, that is the write of its new
+    /// value. Returns `None` if there is no such step.
     fn stronger(&self, step: &Self::Step) -> Option<Self::Step> {
         let _ = step;
         None
     }
 
-    /// For each operation, whether the search must consider it. An indeterminate one need not be if
-    /// every history that is linearizable with it is linearizable without it, too.
+    /// Returns a flag for each operation that says whether the search must consider it. The flag of
+    /// an indeterminate operation may be false if leaving the operation out cannot make a
+    /// linearizable history non-linearizable.
     fn relevant(&self, ops: &[TimedStep<Self::Step>]) -> Vec<bool> {
         vec![true; ops.len()]
     }
@@ -61,14 +63,14 @@ pub struct TimedStep<S> {
     /// Time of the completion. `None` if the operation is indeterminate: it may take effect at any
     /// later time, or never.
     pub ret: Option<u64>,
-    /// The operation together with its answer.
+    /// The operation together with its result.
     pub step: S,
-    /// Whether no completed operation needs the state that this one leaves.
+    /// Whether no completed operation depends on the state that this operation produces.
     pub(crate) unobserved: bool,
 }
 
 impl<S> TimedStep<S> {
-    /// An operation that was invoked at `call` and completed at `ret`.
+    /// Creates an operation that was invoked at `call` and completed at `ret`.
     pub const fn new(call: u64, ret: Option<u64>, step: S) -> Self {
         Self {
             call,
@@ -79,24 +81,31 @@ impl<S> TimedStep<S> {
     }
 }
 
-/// What a call did to an object. A call with several effects has several entries.
+/// One step that a call performs on an object. A call with several effects, such as a drain, has
+/// one `CallStep` for each.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallStep<'a, S> {
     pub(crate) call: &'a Call,
-    /// The step as the search sees it. Its interval may be wider than the call's.
+    /// The step and the interval in which the search lets it take effect. That interval may be
+    /// wider than the call's.
     pub(crate) op: TimedStep<S>,
 }
 
 impl<'a, S> CallStep<'a, S> {
-    /// The event with index `i` gets the time `i * scale`, which leaves room between events.
+    /// Creates a step for `call`. Its times are the call's event indices multiplied by `scale`,
+    /// which leaves room for additional steps between two events.
     pub(crate) fn new(call: &'a Call, step: S, scale: u64) -> Self {
-        let place = |index: u64| index.saturating_mul(scale);
-        let op = TimedStep::new(place(call.invoked.index), call.returned().map(place), step);
+        let scaled = |index: u64| index.saturating_mul(scale);
+        let op = TimedStep::new(
+            scaled(call.invoked.index),
+            call.returned().map(scaled),
+            step,
+        );
         Self { call, op }
     }
 
-    /// Whether both belong to the same call.
-    pub(crate) const fn is(&self, other: &Self) -> bool {
+    /// Whether both steps belong to the same call.
+    pub(crate) const fn is_same_call(&self, other: &Self) -> bool {
         self.op.call == other.op.call
     }
 }
@@ -136,27 +145,32 @@ impl<M: Model> Model for &M {
 
 /// Whether `order` is a linearization of `ops`: it contains every completed operation, and none
 /// twice, it respects real time, and the model allows each step.
-pub(crate) fn replays<M: Model>(model: &M, ops: &[TimedStep<M::Step>], order: &[usize]) -> bool {
-    let mut left: Vec<Option<&TimedStep<M::Step>>> = ops.iter().map(Some).collect();
-    let (mut state, mut latest) = (model.initial(), 0);
-    for &at in order {
-        let Some(op) = left.get_mut(at).and_then(Option::take) else {
+pub(crate) fn is_linearization<M: Model>(
+    model: &M,
+    ops: &[TimedStep<M::Step>],
+    order: &[usize],
+) -> bool {
+    let mut unused: Vec<Option<&TimedStep<M::Step>>> = ops.iter().map(Some).collect();
+    let (mut state, mut latest_call) = (model.initial(), 0);
+    for &index in order {
+        let Some(op) = unused.get_mut(index).and_then(Option::take) else {
             return false;
         };
-        let Some(after) = model.apply(&state, &op.step) else {
+        let Some(next_state) = model.apply(&state, &op.step) else {
             return false;
         };
-        if op.ret.is_some_and(|ret| ret < latest) {
+        // An operation must not follow one that was called after it returned.
+        if op.ret.is_some_and(|ret| ret < latest_call) {
             return false;
         }
-        latest = latest.max(op.call);
-        state = after;
+        latest_call = latest_call.max(op.call);
+        state = next_state;
     }
     // Indeterminate operations need not take effect.
-    left.iter().flatten().all(|op| op.ret.is_none())
+    unused.iter().flatten().all(|op| op.ret.is_none())
 }
 
-/// Numbers values by their first appearance, from 0.
+/// Numbers values from 0, in the order of their first appearance.
 pub(crate) struct ValueInterner<T> {
     ids: FxHashMap<T, u32>,
     pub(crate) values: Vec<T>,
@@ -176,8 +190,8 @@ impl<T: Clone + Eq + Hash> ValueInterner<T> {
         self.ids.get(value).copied()
     }
 
-    /// The number of a value. A new one gets the next number.
-    pub(crate) fn id(&mut self, value: &T) -> u32 {
+    /// Returns the number of a value, and assigns the next one if the value is new.
+    pub(crate) fn intern(&mut self, value: &T) -> u32 {
         if let Some(id) = self.get(value) {
             return id;
         }

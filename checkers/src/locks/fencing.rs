@@ -1,5 +1,5 @@
-//! `fencing`: each grant of a lock has a larger token than the one before, and the guarded resource
-//! refuses smaller tokens.
+//! `fencing`: each grant of a lock has a larger token than the previous one, and the guarded
+//! resource refuses stale tokens.
 //!
 //! Hold *B* must have a larger token than hold *A* if either rule applies:
 //!
@@ -31,8 +31,8 @@ earlier_names!(locks::fencing);
 
 define_checker! {
     FencingChecker, "fencing";
-    about: "fencing tokens increase with each grant, and the guarded resource refuses tokens older \
-        than it has seen (Lampson; Kleppmann 2016)",
+    about: "fencing tokens increase with each grant, and the guarded resource refuses a token \
+            that is older than one it has accepted (Lampson; Kleppmann 2016)",
     anomalies: &["token-not-monotonic", "stale-token-accepted"],
     blind_to: "the order of overlapping grants, and of overlapping writes; grants that no client received",
     check: |record, _| stream::fold(FencingFold::new(&record.assume), &record.history),
@@ -40,31 +40,35 @@ define_checker! {
 }
 
 struct FencingFold {
-    book: HoldTracker,
+    tracker: HoldTracker,
     locks: Vec<LockTokens>,
-    found: Vec<FencingFinding>,
+    findings: Vec<FencingFinding>,
     writes: usize,
 }
 
-/// The tokens of one lock, as far as they are known.
+/// The tokens of one lock seen so far.
 #[derive(Default)]
 struct LockTokens {
-    /// The first hold with each token, of any client.
+    /// For each token, the index of the first hold that had it, regardless of client.
     first: TokenMap<usize>,
-    /// For each hold, the one with the largest token up to it.
+    /// The running maximum of the tokens: entry `i` is the index of the hold with the largest token
+    /// among the holds `0..=i`.
     largest: Vec<usize>,
     past: EndedHolds,
-    /// For each hold that may become certain later: the earlier hold with the largest token.
-    doubtful: FxHashMap<usize, usize>,
-    /// The acknowledged write with the largest token: that token and the call.
+    /// Suspected violations. Maps a hold to an earlier, ended hold with a larger token. It is not
+    /// yet a violation, because the later hold's lease may have expired before its grant arrived.
+    /// It becomes one if a renewal later proves that the client did hold the lock.
+    unconfirmed: FxHashMap<usize, usize>,
+    /// The token and the call index of the acknowledged write with the largest token.
     written: Option<(u64, usize)>,
-    /// For each client with an outstanding write: the same at the write's invocation.
+    /// Maps each client whose pending write has an outdated token to the acknowledged write that
+    /// outdated it. That is the value of `written` at the time when the pending write was invoked.
     open: FxHashMap<u64, (u64, usize)>,
 }
 
 struct FencingFinding {
     lock: usize,
-    why: FencingViolation,
+    violation: FencingViolation,
 }
 
 enum FencingViolation {
@@ -73,96 +77,116 @@ enum FencingViolation {
         later: usize,
     },
     /// The later hold was requested after the earlier was granted.
-    Asked {
+    RequestedLater {
         earlier: usize,
         later: usize,
     },
     /// The later hold began after the earlier ended.
-    Held {
+    HeldLater {
         earlier: usize,
         later: usize,
     },
     /// A write was accepted after one with a larger token.
-    Accepted {
+    StaleWriteAccepted {
         newer: usize,
         stale: usize,
     },
 }
 
 impl LockTokens {
-    fn step(
+    fn on_hold_change(
         &mut self,
         lock: &LockHolds,
         change: HoldChange,
         now: HistoryPoint,
-        found: &mut Vec<FencingViolation>,
+        violations: &mut Vec<FencingViolation>,
     ) {
         let past = self
             .past
-            .largest(lock, now, |hold| hold.token)
+            .highest_ranked_at(lock, now, |hold| hold.token)
             .map(|(_, hold)| hold);
-        self.past.step(lock, change, now);
+        self.past.apply_change(lock, change, now);
         match change {
-            HoldChange::Began(at) => self.began(lock, at, past, found),
-            HoldChange::Kept { hold: at, .. } => {
+            HoldChange::Began(at) => self.check_new_hold(lock, at, past, violations),
+            HoldChange::Extended { hold: at, .. } => {
                 let certain = lock.holds.get(at).is_some_and(LockHold::is_certain);
-                if let Some(earlier) = certain.then(|| self.doubtful.remove(&at)).flatten() {
-                    found.push(FencingViolation::Held { earlier, later: at });
+                if let Some(earlier) = certain.then(|| self.unconfirmed.remove(&at)).flatten() {
+                    violations.push(FencingViolation::HeldLater { earlier, later: at });
                 }
             }
             _ => {}
         }
     }
 
-    fn began(
+    fn check_new_hold(
         &mut self,
         lock: &LockHolds,
-        at: usize,
-        past: Option<usize>,
-        found: &mut Vec<FencingViolation>,
+        hold_index: usize,
+        largest_ended_hold: Option<usize>,
+        violations: &mut Vec<FencingViolation>,
     ) {
-        let Some(hold) = lock.holds.get(at) else {
+        let Some(hold) = lock.holds.get(hold_index) else {
             return;
         };
-        // None is less than any.
-        let token = |at: usize| lock.holds.get(at).and_then(|hold| hold.token);
+        // `None` compares as less than every token.
+        let token = |hold_index: usize| lock.holds.get(hold_index).and_then(|hold| hold.token);
         let Some(own) = hold.token else {
             self.largest
-                .push(self.largest.last().copied().unwrap_or(at));
+                .push(self.largest.last().copied().unwrap_or(hold_index));
             return;
         };
         let smaller = |earlier: &usize| Some(own) < token(*earlier);
-        // Holds are sorted by the time of their answers.
-        let answered = hold.asked.and_then(|asked| {
-            let count = lock.holds.partition_point(|other| other.from.1 < asked);
+        // Holds are sorted by completion, so those granted before the request form a prefix.
+        let answered = hold.requested.and_then(|requested| {
+            let count = lock.holds.partition_point(|other| other.from.1 < requested);
             self.largest.get(count.checked_sub(1)?).copied()
         });
         let largest = self.largest.last().copied();
         let larger = largest.filter(|largest| token(*largest) >= Some(own));
-        self.largest.push(larger.unwrap_or(at));
-        let (earlier, is_first) = self.first.entry((0, own));
+        self.largest.push(larger.unwrap_or(hold_index));
+        let (earlier, is_first) = self.first.get_or_insert_default((0, own));
         if is_first {
-            *earlier = at;
+            *earlier = hold_index;
         }
         let earlier = *earlier;
-        let again = |earlier: &LockHold| earlier.process != hold.process || earlier.released;
-        if earlier != at && lock.holds.get(earlier).is_some_and(again) {
-            found.push(FencingViolation::Reused { earlier, later: at });
+        // A re-entry may return the same token to the same client. The token counts as reused only
+        // if another client gets it, or if the client had definitely released the lock.
+        let is_new_grant = |earlier: &LockHold| earlier.process != hold.process || earlier.released;
+        if earlier != hold_index && lock.holds.get(earlier).is_some_and(is_new_grant) {
+            violations.push(FencingViolation::Reused {
+                earlier,
+                later: hold_index,
+            });
         }
         if let Some(earlier) = answered.filter(smaller) {
-            found.push(FencingViolation::Asked { earlier, later: at });
-        } else if let Some(earlier) = past.filter(smaller) {
+            violations.push(FencingViolation::RequestedLater {
+                earlier,
+                later: hold_index,
+            });
+        } else if let Some(earlier) = largest_ended_hold.filter(smaller) {
             if hold.is_certain() {
-                found.push(FencingViolation::Held { earlier, later: at });
+                violations.push(FencingViolation::HeldLater {
+                    earlier,
+                    later: hold_index,
+                });
             } else {
-                self.doubtful.insert(at, earlier);
+                // The lease may have expired before the grant arrived, so the client is not known
+                // to have held the lock. A late answer to a renewal may still prove that it did.
+                self.unconfirmed.insert(hold_index, earlier);
             }
         }
     }
 
-    fn write(&mut self, call: &Call, token: u64, moment: CallEvent) -> Option<FencingViolation> {
-        match moment {
+    fn check_guarded_write(
+        &mut self,
+        call: &Call,
+        token: u64,
+        event: CallEvent,
+    ) -> Option<FencingViolation> {
+        match event {
             CallEvent::Called(_) => {
+                // The resource must reject this write only if a write with a larger token was
+                // acknowledged before this one was invoked.
                 if let Some(written) = self.written.filter(|(larger, _)| token < *larger) {
                     self.open.insert(call.process, written);
                 }
@@ -176,7 +200,7 @@ impl LockTokens {
                 if self.written.is_none_or(|(larger, _)| larger < token) {
                     self.written = Some((token, stale));
                 }
-                newer.map(|(_, newer)| FencingViolation::Accepted { newer, stale })
+                newer.map(|(_, newer)| FencingViolation::StaleWriteAccepted { newer, stale })
             }
         }
     }
@@ -185,89 +209,99 @@ impl LockTokens {
 impl FencingFold {
     fn new(assume: &Assumptions) -> Self {
         Self {
-            book: HoldTracker::new(assume),
+            tracker: HoldTracker::new(assume),
             locks: Vec::new(),
-            found: Vec::new(),
+            findings: Vec::new(),
             writes: 0,
         }
     }
 }
 
 impl HistoryFold for FencingFold {
-    fn step(&mut self, history: &History, moment: CallEvent) {
-        let Some((id, change)) = self.book.step(history, moment) else {
+    fn step(&mut self, history: &History, event: CallEvent) {
+        let Some((id, change)) = self.tracker.apply_event(history, event) else {
             return;
         };
         self.locks
-            .resize_with(self.book.locks.len(), LockTokens::default);
-        let (CallEvent::Called(place) | CallEvent::Returned(place)) = moment;
-        let (Some(lock), Some(seen), Some(call)) = (
-            self.book.locks.get(id),
+            .resize_with(self.tracker.locks.len(), LockTokens::default);
+        let (CallEvent::Called(index) | CallEvent::Returned(index)) = event;
+        let (Some(lock), Some(tokens), Some(call)) = (
+            self.tracker.locks.get(id),
             self.locks.get_mut(id),
-            holds::call(history, place),
+            holds::call_by_index(history, index),
         ) else {
             return;
         };
-        let mut found = Vec::new();
+        let mut violations = Vec::new();
         if let Some(change) = change {
-            seen.step(lock, change, holds::now(call, moment), &mut found);
+            tokens.on_hold_change(
+                lock,
+                change,
+                holds::event_point(call, event),
+                &mut violations,
+            );
         } else if let Operation::GuardedWrite { token, .. } = call.operation {
-            found.extend(seen.write(call, token, moment));
-            let accepted = matches!(moment, CallEvent::Returned(_)) && call.is_ok();
+            violations.extend(tokens.check_guarded_write(call, token, event));
+            let accepted = matches!(event, CallEvent::Returned(_)) && call.is_ok();
             self.writes += usize::from(accepted);
         }
-        let found = found
-            .into_iter()
-            .map(|why| FencingFinding { lock: id, why });
-        self.found.extend(found);
+        let violations = violations.into_iter().map(|violation| FencingFinding {
+            lock: id,
+            violation,
+        });
+        self.findings.extend(violations);
     }
 
     fn contradicted(&self) -> bool {
-        !self.found.is_empty()
+        !self.findings.is_empty()
     }
 
     fn verdict(&self, history: &History) -> Verdict {
-        let locks = &self.book.locks;
+        let locks = &self.tracker.locks;
         let holds: usize = locks.iter().map(|lock| lock.holds.len()).sum();
         let fenced = |lock: &LockHolds| {
             let tokens = lock.holds.iter().filter(|hold| hold.token.is_some());
             tokens.count()
         };
         let granted: usize = locks.iter().map(fenced).sum();
-        // How many holds followed another one of the same lock.
+        // The number of holds of a lock whose token can be compared with an earlier one: all holds
+        // with a token, except the first.
         let followed = |lock: &LockHolds| fenced(lock).saturating_sub(1);
         let compared: usize = locks.iter().map(followed).sum();
-        let bare = holds - granted;
-        let verdict = if !self.found.is_empty() {
-            let tell = |found: &FencingFinding| {
-                tell(
+        let tokenless = holds - granted;
+        let verdict = if !self.findings.is_empty() {
+            let describe_finding = |finding: &FencingFinding| {
+                describe_finding(
                     history,
-                    locks.get(found.lock)?,
-                    self.book.clocks,
-                    &found.why,
+                    locks.get(finding.lock)?,
+                    self.tracker.clocks,
+                    &finding.violation,
                 )
             };
-            let anomalies = holds::told(self.found.iter(), tell);
-            Verdict::proven(NAME, anomalies, self.found.len() as u64)
-        } else if bare > 0 && compared == 0 {
+            let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
+            Verdict::proven(NAME, anomalies, self.findings.len() as u64)
+        } else if tokenless > 0 && compared == 0 {
             let text = format!(
-                "{} without a fencing token: there was nothing to compare, and a client that is \
-                 paused beyond its lease can do harm",
-                explain::count(bare, "hold")
+                "{holds} without a fencing token: there were no tokens to compare, and without \
+                 them a client that is paused beyond its lease can still write to the resource",
+                holds = explain::pluralize(tokenless, "hold"),
             );
             Verdict::unknown(NAME, "vacuous", text)
         } else if compared == 0 {
             let text = format!(
-                "{}, but no two tokens of one lock to compare",
-                explain::count(granted, "hold")
+                "{holds}, but no two tokens of one lock to compare",
+                holds = explain::pluralize(granted, "hold"),
             );
             Verdict::unknown(NAME, "vacuous", text)
         } else {
-            let holds = explain::count(granted, "hold");
-            let writes = explain::count(self.writes, "accepted guarded write");
-            let mut text = format!("the tokens of {holds} increase, and so do those of {writes}");
-            if bare > 0 {
-                text.push_str(&format!("; {} had none", explain::count(bare, "hold")));
+            let holds = explain::pluralize(granted, "hold");
+            let writes = explain::pluralize(self.writes, "accepted guarded write");
+            let mut text = format!("fencing tokens increase across {holds} and {writes}");
+            if tokenless > 0 {
+                text.push_str(&format!(
+                    "; {} had no token",
+                    explain::pluralize(tokenless, "hold")
+                ));
             }
             Verdict::valid(NAME, text)
         };
@@ -277,73 +311,78 @@ impl HistoryFold for FencingFold {
     }
 }
 
-fn tell(
+fn describe_finding(
     history: &History,
     lock: &LockHolds,
     clocks: LeaseClockDrift,
-    why: &FencingViolation,
+    violation: &FencingViolation,
 ) -> Option<ProvenAnomaly> {
-    let (earlier, later, is_asked) = match *why {
+    let (earlier, later, is_requested_later) = match *violation {
         FencingViolation::Reused { earlier, later } => {
-            return reused(history, lock, earlier, later);
+            return describe_reused_token(history, lock, earlier, later);
         }
-        FencingViolation::Accepted { newer, stale } => {
-            let (newer, stale) = (holds::call(history, newer)?, holds::call(history, stale)?);
-            return stale_token(lock, newer, stale);
+        FencingViolation::StaleWriteAccepted { newer, stale } => {
+            let (newer, stale) = (
+                holds::call_by_index(history, newer)?,
+                holds::call_by_index(history, stale)?,
+            );
+            return describe_stale_token(lock, newer, stale);
         }
-        FencingViolation::Asked { earlier, later } => (earlier, later, true),
-        FencingViolation::Held { earlier, later } => (earlier, later, false),
+        FencingViolation::RequestedLater { earlier, later } => (earlier, later, true),
+        FencingViolation::HeldLater { earlier, later } => (earlier, later, false),
     };
     let (earlier, later) = (lock.holds.get(earlier)?, lock.holds.get(later)?);
     let sentence = format!(
-        "lock {} was granted to p{} with token {} at {}, after p{} had been granted token {} \
-         at {}",
-        lock.name,
-        later.process,
-        later.token?,
-        explain::seconds(later.from.0),
-        earlier.process,
-        earlier.token?,
-        explain::seconds(earlier.from.0),
+        "lock {name} was granted to p{later_client} with token {later_token} at {later_time}, \
+         after p{earlier_client} had been granted token {earlier_token} at {earlier_time}",
+        name = lock.name,
+        later_client = later.process,
+        later_token = later.token?,
+        later_time = explain::format_seconds(later.from.0),
+        earlier_client = earlier.process,
+        earlier_token = earlier.token?,
+        earlier_time = explain::format_seconds(earlier.from.0),
     );
-    let first = holds::call(history, earlier.grant)?;
-    let then = holds::call(history, later.grant)?;
-    let order = match is_asked {
-        true => Fact::new(FactKind::RealTime, [first, then]),
+    let first = holds::call_by_index(history, earlier.grant)?;
+    let second = holds::call_by_index(history, later.grant)?;
+    let order = match is_requested_later {
+        true => Fact::new(FactKind::RealTime, [first, second]),
         false => {
-            let kept = later.kept(history, clocks, later.from, later.from.0);
-            Fact::new(FactKind::Granted, [first, then]).with(kept)
+            let support = later.supporting_calls(history, clocks, later.from, later.from.0);
+            Fact::new(FactKind::Granted, [first, second]).with(support)
         }
     };
-    let proof = holds::token_order_proof(order, then, first);
-    not_monotonic(history, lock, sentence, [earlier, later], proof)
+    let proof = holds::token_order_proof(order, second, first);
+    token_anomaly(history, lock, sentence, [earlier, later], proof)
 }
 
-/// A token was granted twice: to two clients, or to one that had released it.
-fn reused(
+/// Describes a token that was granted twice: to two clients, or to one that had released it.
+fn describe_reused_token(
     history: &History,
     lock: &LockHolds,
     earlier: usize,
     later: usize,
 ) -> Option<ProvenAnomaly> {
-    let (first, again) = (lock.holds.get(earlier)?, lock.holds.get(later)?);
+    let (first, second) = (lock.holds.get(earlier)?, lock.holds.get(later)?);
     let sentence = format!(
-        "token {} of lock {} was granted twice: to p{} at {} and to p{} at {}",
-        again.token?,
-        lock.name,
-        first.process,
-        explain::seconds(first.from.0),
-        again.process,
-        explain::seconds(again.from.0),
+        "token {token} of lock {name} was granted twice: to p{first_client} at {first_time} and to \
+         p{second_client} at {second_time}",
+        token = second.token?,
+        name = lock.name,
+        first_client = first.process,
+        first_time = explain::format_seconds(first.from.0),
+        second_client = second.process,
+        second_time = explain::format_seconds(second.from.0),
     );
-    let grants = [first, again].map(|hold| holds::call(history, hold.grant));
+    let grants = [first, second].map(|hold| holds::call_by_index(history, hold.grant));
     let repeated = Fact::new(FactKind::Repeated, grants.into_iter().flatten());
     let proof = Proof::impossible(repeated);
-    not_monotonic(history, lock, sentence, [first, again], proof)
+    token_anomaly(history, lock, sentence, [first, second], proof)
 }
 
-/// The later hold is shown with its request, if it had one: the grant cannot be earlier.
-fn not_monotonic(
+/// Builds the anomaly for two holds with wrong fencing tokens. Its calls include the request of the
+/// later hold, if there is one, because the later grant cannot have preceded that request.
+fn token_anomaly(
     history: &History,
     lock: &LockHolds,
     sentence: String,
@@ -352,33 +391,34 @@ fn not_monotonic(
 ) -> Option<ProvenAnomaly> {
     let places = [Some(earlier.grant), Some(later.grant), later.request];
     let calls = places.into_iter().flatten();
-    let calls = calls.filter_map(|at| holds::call(history, at));
+    let calls = calls.filter_map(|at| holds::call_by_index(history, at));
     let rests_on = proof.facts.iter().flat_map(|fact| &fact.calls);
     let rests_on = rests_on.filter_map(|event| history.call_at(*event));
     let calls: Vec<&Call> = calls.chain(rests_on).collect();
-    let found = ProvenFinding::new(&lock.name, sentence, calls, proof);
-    Some(found.into_anomaly("token-not-monotonic"))
+    let finding = ProvenFinding::new(&lock.name, sentence, calls, proof);
+    Some(finding.into_anomaly("token-not-monotonic"))
 }
 
-fn stale_token(lock: &LockHolds, newer: &Call, stale: &Call) -> Option<ProvenAnomaly> {
+fn describe_stale_token(lock: &LockHolds, newer: &Call, stale: &Call) -> Option<ProvenAnomaly> {
     let token = |call: &Call| match call.operation {
         Operation::GuardedWrite { token, .. } => Some(token),
         _ => None,
     };
     let sentence = format!(
-        "{} accepted p{}'s guarded write with token {} at {}{}, although p{}'s with token {} \
-         was accepted at {}",
-        lock.name,
-        stale.process,
-        token(stale)?,
-        explain::seconds(explain::ended(stale)),
-        explain::place(stale),
-        newer.process,
-        token(newer)?,
-        explain::seconds(explain::ended(newer)),
+        "{resource} accepted p{stale_client}'s guarded write with token {stale_token} at \
+         {stale_time}{at_node}, although p{newer_client}'s write with the larger token \
+         {newer_token} was accepted at {newer_time}",
+        resource = lock.name,
+        stale_client = stale.process,
+        stale_token = token(stale)?,
+        stale_time = explain::format_seconds(explain::end_time(stale)),
+        at_node = explain::node_suffix(stale),
+        newer_client = newer.process,
+        newer_token = token(newer)?,
+        newer_time = explain::format_seconds(explain::end_time(newer)),
     );
     let order = Fact::new(FactKind::RealTime, [newer, stale]);
     let proof = holds::token_order_proof(order, stale, newer);
-    let found = ProvenFinding::new(&lock.name, sentence, [newer, stale], proof);
-    Some(found.into_anomaly("stale-token-accepted"))
+    let finding = ProvenFinding::new(&lock.name, sentence, [newer, stale], proof);
+    Some(finding.into_anomaly("stale-token-accepted"))
 }

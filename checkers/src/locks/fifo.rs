@@ -30,60 +30,65 @@ define_checker! {
 }
 
 struct FifoFold {
-    book: HoldTracker,
+    tracker: HoldTracker,
     locks: Vec<LockQueue>,
-    found: Vec<Overtaking>,
+    findings: Vec<Overtaking>,
 }
 
-/// The queue of one lock, as far as it is known.
+/// The queue of one lock, as observed so far.
 #[derive(Default)]
 struct LockQueue {
     past: EndedHolds,
-    /// For each hold that may become certain later: the earlier one, as in [`Overtaking`].
-    doubtful: FxHashMap<usize, usize>,
+    /// Suspected violations. Maps a hold to the hold that overtook it. It is not yet a violation,
+    /// because the overtaken hold's lease may have expired before its grant arrived. It becomes one
+    /// if a renewal later proves that the client did hold the lock.
+    unconfirmed: FxHashMap<usize, usize>,
 }
 
 struct Overtaking {
     lock: usize,
-    /// Holds of that lock.
-    passed: usize,
+    /// The overtaken hold and the overtaking one, as indices within the lock.
+    overtaken: usize,
     by: usize,
 }
 
 impl FifoFold {
     fn new(assume: &Assumptions) -> Self {
         Self {
-            book: HoldTracker::new(assume),
+            tracker: HoldTracker::new(assume),
             locks: Vec::new(),
-            found: Vec::new(),
+            findings: Vec::new(),
         }
     }
 }
 
 impl LockQueue {
-    /// Whether a hold that ended before another one began was requested after the other one's
-    /// request had been acknowledged. Returns who overtook, and who was overtaken.
-    fn step(
+    /// Detects overtaking: hold B ended before hold A began, although B was requested after A's
+    /// request had been acknowledged. Returns the indices of A (overtaken) and B (overtaking).
+    fn detect_overtaking(
         &mut self,
         lock: &LockHolds,
         change: HoldChange,
         now: holds::HistoryPoint,
     ) -> Option<(usize, usize)> {
-        let last = self.past.largest(lock, now, |hold| hold.asked);
-        self.past.step(lock, change, now);
+        // Of the holds that have ended, only the one that was requested last matters.
+        let last = self
+            .past
+            .highest_ranked_at(lock, now, |hold| hold.requested);
+        self.past.apply_change(lock, change, now);
         match change {
             HoldChange::Began(at) => {
                 let hold = lock.holds.get(at)?;
                 let acknowledged = hold.acknowledged?;
-                let (_, by) = last.filter(|(asked, _)| *asked > acknowledged)?;
+                let (_, by) = last.filter(|(requested, _)| *requested > acknowledged)?;
                 if hold.is_certain() {
                     return Some((at, by));
                 }
-                self.doubtful.insert(at, by);
+                self.unconfirmed.insert(at, by);
                 None
             }
-            HoldChange::Kept { hold: at, .. } if lock.holds.get(at)?.is_certain() => {
-                Some((at, self.doubtful.remove(&at)?))
+            HoldChange::Extended { hold: at, .. } if lock.holds.get(at)?.is_certain() => {
+                Some((at, self.unconfirmed.remove(&at)?))
             }
             _ => None,
         }
@@ -91,67 +96,67 @@ impl LockQueue {
 }
 
 impl HistoryFold for FifoFold {
-    fn step(&mut self, history: &History, moment: CallEvent) {
-        let Some((id, Some(change))) = self.book.step(history, moment) else {
+    fn step(&mut self, history: &History, event: CallEvent) {
+        let Some((id, Some(change))) = self.tracker.apply_event(history, event) else {
             return;
         };
         self.locks
-            .resize_with(self.book.locks.len(), LockQueue::default);
-        let (CallEvent::Called(place) | CallEvent::Returned(place)) = moment;
+            .resize_with(self.tracker.locks.len(), LockQueue::default);
+        let (CallEvent::Called(index) | CallEvent::Returned(index)) = event;
         if let (Some(lock), Some(queue), Some(call)) = (
-            self.book.locks.get(id),
+            self.tracker.locks.get(id),
             self.locks.get_mut(id),
-            holds::call(history, place),
-        ) && let Some((passed, by)) = queue.step(lock, change, holds::now(call, moment))
+            holds::call_by_index(history, index),
+        ) && let Some((overtaken, by)) =
+            queue.detect_overtaking(lock, change, holds::event_point(call, event))
         {
-            self.found.push(Overtaking {
+            self.findings.push(Overtaking {
                 lock: id,
-                passed,
+                overtaken,
                 by,
             });
         }
     }
 
     fn contradicted(&self) -> bool {
-        !self.found.is_empty()
+        !self.findings.is_empty()
     }
 
     fn verdict(&self, history: &History) -> Verdict {
-        let locks = &self.book.locks;
+        let locks = &self.tracker.locks;
         let (mut grants, mut contended) = (0, 0);
         for lock in locks {
-            let asked = |hold: &&LockHold| hold.is_certain() && hold.asked.is_some();
-            let holds: Vec<&LockHold> = lock.holds.iter().filter(asked).collect();
+            let is_requested = |hold: &&LockHold| hold.is_certain() && hold.requested.is_some();
+            let holds: Vec<&LockHold> = lock.holds.iter().filter(is_requested).collect();
             grants += holds.len();
-            contended += waited(&holds);
+            contended += count_contended(&holds);
         }
-        let tell = |found: &Overtaking| overtaking(history, &self.book, found);
-        let anomalies = holds::told(self.found.iter(), tell);
-        verdict(anomalies, self.found.len(), grants, contended)
+        let describe_finding =
+            |finding: &Overtaking| describe_overtaking(history, &self.tracker, finding);
+        let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
+        build_verdict(anomalies, self.findings.len(), grants, contended)
     }
 }
 
-fn verdict(
+fn build_verdict(
     anomalies: Vec<ProvenAnomaly>,
-    total: usize,
+    anomaly_count: usize,
     grants: usize,
     contended: usize,
 ) -> Verdict {
     let verdict = if !anomalies.is_empty() {
-        Verdict::proven(NAME, anomalies, total as u64)
+        Verdict::proven(NAME, anomalies, anomaly_count as u64)
     } else if contended == 0 {
         let text = format!(
-            "{}, but none was requested while another client waited",
-            explain::count(grants, "grant")
+            "{grants}, but none was requested while another client waited",
+            grants = explain::pluralize(grants, "grant"),
         );
         Verdict::unknown(NAME, "vacuous", text)
     } else {
-        let grants = explain::count(grants, "grant");
+        let grants = explain::pluralize(grants, "grant");
         Verdict::valid(
             NAME,
-            format!(
-                "{grants}, {contended} of them with other requests behind them, and no overtaking"
-            ),
+            format!("{grants} ({contended} contended), all in request order"),
         )
     };
     verdict
@@ -159,46 +164,54 @@ fn verdict(
         .figure("contended", contended)
 }
 
-/// How many holds had an acknowledged request in the queue when another granted one was invoked.
-fn waited(holds: &[&LockHold]) -> usize {
-    let mut asked: Vec<u64> = holds.iter().filter_map(|hold| hold.asked).collect();
-    asked.sort_unstable();
-    let waited = |hold: &&&LockHold| {
+/// Counts the contended holds: those whose request was still waiting in the queue when the request
+/// of another hold was invoked.
+fn count_contended(holds: &[&LockHold]) -> usize {
+    let mut requested: Vec<u64> = holds.iter().filter_map(|hold| hold.requested).collect();
+    requested.sort_unstable();
+    let was_contended = |hold: &&&LockHold| {
         let Some(from) = hold.acknowledged else {
             return false;
         };
-        let next = asked.partition_point(|&at| at <= from);
-        asked.get(next).is_some_and(|&at| at < hold.from.1)
+        let next = requested.partition_point(|&at| at <= from);
+        requested.get(next).is_some_and(|&at| at < hold.from.1)
     };
-    holds.iter().filter(waited).count()
+    holds.iter().filter(was_contended).count()
 }
 
-fn overtaking(history: &History, book: &HoldTracker, found: &Overtaking) -> Option<ProvenAnomaly> {
-    let lock = book.locks.get(found.lock)?;
-    let (passed, by) = (lock.holds.get(found.passed)?, lock.holds.get(found.by)?);
-    let request = holds::call(history, passed.request?)?;
-    let asked = holds::call(history, by.asked_by())?;
-    let sentence = format!(
-        "p{} overtook p{} in the queue of lock {}: it sent its request at {}, after p{}'s request \
-         was acknowledged at {}, but got the lock at {}, before p{} got it at {}",
-        by.process,
-        passed.process,
-        lock.name,
-        explain::seconds(asked.invoked.time),
-        passed.process,
-        explain::seconds(explain::ended(request)),
-        explain::seconds(by.from.0),
-        passed.process,
-        explain::seconds(passed.from.0),
+fn describe_overtaking(
+    history: &History,
+    tracker: &HoldTracker,
+    finding: &Overtaking,
+) -> Option<ProvenAnomaly> {
+    let lock = tracker.locks.get(finding.lock)?;
+    let (overtaken, by) = (
+        lock.holds.get(finding.overtaken)?,
+        lock.holds.get(finding.by)?,
     );
-    let kept = |hold: &LockHold| hold.kept(history, book.clocks, hold.from, hold.from.0);
-    let grants = [passed, by].map(|hold| holds::call(history, hold.grant));
-    let (first, then) = (grants[0]?, grants[1]?);
-    let queued = Fact::new(FactKind::Queued, [first, then, request, asked]);
-    let granted = Fact::new(FactKind::Granted, [then, first]);
-    let calls = [request, asked, first, then].into_iter();
-    let calls = calls.chain(kept(by)).chain(kept(passed));
-    let proof = Proof::cycle(vec![queued, granted.with(kept(passed))]);
-    let found = ProvenFinding::new(&lock.name, sentence, calls, proof);
-    Some(found.into_anomaly("overtaking"))
+    let request = holds::call_by_index(history, overtaken.request?)?;
+    let later_request = holds::call_by_index(history, by.request_call())?;
+    let sentence = format!(
+        "p{overtaker} overtook p{waiter} in the queue of lock {name}: it sent its request at \
+         {requested_at}, after p{waiter}'s request was acknowledged at {acknowledged_at}. Yet it \
+         got the lock at {overtaker_granted_at}, before p{waiter} got it at {waiter_granted_at}",
+        overtaker = by.process,
+        waiter = overtaken.process,
+        name = lock.name,
+        requested_at = explain::format_seconds(later_request.invoked.time),
+        acknowledged_at = explain::format_seconds(explain::end_time(request)),
+        overtaker_granted_at = explain::format_seconds(by.from.0),
+        waiter_granted_at = explain::format_seconds(overtaken.from.0),
+    );
+    let support =
+        |hold: &LockHold| hold.supporting_calls(history, tracker.clocks, hold.from, hold.from.0);
+    let grants = [overtaken, by].map(|hold| holds::call_by_index(history, hold.grant));
+    let (first, second) = (grants[0]?, grants[1]?);
+    let queued = Fact::new(FactKind::Queued, [first, second, request, later_request]);
+    let granted = Fact::new(FactKind::Granted, [second, first]);
+    let calls = [request, later_request, first, second].into_iter();
+    let calls = calls.chain(support(by)).chain(support(overtaken));
+    let proof = Proof::cycle(vec![queued, granted.with(support(overtaken))]);
+    let finding = ProvenFinding::new(&lock.name, sentence, calls, proof);
+    Some(finding.into_anomaly("overtaking"))
 }

@@ -1,4 +1,4 @@
-//! Locks, leases and semaphores: which client held what, and when.
+//! Checkers for locks, leases and semaphores.
 
 pub mod fencing;
 pub mod fifo;
@@ -8,5 +8,5 @@ pub mod reentrancy;
 pub mod semaphore;
 pub mod wakeup;
 
-// Shared by the checkers above.
+// This module is not a checker. It tracks lock holds for the checkers above.
 pub(crate) mod holds;

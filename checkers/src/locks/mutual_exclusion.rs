@@ -1,9 +1,9 @@
 //! `mutual-exclusion`: no two clients certainly hold the same lock at the same time.
 //!
 //! Leases are measured by the clock of the history, shortened by the allowed drift
-//! ([`Assumptions::clock_drift_ppm`]). If a lease had certainly expired and a later call was
-//! acknowledged as if the client still held the lock, the time in between does not count as held.
-//! `leases` judges whether such a call may be acknowledged.
+//! ([`Assumptions::clock_drift_ppm`]). Sometimes the system acknowledges a call after the caller's
+//! lease has certainly expired. The time between the expiry and that call does not count as held.
+//! Whether the system may acknowledge such a call is left to the checker `leases`.
 
 use rustc_hash::FxHashSet;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
@@ -25,22 +25,24 @@ define_checker! {
     about: "no two clients certainly hold a lock at the same time, and only its holder releases it \
         (Dijkstra 1965; leases: Gray & Cheriton 1989)",
     anomalies: &["double-hold", "foreign-release"],
-    blind_to: "overlaps shorter than the latency of an answer or the allowed clock drift; grants that \
-        no client received; where grants have no tokens, releases by clients that hold nothing, \
-        unless another client gets the lock thereby, and one client that holds it twice",
+    blind_to: "overlaps shorter than the response latency or the allowed clock drift; grants that no \
+               client received; a client that holds a lock twice, if grants have no tokens; a release \
+               by a non-holder that causes no double hold, if grants have no tokens",
     check: |record, _| stream::fold(MutualExclusionFold::new(&record.assume), &record.history),
     fold: |assume, _| Box::new(MutualExclusionFold::new(assume)),
 }
 
-/// How many calls before a double hold are searched for its cause.
-const LOOKED_BACK_MAX: usize = 1_000;
+/// The maximum number of earlier calls to search for a late release that may explain why two
+/// clients held a lock at once.
+const LOOKBACK_MAX: usize = 1_000;
 
 struct MutualExclusionFold {
-    book: HoldTracker,
-    /// For each lock, the certain hold that ends last.
+    tracker: HoldTracker,
+    /// For each lock, the index of the hold that is known to last the longest.
     live: Vec<Option<usize>>,
     overlaps: bool,
-    /// Releases that should have been refused: the lock, the call, whether the client had held it.
+    /// Releases that should have been refused. Each has the index of the lock, the index of the
+    /// release in the history, and whether the client had ever held the lock with that token.
     foreign: Vec<(usize, usize, bool)>,
 }
 
@@ -53,63 +55,66 @@ struct OverlappingHolds<'b> {
 impl MutualExclusionFold {
     fn new(assume: &Assumptions) -> Self {
         Self {
-            book: HoldTracker::new(assume),
+            tracker: HoldTracker::new(assume),
             live: Vec::new(),
             overlaps: false,
             foreign: Vec::new(),
         }
     }
 
-    /// Whether a hold that began or became longer overlaps with another: with the latest one, or if
-    /// a late answer to a renewal extends a hold in the past, with any.
-    fn overlaps(&self, lock: &LockHolds, live: Option<usize>, change: HoldChange) -> bool {
+    /// Whether the hold that `change` began or extended overlaps another hold. Normally it only has
+    /// to be compared with `live`, the hold that ends last. But a late answer to a renewal extends
+    /// a hold over a past period, in which it may overlap any other hold.
+    fn has_overlap(&self, lock: &LockHolds, live: Option<usize>, change: HoldChange) -> bool {
         let others = match change {
             HoldChange::Began(_) => 0..0,
-            HoldChange::Kept { hold, before } => match lock.holds.get(hold) {
-                Some(kept) if before <= kept.from => 0..lock.holds.len(),
-                Some(_) => lock.began(before, (u64::MAX, 0)),
+            HoldChange::Extended { hold, before } => match lock.holds.get(hold) {
+                // Before this renewal, the hold had no instant at which it was certainly held, so
+                // it has not been compared with any other hold yet.
+                Some(extended) if before <= extended.from => 0..lock.holds.len(),
+                Some(_) => lock.holds_beginning_in(before, (u64::MAX, 0)),
                 None => 0..0,
             },
-            HoldChange::Left(_) | HoldChange::Answered(_) => return false,
+            HoldChange::ReleaseInvoked(_) | HoldChange::ReleaseCompleted(_) => return false,
         };
-        let (HoldChange::Began(at) | HoldChange::Kept { hold: at, .. }) = change else {
+        let (HoldChange::Began(at) | HoldChange::Extended { hold: at, .. }) = change else {
             return false;
         };
-        let overlap = |other: usize| other != at && lock.both(other, at).is_some();
+        let overlap = |other: usize| other != at && lock.first_overlap(other, at).is_some();
         live.is_some_and(overlap) || others.into_iter().any(overlap)
     }
 
     fn foreign_release_anomaly(
         &self,
         history: &History,
-        (lock, place, had): (usize, usize, bool),
+        (lock, index, had_held): (usize, usize, bool),
     ) -> Option<ProvenAnomaly> {
-        let lock = self.book.locks.get(lock)?;
-        let release = holds::call(history, place)?;
-        foreign_release(history, lock, release, had)
+        let lock = self.tracker.locks.get(lock)?;
+        let release = holds::call_by_index(history, index)?;
+        describe_foreign_release(history, lock, release, had_held)
     }
 }
 
 impl HistoryFold for MutualExclusionFold {
-    fn step(&mut self, history: &History, moment: CallEvent) {
-        let Some((id, change)) = self.book.step(history, moment) else {
+    fn step(&mut self, history: &History, event: CallEvent) {
+        let Some((id, change)) = self.tracker.apply_event(history, event) else {
             return;
         };
-        self.live.resize(self.book.locks.len(), None);
-        let (CallEvent::Called(place) | CallEvent::Returned(place)) = moment;
+        self.live.resize(self.tracker.locks.len(), None);
+        let (CallEvent::Called(index) | CallEvent::Returned(index)) = event;
         match change {
-            Some(HoldChange::Answered(ReleaseOutcome::Unknown)) => {
-                self.foreign.push((id, place, false))
+            Some(HoldChange::ReleaseCompleted(ReleaseOutcome::NeverGranted)) => {
+                self.foreign.push((id, index, false))
             }
-            Some(HoldChange::Answered(ReleaseOutcome::Excess)) => {
-                self.foreign.push((id, place, true))
+            Some(HoldChange::ReleaseCompleted(ReleaseOutcome::Excess)) => {
+                self.foreign.push((id, index, true))
             }
-            Some(change @ (HoldChange::Began(at) | HoldChange::Kept { hold: at, .. })) => {
-                let Some((lock, live)) = self.book.locks.get(id).zip(self.live.get(id)) else {
+            Some(change @ (HoldChange::Began(at) | HoldChange::Extended { hold: at, .. })) => {
+                let Some((lock, live)) = self.tracker.locks.get(id).zip(self.live.get(id)) else {
                     return;
                 };
-                let overlaps = self.overlaps || self.overlaps(lock, *live, change);
-                let until = |at: usize| lock.holds.get(at).map(holds::LockHold::until);
+                let overlaps = self.overlaps || self.has_overlap(lock, *live, change);
+                let until = |at: usize| lock.holds.get(at).map(holds::LockHold::certain_until);
                 let certain = lock.holds.get(at).is_some_and(holds::LockHold::is_certain);
                 let longer = live.and_then(until) < until(at);
                 self.overlaps = overlaps;
@@ -126,18 +131,19 @@ impl HistoryFold for MutualExclusionFold {
     }
 
     fn verdict(&self, history: &History) -> Verdict {
-        let locks = &self.book.locks;
-        let pairs: Vec<OverlappingHolds<'_>> = locks.iter().flat_map(double_holds).collect();
+        let locks = &self.tracker.locks;
+        let pairs: Vec<OverlappingHolds<'_>> = locks.iter().flat_map(find_double_holds).collect();
         let total = pairs.len() + self.foreign.len();
-        let held = held(history, &pairs);
-        let mut anomalies = holds::told(pairs.into_iter(), |pair| {
-            double_hold(history, &self.book, &pair)
+        let held = hold_times(history, &pairs);
+        let mut anomalies = holds::describe_listed_findings(pairs.into_iter(), |pair| {
+            describe_double_hold(history, &self.tracker, &pair)
         });
-        anomalies.extend(holds::told(self.foreign.iter(), |foreign| {
-            self.foreign_release_anomaly(history, *foreign)
-        }));
+        anomalies.extend(holds::describe_listed_findings(
+            self.foreign.iter(),
+            |foreign| self.foreign_release_anomaly(history, *foreign),
+        ));
         anomalies.sort_by_key(|anomaly| (anomaly.span.1, anomaly.calls.clone()));
-        // A hold can exclude only clients that hold the same lock at another time.
+        // The check is vacuous unless some lock was held by at least two clients.
         let (mut certain, mut holders) = (0_usize, 0);
         for lock in locks {
             let holds = || lock.holds.iter().filter(|hold| hold.is_certain());
@@ -145,40 +151,41 @@ impl HistoryFold for MutualExclusionFold {
             certain += holds().count();
             holders = holders.max(clients.len());
         }
-        verdict(anomalies, total, locks.len(), certain, holders).with_held(&held)
+        build_verdict(anomalies, total, locks.len(), certain, holders).with_held(&held)
     }
 }
 
-/// When the locks that were held twice were held, for those that are told.
-fn held(history: &History, pairs: &[OverlappingHolds<'_>]) -> HoldTimes {
-    let told = pairs.iter().take(ANOMALIES_LISTED_MAX);
-    let holds = told.flat_map(|pair| [pair.first, pair.second].map(|at| pair.lock.holds.get(at)));
+/// The interval of each hold in the listed overlaps, for drawing in reports.
+fn hold_times(history: &History, pairs: &[OverlappingHolds<'_>]) -> HoldTimes {
+    let listed = pairs.iter().take(ANOMALIES_LISTED_MAX);
+    let holds = listed.flat_map(|pair| [pair.first, pair.second].map(|at| pair.lock.holds.get(at)));
     let held = holds.flatten().filter_map(|hold| {
-        let grant = holds::call(history, hold.grant)?;
-        Some((grant.event(), (hold.from.0, hold.until().0)))
+        let grant = holds::call_by_index(history, hold.grant)?;
+        Some((grant.event(), (hold.from.0, hold.certain_until().0)))
     });
     held.collect()
 }
 
-fn verdict(
+fn build_verdict(
     anomalies: Vec<ProvenAnomaly>,
-    total: usize,
+    anomaly_count: usize,
     locks: usize,
     holds: usize,
     holders: usize,
 ) -> Verdict {
     let verdict = if !anomalies.is_empty() {
-        Verdict::proven(NAME, anomalies, total as u64)
+        Verdict::proven(NAME, anomalies, anomaly_count as u64)
     } else if holders < 2 {
         let text = format!(
-            "{}, but no lock was held by more than {}: there was no other client to exclude",
-            explain::count(holds, "certain hold"),
-            explain::count(holders, "client")
+            "{holds}, but no lock was held by more than {clients}: there was no other client to \
+             exclude",
+            holds = explain::pluralize(holds, "certain hold"),
+            clients = explain::pluralize(holders, "client"),
         );
         Verdict::unknown(NAME, "vacuous", text)
     } else {
-        let holds = explain::count(holds, "certain hold");
-        let locks = explain::count(locks, "lock");
+        let holds = explain::pluralize(holds, "certain hold");
+        let locks = explain::pluralize(locks, "lock");
         Verdict::valid(NAME, format!("{holds} of {locks}, no two at the same time"))
     };
     verdict
@@ -187,22 +194,27 @@ fn verdict(
         .figure("holders", holders)
 }
 
-/// Each hold that began during an earlier one, paired with the one that lasts longest. Holds with a
-/// lapse are compared one by one.
-fn double_holds(lock: &LockHolds) -> Vec<OverlappingHolds<'_>> {
+/// Finds the holds that began while an earlier hold still lasted. Each is paired with the
+/// overlapping earlier hold that ends last.
+fn find_double_holds(lock: &LockHolds) -> Vec<OverlappingHolds<'_>> {
     let lapsed: FxHashSet<usize> = lock.lapses.iter().map(|lapse| lapse.hold).collect();
-    let mut found = Vec::new();
+    let mut pairs = Vec::new();
+    // Sweep over the holds in order of their starts. Among earlier holds whose lease never lapsed,
+    // only the one that ends last has to be compared: a hold that overlaps any of them also
+    // overlaps that one.
     let mut longest: Option<usize> = None;
     let mut with_lapse: Vec<usize> = Vec::new();
-    let until = |at: usize| lock.holds.get(at).map(holds::LockHold::until);
+    let until = |at: usize| lock.holds.get(at).map(holds::LockHold::certain_until);
     for (second, hold) in lock.holds.iter().enumerate() {
         if !hold.is_certain() {
             continue;
         }
         with_lapse.retain(|at| until(*at) > Some(hold.from));
+        // A hold whose lease lapsed has gaps, so it does not cover the holds that end before it.
+        // Compare with each such hold individually.
         let mut others = longest.into_iter().chain(with_lapse.iter().copied());
-        if let Some(first) = others.find(|first| lock.both(*first, second).is_some()) {
-            found.push(OverlappingHolds {
+        if let Some(first) = others.find(|first| lock.first_overlap(*first, second).is_some()) {
+            pairs.push(OverlappingHolds {
                 lock,
                 first,
                 second,
@@ -210,24 +222,24 @@ fn double_holds(lock: &LockHolds) -> Vec<OverlappingHolds<'_>> {
         }
         if lapsed.contains(&second) {
             with_lapse.push(second);
-        } else if longest.and_then(until) < Some(hold.until()) {
+        } else if longest.and_then(until) < Some(hold.certain_until()) {
             longest = Some(second);
         }
     }
-    found
+    pairs
 }
 
-fn double_hold(
+fn describe_double_hold(
     history: &History,
-    book: &HoldTracker,
+    tracker: &HoldTracker,
     pair: &OverlappingHolds<'_>,
 ) -> Option<ProvenAnomaly> {
     let lock = pair.lock;
     let (first, second) = (lock.holds.get(pair.first)?, lock.holds.get(pair.second)?);
-    let at = lock.both(pair.first, pair.second)?;
-    let until = first.until().min(second.until());
+    let at = lock.first_overlap(pair.first, pair.second)?;
+    let until = first.certain_until().min(second.certain_until());
     let name = &lock.name;
-    let who = if first.process == second.process {
+    let subject = if first.process == second.process {
         format!("p{} held lock {name} twice", first.process)
     } else {
         format!(
@@ -235,60 +247,68 @@ fn double_hold(
             first.process, second.process
         )
     };
-    let (from, to) = (explain::seconds(at.0), explain::seconds(until.0));
-    let when = if until.0 == Nanos::MAX {
+    let (from, to) = (
+        explain::format_seconds(at.0),
+        explain::format_seconds(until.0),
+    );
+    let period = if until.0 == Nanos::MAX {
         format!("from {from} on")
     } else if from == to {
-        let length = explain::milliseconds(until.0.saturating_sub(at.0));
+        let length = explain::to_milliseconds(until.0.saturating_sub(at.0));
         format!("at {from} for {length} ms")
     } else {
         format!("from {from} to {to}")
     };
     let sentence = match (first.token, second.token) {
-        (Some(one), Some(two)) => format!("{who} {when}, with tokens {one} and {two}"),
-        _ => format!("{who} {when}"),
+        (Some(one), Some(two)) => format!("{subject} {period}, with tokens {one} and {two}"),
+        _ => format!("{subject} {period}"),
     };
     let (mut calls, mut held) = (Vec::new(), Vec::new());
     for hold in [first, second] {
-        let grant = holds::call(history, hold.grant)?;
-        let kept = hold.kept(history, book.clocks, at, at.0);
+        let grant = holds::call_by_index(history, hold.grant)?;
+        let support = hold.supporting_calls(history, tracker.clocks, at, at.0);
         calls.push(grant);
-        calls.extend(kept.iter().copied());
-        held.push((grant, kept));
+        calls.extend(support.iter().copied());
+        held.push((grant, support));
     }
-    let mut found = ProvenFinding::new(name, sentence, calls, holds::overlap_proof(held, at.0));
-    let granted = holds::call(history, first.grant).and_then(holds::granted);
+    let mut finding = ProvenFinding::new(name, sentence, calls, holds::overlap_proof(held, at.0));
+    let granted = holds::call_by_index(history, first.grant).and_then(holds::token_and_lease);
     if granted.is_some_and(|(_, lease_ms)| lease_ms == LockGrant::UNLIMITED) {
-        let advice = "If this lock expires, the answer that grants it must say `lease_ms`.";
-        found.remarks.push(advice.into());
+        let advice =
+            "If this lock has a lease, the response that grants it must include `lease_ms`.";
+        finding.remarks.push(advice.into());
     }
-    if let Some(late) = late_release(history, lock, [first, second]) {
-        found.remarks.push(format!(
-            "{}, when its lease had expired: this may have ended the hold of p{}.",
-            explain::acknowledged(late),
-            first.process
+    if let Some(late) = find_late_release(history, lock, [first, second]) {
+        finding.remarks.push(format!(
+            "{release_acknowledged}, when its lease had expired: this may have ended the hold of \
+             p{holder}.",
+            release_acknowledged = explain::describe_ack(late),
+            holder = first.process,
         ));
     }
-    Some(found.into_anomaly("double-hold"))
+    Some(finding.into_anomaly("double-hold"))
 }
 
-/// Where grants have no tokens: the last release that may have ended the first hold before the
-/// second one began. Its client had held the lock until its lease expired.
-fn late_release<'h>(
+/// Finds a release that may explain why the holds `first` and `second` of a lock without tokens
+/// overlap. It is the last release by a former holder whose own lease had already expired. Without
+/// tokens, the system may have taken it as the end of `first`.
+fn find_late_release<'h>(
     history: &'h History,
     lock: &LockHolds,
     [first, second]: [&holds::LockHold; 2],
 ) -> Option<&'h Call> {
-    let granted = holds::invoked(holds::call(history, first.grant)?);
+    let granted = holds::invocation_point(holds::call_by_index(history, first.grant)?);
     let is_late = |call: &&Call| {
         let own = lock.holds.iter().rev().find(|hold| {
-            hold.process == call.process && hold.token.is_none() && hold.from < holds::invoked(call)
+            hold.process == call.process
+                && hold.token.is_none()
+                && hold.from < holds::invocation_point(call)
         });
-        own.is_some_and(|own| own.spent < call.invoked.time)
+        own.is_some_and(|own| own.latest_expiry < call.invoked.time)
     };
     let calls = history.calls();
-    let until = calls.partition_point(|call| holds::invoked(call) < second.from);
-    let before = calls.get(..until)?.iter().rev().take(LOOKED_BACK_MAX);
+    let until = calls.partition_point(|call| holds::invocation_point(call) < second.from);
+    let before = calls.get(..until)?.iter().rev().take(LOOKBACK_MAX);
     let mut releases = before.filter(|call| {
         call.is_ok()
             && matches!(
@@ -300,42 +320,42 @@ fn late_release<'h>(
             )
             && call.operation.key() == Some(&lock.name)
             && call.process != first.process
-            && holds::ended(call) > granted
+            && holds::completion_point(call) > granted
     });
     releases.find(is_late)
 }
 
-/// A release that was acknowledged although the client held nothing: it was never granted the
-/// token, or had released it as often as it had acquired it.
-fn foreign_release(
+/// Describes a release that was acknowledged although the client held nothing: it was never granted
+/// the token, or had already released it as often as it had acquired it.
+fn describe_foreign_release(
     history: &History,
     lock: &LockHolds,
     release: &Call,
-    had: bool,
+    had_held: bool,
 ) -> Option<ProvenAnomaly> {
     let Operation::Release { token, .. } = release.operation else {
         return None;
     };
     let granted = |hold: &&holds::LockHold| {
-        let before = hold.from < holds::ended(release);
-        hold.token == Some(token) && before && (!had || hold.process == release.process)
+        let before = hold.from < holds::completion_point(release);
+        hold.token == Some(token) && before && (!had_held || hold.process == release.process)
     };
     let owner = lock.holds.iter().find(granted);
-    let owner = owner.and_then(|hold| holds::call(history, hold.grant));
-    let why = match owner {
-        _ if had => "which it had already released".to_owned(),
+    let owner = owner.and_then(|hold| holds::call_by_index(history, hold.grant));
+    let reason = match owner {
+        _ if had_held => "which it had already released".to_owned(),
         Some(owner) => format!("which had been granted to p{}", owner.process),
         None => "which no client is known to have been granted".to_owned(),
     };
     let sentence = format!(
-        "p{} released lock {} with token {token} at {}{}, {why}",
-        release.process,
-        lock.name,
-        explain::seconds(explain::ended(release)),
-        explain::place(release),
+        "p{process} released lock {name} with token {token} at {time}{at_node}, {reason}",
+        process = release.process,
+        name = lock.name,
+        time = explain::format_seconds(explain::end_time(release)),
+        at_node = explain::node_suffix(release),
     );
     let calls = owner.into_iter().chain([release]);
-    let proof = holds::excess_proof(history, release).map(|proof| proof.with(owner));
-    let found = ProvenFinding::new(&lock.name, sentence, calls, proof);
-    Some(found.into_anomaly("foreign-release"))
+    let proof = holds::excess_release_proof(history, release).map(|proof| proof.with(owner));
+    let finding = ProvenFinding::new(&lock.name, sentence, calls, proof);
+    Some(finding.into_anomaly("foreign-release"))
 }

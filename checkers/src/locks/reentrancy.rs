@@ -1,10 +1,9 @@
 //! `reentrancy`: a client that re-enters a lock keeps its token, enters the lock no more often than
 //! allowed, and releases it no more often than it entered it.
 //!
-//! The depth of a client is the number of its acknowledged entries minus its acknowledged releases.
-//! An entry with an unknown outcome may not have happened, and after a release with an unknown
-//! outcome the client sends nothing more. `mutual-exclusion` checks that a hold lasts until its
-//! last release.
+//! A client's depth is the number of its acknowledged entries minus its acknowledged releases. An
+//! indeterminate entry may not have happened, and after an indeterminate release the client sends
+//! nothing more. `mutual-exclusion` checks that a hold lasts until its last release.
 
 use rustc_hash::FxHashMap;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly, Quantity};
@@ -26,21 +25,21 @@ define_checker! {
     about: "a client re-enters its lock with the same token, no more often than allowed, and \
         releases it no more often than it entered it",
     anomalies: &["too-many-entries", "excess-release", "token-changed"],
-    blind_to: "entries whose answer was lost; an entry that is forgotten while no other client wants \
-        the lock",
+    blind_to: "re-entries whose response was lost; a system that loses count of a re-entry, as \
+               long as no other client requests the lock",
     check: |record, _| stream::fold(ReentrancyFold::new(&record.assume), &record.history),
     fold: |assume, _| Box::new(ReentrancyFold::new(assume)),
 }
 
 struct ReentrancyFold {
-    book: HoldTracker,
+    tracker: HoldTracker,
     allowed: u64,
-    /// Times a held lock was entered.
-    again: usize,
-    deepest: u64,
-    /// The latest hold of each client, by lock.
+    /// The number of re-entries into a held lock.
+    reentries: usize,
+    max_depth: u64,
+    /// The latest hold, by lock and client.
     last: FxHashMap<(usize, u64), usize>,
-    found: Vec<ReentrancyFinding>,
+    findings: Vec<ReentrancyFinding>,
 }
 
 struct ReentrancyFinding {
@@ -49,43 +48,44 @@ struct ReentrancyFinding {
     call: usize,
     /// The grant that the client's hold began with.
     grant: usize,
-    why: ReentrancyViolation,
+    violation: ReentrancyViolation,
 }
 
 #[derive(Clone, Copy)]
 enum ReentrancyViolation {
-    /// The client was in the lock this many times at once.
-    Deep(u64),
+    /// The client reached this re-entry depth, which exceeds the limit.
+    TooDeep(u64),
     /// The client released the lock more often than it had entered it.
     Excess,
-    /// It was held with this token.
-    Changed(u64),
+    /// The client already held the lock with this other token.
+    TokenChanged(u64),
 }
 
 impl ReentrancyFold {
     fn new(assume: &Assumptions) -> Self {
         Self {
-            book: HoldTracker::new(assume),
+            tracker: HoldTracker::new(assume),
             allowed: assume.entries.map_or(u64::MAX, u64::from),
-            again: 0,
-            deepest: 0,
+            reentries: 0,
+            max_depth: 0,
             last: FxHashMap::default(),
-            found: Vec::new(),
+            findings: Vec::new(),
         }
     }
 
-    /// The contradiction between this answer and earlier ones, with the grant in question.
-    fn judge(
+    /// Checks the answer to `call` against the client's earlier answers for the same lock. If they
+    /// conflict, returns the index of the grant that began the hold, and the violation.
+    fn check_hold_change(
         &mut self,
-        id: usize,
+        lock_index: usize,
         call: &Call,
         change: HoldChange,
     ) -> Option<(usize, ReentrancyViolation)> {
-        let lock = self.book.locks.get(id)?;
+        let lock = self.tracker.locks.get(lock_index)?;
         let at = match change {
-            HoldChange::Began(at) | HoldChange::Kept { hold: at, .. } => at,
-            HoldChange::Answered(ReleaseOutcome::Excess) => {
-                let known = lock.latest(call)?;
+            HoldChange::Began(at) | HoldChange::Extended { hold: at, .. } => at,
+            HoldChange::ReleaseCompleted(ReleaseOutcome::Excess) => {
+                let known = lock.latest_hold(call)?;
                 return Some((lock.holds.get(known)?.grant, ReentrancyViolation::Excess));
             }
             _ => return None,
@@ -95,113 +95,116 @@ impl ReentrancyFold {
             return None;
         };
         let token = hold.token?;
-        let depth = lock.depth(hold.process, token);
-        self.again += usize::from(depth > 1);
-        self.deepest = self.deepest.max(depth);
-        let before = self.last.insert((id, call.process), at);
+        let depth = lock.reentry_depth(hold.process, token);
+        self.reentries += usize::from(depth > 1);
+        self.max_depth = self.max_depth.max(depth);
+        let before = self.last.insert((lock_index, call.process), at);
+        // Report only the entry that first exceeds the limit.
         if depth.checked_sub(1) == Some(self.allowed) {
-            return Some((hold.grant, ReentrancyViolation::Deep(depth)));
+            return Some((hold.grant, ReentrancyViolation::TooDeep(depth)));
         }
         let held = lock.holds.get(before.filter(|before| *before != at)?)?;
-        let again = matches!(call.operation, Operation::Acquire { ticket: None, .. });
+        let is_reentry = matches!(call.operation, Operation::Acquire { ticket: None, .. });
         let before = held.token?;
-        let changed = again && before != token && holds::ended(call) < held.until();
-        changed.then_some((held.grant, ReentrancyViolation::Changed(before)))
+        let changed =
+            is_reentry && before != token && holds::completion_point(call) < held.certain_until();
+        changed.then_some((held.grant, ReentrancyViolation::TokenChanged(before)))
     }
 }
 
 impl HistoryFold for ReentrancyFold {
-    fn step(&mut self, history: &History, moment: CallEvent) {
-        let Some((lock, Some(change))) = self.book.step(history, moment) else {
+    fn step(&mut self, history: &History, event: CallEvent) {
+        let Some((lock, Some(change))) = self.tracker.apply_event(history, event) else {
             return;
         };
-        let (CallEvent::Called(place) | CallEvent::Returned(place)) = moment;
-        let Some(call) = holds::call(history, place) else {
+        let (CallEvent::Called(index) | CallEvent::Returned(index)) = event;
+        let Some(call) = holds::call_by_index(history, index) else {
             return;
         };
-        if let Some((grant, why)) = self.judge(lock, call, change) {
-            self.found.push(ReentrancyFinding {
+        if let Some((grant, violation)) = self.check_hold_change(lock, call, change) {
+            self.findings.push(ReentrancyFinding {
                 lock,
-                call: place,
+                call: index,
                 grant,
-                why,
+                violation,
             });
         }
     }
 
     fn contradicted(&self) -> bool {
-        !self.found.is_empty()
+        !self.findings.is_empty()
     }
 
     fn verdict(&self, history: &History) -> Verdict {
-        let verdict = if !self.found.is_empty() {
-            let tell = |found: &ReentrancyFinding| {
-                let lock = self.book.locks.get(found.lock)?;
-                tell(history, lock, self.book.clocks, found, self.allowed)
+        let verdict = if !self.findings.is_empty() {
+            let describe_finding = |finding: &ReentrancyFinding| {
+                let lock = self.tracker.locks.get(finding.lock)?;
+                describe_finding(history, lock, self.tracker.clocks, finding, self.allowed)
             };
-            let anomalies = holds::told(self.found.iter(), tell);
-            Verdict::proven(NAME, anomalies, self.found.len() as u64)
-        } else if self.again == 0 {
+            let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
+            Verdict::proven(NAME, anomalies, self.findings.len() as u64)
+        } else if self.reentries == 0 {
             let text = "no client re-entered a lock that it held";
             Verdict::unknown(NAME, "vacuous", text)
         } else {
             let text = format!(
-                "held locks were re-entered {} times, with a depth of at most {}",
-                self.again, self.deepest
+                "held locks were re-entered {reentries} times, with a depth of at most {max_depth}",
+                reentries = self.reentries,
+                max_depth = self.max_depth,
             );
             Verdict::valid(NAME, text)
         };
         verdict
-            .figure("entries-again", self.again)
-            .figure("depth-max", self.deepest)
+            .figure("entries-again", self.reentries)
+            .figure("depth-max", self.max_depth)
     }
 }
 
-fn tell(
+fn describe_finding(
     history: &History,
     lock: &LockHolds,
     clocks: LeaseClockDrift,
-    found: &ReentrancyFinding,
-    allowed: u64,
+    finding: &ReentrancyFinding,
+    max_depth: u64,
 ) -> Option<ProvenAnomaly> {
-    let call = holds::call(history, found.call)?;
-    let grant = holds::call(history, found.grant)?;
-    let (who, name) = (call.process, &lock.name);
-    let when = explain::seconds(explain::ended(call));
-    let sentence = match found.why {
-        ReentrancyViolation::Deep(depth) => {
-            format!("p{who} had entered lock {name} {depth} times at once at {when}")
+    let call = holds::call_by_index(history, finding.call)?;
+    let grant = holds::call_by_index(history, finding.grant)?;
+    let (process, name) = (call.process, &lock.name);
+    let time = explain::format_seconds(explain::end_time(call));
+    let sentence = match finding.violation {
+        ReentrancyViolation::TooDeep(depth) => {
+            format!("p{process} held lock {name} with a re-entry depth of {depth} at {time}")
         }
         ReentrancyViolation::Excess => {
-            format!("p{who} released lock {name} more often than it had entered it, at {when}")
+            format!("p{process} released lock {name} more often than it had entered it, at {time}")
         }
-        ReentrancyViolation::Changed(token) => format!(
-            "p{who} re-entered lock {name} at {when} and got another token than {token}, with \
+        ReentrancyViolation::TokenChanged(token) => format!(
+            "p{process} re-entered lock {name} at {time} and did not get token {token}, with \
              which it held the lock"
         ),
     };
-    let (anomaly, between, proof) = match found.why {
-        ReentrancyViolation::Deep(depth) => {
-            let limits = (None, Some(allowed.into()));
+    let (anomaly, between, proof) = match finding.violation {
+        ReentrancyViolation::TooDeep(depth) => {
+            let limits = (None, Some(max_depth.into()));
             let proof = Proof::beyond(call, Quantity::Entries, depth.into(), limits);
-            let entries: Vec<&Call> = answered(history, grant, call, true).collect();
+            let entries: Vec<&Call> = acknowledged_calls(history, grant, call, true).collect();
             let proof = proof.map(|proof| proof.with(entries.iter().copied()));
             ("too-many-entries", entries, proof)
         }
         ReentrancyViolation::Excess => {
-            let releases: Vec<&Call> = answered(history, grant, call, false).collect();
+            let releases: Vec<&Call> = acknowledged_calls(history, grant, call, false).collect();
             (
                 "excess-release",
                 releases,
-                holds::excess_proof(history, call),
+                holds::excess_release_proof(history, call),
             )
         }
-        ReentrancyViolation::Changed(_) => {
-            let held = lock.holds.iter().find(|hold| hold.grant == found.grant)?;
-            let end = holds::ended(call);
-            let kept = held.kept(history, clocks, end, end.0);
-            let proof = Proof::differ([grant, call]).with(kept.iter().copied());
-            ("token-changed", kept, Some(proof))
+        ReentrancyViolation::TokenChanged(_) => {
+            let held = lock.holds.iter().find(|hold| hold.grant == finding.grant)?;
+            let end = holds::completion_point(call);
+            let support = held.supporting_calls(history, clocks, end, end.0);
+            let proof = Proof::differ([grant, call]).with(support.iter().copied());
+            ("token-changed", support, Some(proof))
         }
     };
     let mut calls: Vec<&Call> = [grant].into_iter().chain(between).chain([call]).collect();
@@ -210,28 +213,32 @@ fn tell(
     Some(ProvenFinding::new(name, sentence, calls, proof).into_anomaly(anomaly))
 }
 
-/// The client's acknowledged entries under a token before a call, or its acknowledged releases.
-fn answered<'h>(
+/// The acknowledged calls that the client of `grant` made with the same token before the call
+/// `last`. Returns its acquisitions if `wants_entries` is set, and its releases otherwise.
+fn acknowledged_calls<'h>(
     history: &'h History,
     grant: &'h Call,
     last: &'h Call,
-    entries: bool,
+    wants_entries: bool,
 ) -> impl Iterator<Item = &'h Call> {
     let token = match &grant.outcome {
         Outcome::Ok(Answer::Grant(grant)) => Some(grant.token),
         _ => None,
     };
     let counts = move |call: &&Call| match (&call.operation, &call.outcome) {
-        (Operation::Release { token: given, .. }, Outcome::Ok(_)) => {
-            !entries && Some(*given) == token
-        }
+        (
+            Operation::Release {
+                token: released, ..
+            },
+            Outcome::Ok(_),
+        ) => !wants_entries && Some(*released) == token,
         (
             Operation::Acquire { .. } | Operation::TryAcquire { .. },
             Outcome::Ok(Answer::Grant(grant)),
-        ) => entries && Some(grant.token) == token,
+        ) => wants_entries && Some(grant.token) == token,
         _ => false,
     };
-    let until = move |call: &&Call| holds::invoked(call) < holds::invoked(last);
+    let until = move |call: &&Call| holds::invocation_point(call) < holds::invocation_point(last);
     let mine =
         |call: &&Call| call.process == last.process && call.operation.key() == last.operation.key();
     let calls = history.calls().iter().take_while(until);

@@ -1,16 +1,16 @@
-//! `semaphore`: clients never certainly hold more permits than there are. A mutex has one permit.
+//! `semaphore`: clients never certainly hold more permits than the semaphore has. A mutex has one
+//! permit.
 //!
-//! Each acquire is assumed to take effect as late as possible, at its completion, and each release
-//! as early as possible, at its invocation. This minimises the number of permits that are held at
-//! each instant. If it is too large even so, no order explains the answers; otherwise, this order
-//! does. Permits with a lease are certain until its earliest end.
+//! The checker assumes the order that minimizes the number of held permits at each instant: each
+//! acquire takes effect at its completion, and each release at its invocation. If too many permits
+//! are held even in this order, no order explains the answers. Otherwise, this order explains them.
+//! Permits with a lease count as held until the earliest time at which the lease can expire.
 //!
-//! A release is assumed to free permits whatever its outcome, since a refusal can mean that they
-//! were already lost. If any client may release permits ([`Assumptions::owned`] is false), all
-//! clients count as one, and permits that were released before their grant was answered are
-//! subtracted from that grant.
+//! A release frees its permits even if it failed, since the client may already have lost them. If
+//! any client may release permits ([`Assumptions::owned`] is false), all clients are treated as one
+//! owner. Permits that are released before their grant is answered are subtracted from that grant.
 
-mod held;
+mod usage;
 
 use std::collections::BTreeSet;
 
@@ -35,10 +35,11 @@ define_checker! {
     about: "clients never certainly hold more permits than there are, and only a holder releases \
         permits (Dijkstra 1965)",
     anomalies: &["over-grant", "foreign-release"],
-    blind_to: "lost permits, since a refusal does not show whether any were free; permits that a client \
-        keeps after a refused release; grants whose lease had expired when the answer arrived; \
-        releases with an unknown outcome of more permits than the client holds; if any client \
-        may release permits, releases of permits that no client held",
+    blind_to: "permits that the system loses, since a refused acquire does not show whether any \
+               were free; permits that a client keeps after a refused release; grants whose lease \
+               had expired when the response arrived; indeterminate releases of more permits than \
+               the client holds; releases of permits that no client held, if any client may \
+               release permits",
     check: |record, _| stream::fold(SemaphoreFold::new(&record.assume), &record.history),
     fold: |assume, _| Box::new(SemaphoreFold::new(assume)),
 }
@@ -52,25 +53,26 @@ struct SemaphoreFold {
     grants: usize,
     /// The largest number of permits that were certainly held at once.
     depth_max: u64,
-    found: Vec<SemaphoreFinding>,
+    findings: Vec<SemaphoreFinding>,
     total: usize,
-    /// Whether pools note what reports draw: only where something was found, once more.
-    noting: bool,
+    /// Whether each semaphore records every change in its number of held permits, for drawing in
+    /// reports. This is enabled only in a second pass, after a violation was found.
+    is_recording: bool,
 }
 
 #[derive(Default)]
 struct PermitPool {
     grants: Vec<PermitGrant>,
-    /// For each owner, the grants that are not fully released, by the end of their leases.
+    /// For each owner, its grants that are not fully released, sorted by the end of their leases.
     open: FxHashMap<u64, Vec<usize>>,
-    /// The grants with permits that are certainly held, by the end of their leases.
+    /// The lease end and the index of each grant that still has certainly held permits.
     live: BTreeSet<(Nanos, usize)>,
     /// How many permits are certainly held.
     depth: u64,
-    /// What reports draw, if it is to be noted: when that changed, by how much, and by which grant.
-    /// What ended with a lease may stand later than it was.
+    /// The changes of `depth`, if they are recorded: the time, the delta, and the grant. Lease
+    /// expiries are noticed late, so the list is not sorted by time.
     changes: Option<Vec<(Nanos, i64, usize)>>,
-    /// Permits that were released before their grant was answered.
+    /// Permits that were released before their grant was answered, to subtract from later grants.
     credit: u64,
     /// The clients that got permits, and how many permits were granted in total.
     clients: FxHashSet<u64>,
@@ -81,63 +83,65 @@ struct PermitGrant {
     call: usize,
     owner: u64,
     token: Option<u64>,
-    /// How many permits are certainly held, and how many have no acknowledged release.
+    /// The permits that are certainly held.
     certain: u64,
-    owed: u64,
+    /// The permits that have no acknowledged release.
+    unreleased: u64,
     until: Nanos,
-    /// The latest release that freed some of them.
-    taken_by: Option<usize>,
+    /// The latest release that freed some of the permits.
+    freed_by: Option<usize>,
 }
 
 struct SemaphoreFinding {
     key: Scalar,
-    why: SemaphoreViolation,
+    violation: SemaphoreViolation,
 }
 
 enum SemaphoreViolation {
-    /// The acquires whose permits were held when the last of them was answered.
-    Depth { depth: u64, acquires: Vec<usize> },
+    /// Too many permits (`depth`) were held at once. `acquires` are the calls that obtained them.
+    OverGrant { depth: u64, acquires: Vec<usize> },
     /// Permits were released that were not held.
-    Foreign { release: usize, held: u64 },
+    ForeignRelease { release: usize, held: u64 },
 }
 
 impl PermitPool {
-    fn acquire(&mut self, grant: PermitGrant, now: Nanos) {
+    fn add_grant(&mut self, grant: PermitGrant, now: Nanos) {
         let (at, owner) = (self.grants.len(), grant.owner);
         let ends = |other: &usize| self.grants.get(*other).map_or(0, |other| other.until);
         let open = self.open.entry(owner).or_default();
-        let place = open.partition_point(|other| ends(other) <= grant.until);
-        open.insert(place, at);
+        let position = open.partition_point(|other| ends(other) <= grant.until);
+        open.insert(position, at);
+        // Do not count as held the permits that were already released before this grant's answer.
         let credit = grant.certain.min(self.credit);
         self.credit -= credit;
         let certain = grant.certain - credit;
-        self.change(now, certain.cast_signed(), at);
+        self.adjust_held_permits(now, certain.cast_signed(), at);
         if certain > 0 {
             self.live.insert((grant.until, at));
         }
         self.grants.push(PermitGrant { certain, ..grant });
     }
 
-    fn change(&mut self, now: Nanos, by: i64, grant: usize) {
-        self.depth = self.depth.saturating_add_signed(by);
+    fn adjust_held_permits(&mut self, now: Nanos, permit_delta: i64, grant_index: usize) {
+        self.depth = self.depth.saturating_add_signed(permit_delta);
         if let Some(changes) = &mut self.changes {
-            changes.push((now, by, grant));
+            changes.push((now, permit_delta, grant_index));
         }
     }
 
-    fn expire(&mut self, now: Nanos) {
+    fn expire_leases(&mut self, now: Nanos) {
         while let Some((until, at)) = self.live.first().copied().filter(|live| live.0 <= now) {
             self.live.remove(&(until, at));
             if let Some(grant) = self.grants.get_mut(at) {
                 let lost = std::mem::take(&mut grant.certain);
-                self.change(until, -lost.cast_signed(), at);
+                self.adjust_held_permits(until, -lost.cast_signed(), at);
             }
         }
     }
 
-    /// A release was invoked. It frees the permits with the longest leases, which leaves the fewest
-    /// certain ones at every instant. Returns how many permits the owner did not hold.
-    fn asked(
+    /// Frees permits when a release is invoked. Those with the longest leases go first, so that the
+    /// fewest count as held later. Returns how many of the released permits the owner did not hold.
+    fn invoke_release(
         &mut self,
         owner: u64,
         (release, now): (usize, Nanos),
@@ -148,61 +152,69 @@ impl PermitPool {
             return permits;
         };
         for at in open.iter().rev() {
-            let Some(grant) = self.grants.get_mut(*at).filter(|grant| grant.has(token)) else {
+            let Some(grant) = self
+                .grants
+                .get_mut(*at)
+                .filter(|grant| grant.matches_token(token))
+            else {
                 continue;
             };
             if permits == 0 {
                 break;
             }
-            let taken = grant.certain.min(permits);
-            permits -= taken;
-            grant.certain -= taken;
-            if taken == 0 {
+            let freed = grant.certain.min(permits);
+            permits -= freed;
+            grant.certain -= freed;
+            if freed == 0 {
                 continue;
             }
-            grant.taken_by = Some(release);
+            grant.freed_by = Some(release);
             if grant.certain == 0 {
                 self.live.remove(&(grant.until, *at));
             }
-            self.depth -= taken;
+            self.depth -= freed;
             if let Some(changes) = &mut self.changes {
-                changes.push((now, -taken.cast_signed(), *at));
+                changes.push((now, -freed.cast_signed(), *at));
             }
         }
         permits
     }
 
-    /// A release was acknowledged. Returns how many of its permits the owner did not have.
-    fn released(&mut self, owner: u64, token: Option<u64>, mut permits: u64) -> u64 {
+    /// Marks permits as released when a release is acknowledged. Returns the number of permits that
+    /// the owner was never granted.
+    fn complete_release(&mut self, owner: u64, token: Option<u64>, mut permits: u64) -> u64 {
         let Some(open) = self.open.get_mut(&owner) else {
             return permits;
         };
         for at in open.iter().rev() {
-            let Some(grant) = self.grants.get_mut(*at).filter(|grant| grant.has(token)) else {
+            let Some(grant) = self
+                .grants
+                .get_mut(*at)
+                .filter(|grant| grant.matches_token(token))
+            else {
                 continue;
             };
             if permits == 0 {
                 break;
             }
-            let taken = grant.owed.min(permits);
-            permits -= taken;
-            grant.owed -= taken;
+            let freed = grant.unreleased.min(permits);
+            permits -= freed;
+            grant.unreleased -= freed;
         }
-        let given = |at: &usize| {
+        let is_settled = |at: &usize| {
             let grant = self.grants.get(*at);
-            grant.is_some_and(|grant| grant.owed == 0 && grant.certain == 0)
+            grant.is_some_and(|grant| grant.unreleased == 0 && grant.certain == 0)
         };
-        while open.last().is_some_and(given) {
+        while open.last().is_some_and(is_settled) {
             open.pop();
         }
         permits
     }
 
-    /// The acquires of the clients that together hold too many permits: first the client of the
-    /// last grant, then those with the most. For each client, these are all acquires since the
-    /// first that still has certain permits, and earlier ones whose permits a release freed that
-    /// could have freed these instead.
-    fn witness(&self, history: &History, permits: u64, owned: bool) -> Vec<usize> {
+    /// Selects acquires that prove that more than `permits` permits were held: those of the client
+    /// of the last grant, then of the clients that hold the most. Each client's acquires start at
+    /// its [`Self::first_relevant_grant`].
+    fn acquires_in_over_grant(&self, history: &History, permits: u64, owned: bool) -> Vec<usize> {
         let mut held: FxHashMap<u64, (u64, usize)> = FxHashMap::default();
         let mut owners: Vec<u64> = Vec::new();
         for (_, at) in &self.live {
@@ -216,17 +228,17 @@ impl PermitPool {
             *known = (known.0 + grant.certain, known.1.min(*at));
         }
         let last = self.grants.last().map(|grant| grant.owner);
-        let of = |owner: &u64| held.get(owner).copied().unwrap_or_default();
-        owners.sort_by_key(|owner| (Some(*owner) != last, u64::MAX - of(owner).0, *owner));
+        let holding = |owner: &u64| held.get(owner).copied().unwrap_or_default();
+        owners.sort_by_key(|owner| (Some(*owner) != last, u64::MAX - holding(owner).0, *owner));
         let (mut sum, mut acquires) = (0, Vec::new());
         for owner in owners.into_iter().take_while(|owner| {
             let enough = sum > permits;
-            sum += of(owner).0;
+            sum += holding(owner).0;
             !enough
         }) {
             // If any client may release permits, every grant matters.
             let first = match owned {
-                true => self.since(history, owner, of(&owner).1),
+                true => self.first_relevant_grant(history, owner, holding(&owner).1),
                 false => 0,
             };
             let since = self.grants.get(first..).unwrap_or_default();
@@ -236,25 +248,26 @@ impl PermitPool {
         acquires
     }
 
-    /// The first grant of a client that matters to those from `first` on: a release that was
-    /// outstanding when `first` was invoked freed its permits, and could have freed these instead.
-    fn since(&self, history: &History, owner: u64, mut first: usize) -> usize {
-        let asked = |at: usize| {
+    /// The earliest grant of `owner` that an anomaly must list, searching backwards from `first`.
+    /// An earlier grant is needed if the release that freed it was still pending when a later grant
+    /// was invoked, because that release could have freed the later grant instead.
+    fn first_relevant_grant(&self, history: &History, owner: u64, mut first: usize) -> usize {
+        let invoked_at = |at: usize| {
             let call = self.grants.get(at).map(|grant| grant.call);
-            call.and_then(|call| holds::call(history, call))
+            call.and_then(|call| holds::call_by_index(history, call))
                 .map(|call| call.invoked.index)
         };
-        let late = |release: usize, asked: Option<u64>| {
-            let release = holds::call(history, release);
-            release.is_some_and(|call| call.returned().is_none_or(|end| Some(end) > asked))
+        let was_pending = |release: usize, invoked: Option<u64>| {
+            let release = holds::call_by_index(history, release);
+            release.is_some_and(|call| call.returned().is_none_or(|end| Some(end) > invoked))
         };
-        let mut least = asked(first);
+        let mut least = invoked_at(first);
         for at in (0..first).rev() {
             let grant = self.grants.get(at).filter(|grant| grant.owner == owner);
-            let taken_by = grant.and_then(|grant| grant.taken_by);
-            if taken_by.is_some_and(|release| late(release, least)) {
+            let freed_by = grant.and_then(|grant| grant.freed_by);
+            if freed_by.is_some_and(|release| was_pending(release, least)) {
                 first = at;
-                least = least.min(asked(at));
+                least = least.min(invoked_at(at));
             }
         }
         first
@@ -262,7 +275,7 @@ impl PermitPool {
 }
 
 impl PermitGrant {
-    fn has(&self, token: Option<u64>) -> bool {
+    fn matches_token(&self, token: Option<u64>) -> bool {
         token.is_none() || token == self.token
     }
 }
@@ -277,23 +290,23 @@ impl SemaphoreFold {
             pools: Vec::new(),
             grants: 0,
             depth_max: 0,
-            found: Vec::new(),
+            findings: Vec::new(),
             total: 0,
-            noting: false,
+            is_recording: false,
         }
     }
 
-    const fn owner(&self, call: &Call) -> u64 {
+    const fn owner_id(&self, call: &Call) -> u64 {
         if self.owned { call.process } else { 0 }
     }
 
-    fn pool(&mut self, key: &Scalar) -> Option<&mut PermitPool> {
+    fn get_or_insert_pool(&mut self, key: &Scalar) -> Option<&mut PermitPool> {
         let id = match self.ids.get(key) {
             Some(id) => *id,
             None => {
                 self.ids.insert(key.clone(), self.pools.len());
                 self.pools.push(PermitPool {
-                    changes: self.noting.then(Vec::new),
+                    changes: self.is_recording.then(Vec::new),
                     ..PermitPool::default()
                 });
                 self.pools.len() - 1
@@ -302,8 +315,8 @@ impl SemaphoreFold {
         self.pools.get_mut(id)
     }
 
-    fn acquired(&mut self, history: &History, place: usize, answer: &Answer) -> Option<()> {
-        let call = holds::call(history, place)?;
+    fn complete_acquire(&mut self, history: &History, index: usize, answer: &Answer) -> Option<()> {
+        let call = holds::call_by_index(history, index)?;
         let Operation::AcquirePermits { key, permits } = &call.operation else {
             return None;
         };
@@ -311,46 +324,50 @@ impl SemaphoreFold {
             Answer::Grant(grant) => Some(grant),
             _ => None,
         };
-        let end = |ms: u64| self.clocks.earliest_end(call.invoked.time, ms);
+        let end = |ms: u64| self.clocks.earliest_expiry(call.invoked.time, ms);
         let until = grant.map_or(Nanos::MAX, |grant| end(grant.lease_ms));
-        let now = explain::ended(call);
+        let now = explain::end_time(call);
         let grant = PermitGrant {
-            call: place,
-            owner: self.owner(call),
+            call: index,
+            owner: self.owner_id(call),
             token: grant.map(|grant| grant.token),
+            // No permits count as held if the lease may have expired before the answer arrived.
             certain: if until > now { u64::from(*permits) } else { 0 },
-            owed: (*permits).into(),
+            unreleased: (*permits).into(),
             until,
-            taken_by: None,
+            freed_by: None,
         };
-        let listed = self.found.len() < ANOMALIES_LISTED_MAX;
+        let listed = self.findings.len() < ANOMALIES_LISTED_MAX;
         let (limit, owned) = (self.permits, self.owned);
-        let pool = self.pool(key)?;
-        pool.expire(now);
-        pool.acquire(grant, now);
+        let pool = self.get_or_insert_pool(key)?;
+        pool.expire_leases(now);
+        pool.add_grant(grant, now);
         pool.clients.insert(call.process);
         pool.granted += u64::from(*permits);
         let (depth, certain) = (pool.depth, pool.grants.last()?.certain);
-        let over = depth > limit && certain > 0;
-        let acquires = (over && listed).then(|| pool.witness(history, limit, owned));
+        // The number of held permits only increases at a grant, so this is the only place to check
+        // it against the limit. Report a grant only if it adds certainly held permits.
+        let is_over = depth > limit && certain > 0;
+        let acquires =
+            (is_over && listed).then(|| pool.acquires_in_over_grant(history, limit, owned));
         self.grants += 1;
         self.depth_max = self.depth_max.max(depth);
-        if over {
+        if is_over {
             let acquires = acquires.unwrap_or_default();
-            self.report(key, SemaphoreViolation::Depth { depth, acquires });
+            self.record_violation(key, SemaphoreViolation::OverGrant { depth, acquires });
         }
         Some(())
     }
 
-    fn report(&mut self, key: &Scalar, why: SemaphoreViolation) {
+    fn record_violation(&mut self, key: &Scalar, violation: SemaphoreViolation) {
         self.total += 1;
-        if self.found.len() < ANOMALIES_LISTED_MAX {
+        if self.findings.len() < ANOMALIES_LISTED_MAX {
             let key = key.clone();
-            self.found.push(SemaphoreFinding { key, why });
+            self.findings.push(SemaphoreFinding { key, violation });
         }
     }
 
-    fn asked(&mut self, call: &Call, release: usize) -> Option<()> {
+    fn invoke_release(&mut self, call: &Call, release: usize) -> Option<()> {
         let Operation::ReleasePermits {
             key,
             permits,
@@ -359,9 +376,9 @@ impl SemaphoreFold {
         else {
             return None;
         };
-        let (owner, owned) = (self.owner(call), self.owned);
-        let pool = self.pool(key)?;
-        let missing = pool.asked(
+        let (owner, owned) = (self.owner_id(call), self.owned);
+        let pool = self.get_or_insert_pool(key)?;
+        let missing = pool.invoke_release(
             owner,
             (release, call.invoked.time),
             *token,
@@ -373,7 +390,7 @@ impl SemaphoreFold {
         Some(())
     }
 
-    fn released(&mut self, call: &Call, release: usize) -> Option<()> {
+    fn complete_release(&mut self, call: &Call, release: usize) -> Option<()> {
         let Operation::ReleasePermits {
             key,
             permits,
@@ -382,28 +399,35 @@ impl SemaphoreFold {
         else {
             return None;
         };
-        let (owner, owned) = (self.owner(call), self.owned);
+        let (owner, owned) = (self.owner_id(call), self.owned);
         let permits = u64::from(*permits);
-        let missing = self.pool(key)?.released(owner, *token, permits);
+        let missing = self
+            .get_or_insert_pool(key)?
+            .complete_release(owner, *token, permits);
+        // Without ownership, any client may release permits that another one acquired.
         if owned && missing > 0 {
             let held = permits - missing;
-            self.report(key, SemaphoreViolation::Foreign { release, held });
+            self.record_violation(key, SemaphoreViolation::ForeignRelease { release, held });
         }
         Some(())
     }
 }
 
 impl HistoryFold for SemaphoreFold {
-    fn step(&mut self, history: &History, moment: CallEvent) {
-        let (CallEvent::Called(place) | CallEvent::Returned(place)) = moment;
-        let Some(call) = holds::call(history, place) else {
+    fn step(&mut self, history: &History, event: CallEvent) {
+        let (CallEvent::Called(index) | CallEvent::Returned(index)) = event;
+        let Some(call) = holds::call_by_index(history, index) else {
             return;
         };
-        match (&call.operation, moment, &call.outcome) {
-            (Operation::ReleasePermits { .. }, CallEvent::Called(_), _) => self.asked(call, place),
-            (Operation::ReleasePermits { .. }, _, Outcome::Ok(_)) => self.released(call, place),
+        match (&call.operation, event, &call.outcome) {
+            (Operation::ReleasePermits { .. }, CallEvent::Called(_), _) => {
+                self.invoke_release(call, index)
+            }
+            (Operation::ReleasePermits { .. }, _, Outcome::Ok(_)) => {
+                self.complete_release(call, index)
+            }
             (Operation::AcquirePermits { .. }, CallEvent::Returned(_), Outcome::Ok(answer)) => {
-                self.acquired(history, place, answer)
+                self.complete_acquire(history, index, answer)
             }
             _ => None,
         };
@@ -416,25 +440,25 @@ impl HistoryFold for SemaphoreFold {
     fn verdict(&self, history: &History) -> Verdict {
         let clients = self.pools.iter().map(|pool| pool.clients.len()).max();
         let clients = clients.unwrap_or_default();
-        // If no more permits are granted than there are, all of them may be held at once.
+        // The check proves nothing if all granted permits could have been held at the same time.
         let scarce = |pool: &PermitPool| pool.clients.len() > 1 && pool.granted > self.permits;
         let verdict = if self.total > 0 {
-            let tell = |found: &SemaphoreFinding| {
-                tell(
+            let describe_finding = |finding: &SemaphoreFinding| {
+                describe_finding(
                     history,
-                    found,
+                    finding,
                     self.permits,
                     self.owned.then_some(self.clocks),
                 )
             };
-            let anomalies = holds::told(self.found.iter(), tell);
+            let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
             Verdict::proven(NAME, anomalies, self.total as u64)
         } else if clients < 2 {
             let text = format!(
-                "{}, but no semaphore was used by more than {}: there was no competition for \
-                 permits",
-                explain::count(self.grants, "grant"),
-                explain::count(clients, "client")
+                "{grants}, but no semaphore was used by more than {clients}: there was no \
+                 competition for permits",
+                grants = explain::pluralize(self.grants, "grant"),
+                clients = explain::pluralize(clients, "client"),
             );
             Verdict::unknown(NAME, "vacuous", text)
         } else if !self.pools.iter().any(scarce) {
@@ -443,23 +467,23 @@ impl HistoryFold for SemaphoreFold {
             Verdict::unknown(NAME, "vacuous", text)
         } else if self.depth_max == 0 {
             let text = format!(
-                "{}, but none of them was certainly still held when its answer arrived",
-                explain::count(self.grants, "grant")
+                "{grants}, but none of them was certainly still held when the response arrived",
+                grants = explain::pluralize(self.grants, "grant"),
             );
             Verdict::unknown(NAME, "vacuous", text)
         } else {
             let text = format!(
-                "{}, never more than {} of {} certainly held at once",
-                explain::count(self.grants, "grant"),
-                self.depth_max,
-                explain::count(
+                "{grants}, never more than {most_held} of {permits} certainly held at once",
+                grants = explain::pluralize(self.grants, "grant"),
+                most_held = self.depth_max,
+                permits = explain::pluralize(
                     usize::try_from(self.permits).unwrap_or(usize::MAX),
                     "permit"
                 ),
             );
             Verdict::valid(NAME, text)
         };
-        let (held, permits) = self.held(history);
+        let (held, permits) = self.usage_for_report(history);
         verdict
             .with_held(&held)
             .with_permits(&permits)
@@ -469,48 +493,56 @@ impl HistoryFold for SemaphoreFold {
     }
 }
 
-fn tell(
+fn describe_finding(
     history: &History,
-    found: &SemaphoreFinding,
+    finding: &SemaphoreFinding,
     permits: u64,
     clocks: Option<LeaseClockDrift>,
 ) -> Option<ProvenAnomaly> {
-    match &found.why {
-        SemaphoreViolation::Depth { depth, acquires } => {
-            over_grant(history, &found.key, (permits, clocks), *depth, acquires)
+    match &finding.violation {
+        SemaphoreViolation::OverGrant { depth, acquires } => {
+            describe_over_grant(history, &finding.key, (permits, clocks), *depth, acquires)
         }
-        SemaphoreViolation::Foreign { release, held } => {
-            let release = holds::call(history, *release)?;
-            Some(foreign_release(history, &found.key, release, *held))
+        SemaphoreViolation::ForeignRelease { release, held } => {
+            let release = holds::call_by_index(history, *release)?;
+            Some(describe_foreign_release(
+                history,
+                &finding.key,
+                release,
+                *held,
+            ))
         }
     }
 }
 
-fn over_grant(
+fn describe_over_grant(
     history: &History,
     key: &Scalar,
     (permits, clocks): (u64, Option<LeaseClockDrift>),
     depth: u64,
     acquires: &[usize],
 ) -> Option<ProvenAnomaly> {
-    let calls = acquires.iter().filter_map(|at| holds::call(history, *at));
+    let calls = acquires
+        .iter()
+        .filter_map(|at| holds::call_by_index(history, *at));
     let mut calls: Vec<&Call> = calls.collect();
-    calls.sort_by_key(|call| holds::ended(call));
+    calls.sort_by_key(|call| holds::completion_point(call));
     let last = calls.last()?;
     let sentence = format!(
-        "{depth} permits of semaphore {key} were held at {}, after a grant to p{}, but there {} \
-         only {permits}",
-        explain::seconds(explain::ended(last)),
-        last.process,
-        if permits == 1 { "is" } else { "are" },
+        "{depth} permits of semaphore {key} were held at {time}, after a grant to p{process}, but \
+         there {are} only {permits}",
+        time = explain::format_seconds(explain::end_time(last)),
+        process = last.process,
+        are = if permits == 1 { "is" } else { "are" },
     );
-    let end = explain::ended(last);
+    let end = explain::end_time(last);
     let count = |call: &Call| match call.operation {
         Operation::AcquirePermits { permits, .. } => u64::from(permits),
         _ => 0,
     };
-    // Of some grants the owner has given nothing back for certain.
-    let is_whole = |grant: &&Call| {
+    // Prefer the simplest proof, which shows that several grants overlapped. It can only use grants
+    // whose owner had definitely released none of their permits.
+    let is_fully_held = |grant: &&Call| {
         let releases = |call: &Call| {
             let of_same = call.operation.key() == Some(key) && call.process == grant.process;
             of_same && matches!(call.operation, Operation::ReleasePermits { .. })
@@ -520,13 +552,13 @@ fn over_grant(
             .partition_point(|call| call.invoked <= grant.invoked);
         let since = history.calls().iter().skip(first);
         let mut until = since.take_while(|call| call.invoked.time <= end);
-        let lease = holds::granted(grant).map(|(_, lease_ms)| lease_ms);
+        let lease = holds::token_and_lease(grant).map(|(_, lease_ms)| lease_ms);
         let lasts = |clocks: LeaseClockDrift| {
-            lease.is_none_or(|ms| clocks.earliest_end(grant.invoked.time, ms) > end)
+            lease.is_none_or(|ms| clocks.earliest_expiry(grant.invoked.time, ms) > end)
         };
         clocks.is_some_and(lasts) && !until.any(releases)
     };
-    let held = calls.iter().copied().filter(is_whole);
+    let held = calls.iter().copied().filter(is_fully_held);
     let proof = match held.clone().map(count).sum::<u64>() > permits {
         true => Some(holds::overlap_proof(
             held.map(|grant| (grant, Vec::new())),
@@ -534,30 +566,35 @@ fn over_grant(
         )),
         false => {
             let limits = (None, Some(permits.into()));
-            // At least so many are left of these grants alone.
+            // These grants alone exceed the limit by at least one.
             let held = i128::from(permits) + 1;
             let proof = Proof::beyond(last, Quantity::Permits, held, limits);
             proof.map(|proof| proof.with(calls.iter().copied().filter(|call| call != last)))
         }
     };
-    let mut found = ProvenFinding::new(key, sentence, calls, proof);
-    found.remarks.push(
+    let mut finding = ProvenFinding::new(key, sentence, calls, proof);
+    finding.remarks.push(
         "Permits count as held until their release is invoked or their lease may have expired."
             .into(),
     );
-    Some(found.into_anomaly("over-grant"))
+    Some(finding.into_anomaly("over-grant"))
 }
 
-fn foreign_release(history: &History, key: &Scalar, release: &Call, held: u64) -> ProvenAnomaly {
-    let who = release.process;
+fn describe_foreign_release(
+    history: &History,
+    key: &Scalar,
+    release: &Call,
+    held: u64,
+) -> ProvenAnomaly {
+    let process = release.process;
     let sentence = format!(
-        "p{who} released permits of semaphore {key} that it did not hold, at {}{}",
-        explain::seconds(explain::ended(release)),
-        explain::place(release),
+        "p{process} released permits of semaphore {key} that it did not hold, at {time}{at_node}",
+        time = explain::format_seconds(explain::end_time(release)),
+        at_node = explain::node_suffix(release),
     );
-    let proof = holds::excess_proof(history, release);
-    let mut found = ProvenFinding::new(key, sentence, [release], proof);
-    let held = format!("According to its answers, p{who} held {held} permits.");
-    found.remarks.push(held);
-    found.into_anomaly("foreign-release")
+    let proof = holds::excess_release_proof(history, release);
+    let mut finding = ProvenFinding::new(key, sentence, [release], proof);
+    let held = format!("According to its acknowledged calls, p{process} held {held} permits.");
+    finding.remarks.push(held);
+    finding.into_anomaly("foreign-release")
 }

@@ -1,8 +1,8 @@
-//! `crash-log`: no node logged a crash or ended by itself.
+//! `crash-log`: no node logged a crash or exited unexpectedly.
 
 use tribunal_results::assertion::AssertionLine;
-use tribunal_results::reasons::LOST_EVIDENCE;
 use tribunal_results::record::{CAVEAT, LogGap};
+use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
@@ -14,16 +14,16 @@ earlier_names!(run::crash_log);
 
 define_checker! {
     CrashLogChecker, "crash-log";
-    about: "no node logged a crash or ended by itself",
+    about: "no node logged a crash or exited unexpectedly",
     anomalies: &["crash", "unexpected-exit"],
-    blind_to: "crashes that leave no message, or one that matches no pattern",
+    blind_to: "crashes that log nothing, or whose message matches no crash pattern",
     check: check_record,
 }
 
-/// How much of a line is quoted, in characters.
+/// The maximum length of a quoted line, in characters.
 const QUOTED_MAX: usize = 200;
 
-/// How programs log the errors that disk faults cause, by fault.
+/// Maps each disk fault to the error messages that programs typically log when it affects them.
 const DISK_ERRORS: [(&str, &[&str]); 2] = [
     (
         "disk-full",
@@ -31,13 +31,16 @@ const DISK_ERRORS: [(&str, &[&str]); 2] = [
     ),
     ("disk-error", &["nput/output error", "error 5", "code: 5"]),
 ];
-/// Words that only say that a process aborted. An earlier line gives the reason.
-const ABORTS: [&str; 2] = ["signal 6", "SIGABRT"];
-/// How many lines may lie between the reason and these words.
-const ABORT_WITHIN: usize = 100;
+/// Log fragments that only say that a process aborted. The reason for the abort is on an earlier
+/// line.
+const ABORT_MARKERS: [&str; 2] = ["signal 6", "SIGABRT"];
+/// The maximum number of log lines between the reason for an abort and the line with one of the
+/// `ABORT_MARKERS`.
+const ABORT_DISTANCE_MAX: usize = 100;
 
-/// What programs write when they crash, at the beginning of a word: not `non-fatal error`.
-const PATTERNS: [&str; 26] = [
+/// Patterns that mark a log line as a crash. A pattern matches only at the start of a word, so
+/// `fatal error` does not match `non-fatal error`.
+const CRASH_PATTERNS: [&str; 26] = [
     "PANIC:  ",
     "was terminated by signal 6",
     "panicked at",
@@ -66,7 +69,8 @@ const PATTERNS: [&str; 26] = [
     "double free or corruption",
 ];
 
-/// PostgreSQL logs these with the severity `FATAL`, which ends one session and not the server.
+/// Messages that are not crashes, although PostgreSQL logs them with the severity `FATAL`. They end
+/// only one session, not the server.
 const SESSION_ERRORS: [&str; 28] = [
     "the database system is ",
     "terminating connection ",
@@ -98,7 +102,8 @@ const SESSION_ERRORS: [&str; 28] = [
     "FATAL:  database \"",
 ];
 
-/// The first lines of stack traces, which a program may survive.
+/// Patterns for the first line of a stack trace. A stack trace alone is not a crash, since the
+/// process may continue to run.
 const TRACEBACKS: [&str; 5] = [
     "Traceback (most recent call last)",
     "Exception in thread \"",
@@ -109,12 +114,12 @@ const TRACEBACKS: [&str; 5] = [
 
 /// Whether a log line reports a crash.
 pub fn is_crash(line: &str, assume: &Assumptions) -> bool {
-    pattern_in(line, assume).is_some()
+    crash_pattern(line, assume).is_some()
 }
 
 /// Whether a log line begins a stack trace.
 pub fn is_traceback(line: &str, assume: &Assumptions) -> bool {
-    holds(line, TRACEBACKS).is_some() && !is_exempt(line, assume)
+    find_pattern(line, TRACEBACKS).is_some() && !is_exempt(line, assume)
 }
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
@@ -122,42 +127,42 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let logs = record
         .logs
         .iter()
-        .filter(|log| has_served(&log.node, record));
-    let crashes = logs.flat_map(|log| crashes(log, assume, &record.faults));
+        .filter(|log| was_node_or_run_started(&log.node, record));
+    let crashes = logs.flat_map(|log| find_crashes(log, assume, &record.faults));
     let died = record.history.node_events().iter();
     let died = died.filter(|(_, event)| event.state == NodeState::Died);
     let (served, unserved): (Vec<_>, Vec<_>) =
-        died.partition(|(_, event)| has_served(&event.node, record));
-    let (for_want_of_space, exits): (Vec<_>, Vec<_>) = served
+        died.partition(|(_, event)| was_node_or_run_started(&event.node, record));
+    let (out_of_space, exits): (Vec<_>, Vec<_>) = served
         .into_iter()
-        .map(exit)
-        .partition(|exit| is_for_want_of_space(exit, record));
+        .map(describe_exit)
+        .partition(|exit| is_host_disk_full(exit, record));
     let anomalies: Vec<Anomaly> = crashes.chain(exits).collect();
     let lines: usize = record
         .logs
         .iter()
         .flat_map(|log| &log.lines)
-        .map(|line| lines_in(line))
+        .map(|line| represented_line_count(line))
         .fold(0, usize::saturating_add);
     let verdict = if !anomalies.is_empty() {
         let total = anomalies.len() as u64;
         Verdict::invalid(NAME, anomalies, total)
-    } else if let Some(first) = for_want_of_space.first() {
+    } else if let Some(first) = out_of_space.first() {
         let text = format!(
-            "the disk of this machine is full; free some space and run again. Seen: {}",
+            "the disk of this machine is full; free some space and run again. Symptom: {}",
             first.sentence
         );
         Verdict::unknown(NAME, "disk-full", text)
     } else if let Some(first) = unserved.first() {
-        let text = format!("no node was ever ready: {}", exit(first).sentence);
+        let text = format!("no node was ever ready: {}", describe_exit(first).sentence);
         Verdict::unknown(NAME, "never-served", text)
-    } else if let Some(text) = unchecked_output(record) {
+    } else if let Some(text) = describe_unchecked_output(record) {
         Verdict::unknown(NAME, LOST_EVIDENCE, text)
     } else if !record.is_run && record.logs.is_empty() {
         Verdict::valid(NAME, "nothing to check: only a history was given")
     } else {
-        let lines = explain::count(lines, "line");
-        let nodes = explain::count(record.logs.len(), "node");
+        let lines = explain::pluralize(lines, "line");
+        let nodes = explain::pluralize(record.logs.len(), "node");
         Verdict::valid(
             NAME,
             format!("no crash in {lines} of {nodes}, no unexpected exit"),
@@ -170,8 +175,9 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     }
 }
 
-/// How many lines of the node's output a line of the record stands for.
-fn lines_in(line: &str) -> usize {
+/// How many lines of a node's output one recorded log line stands for. It is more than one for a
+/// marker that replaces omitted lines.
+fn represented_line_count(line: &str) -> usize {
     match LogGap::parse(line) {
         Some(LogGap::Uneventful(count)) => count,
         Some(LogGap::Unchecked(_)) => 0,
@@ -179,7 +185,7 @@ fn lines_in(line: &str) -> usize {
     }
 }
 
-fn unchecked_output(record: &RunRecord) -> Option<String> {
+fn describe_unchecked_output(record: &RunRecord) -> Option<String> {
     let mut gaps = Vec::new();
     for log in &record.logs {
         for line in &log.lines {
@@ -204,31 +210,34 @@ fn describe_tracebacks(record: &RunRecord) -> Option<String> {
         }
     }
     let logs = if nodes.len() == 1 { "log" } else { "logs" };
-    let tracebacks = explain::count(total, "traceback");
+    let tracebacks = explain::pluralize(total, "traceback");
     (total > 0).then(|| format!("{tracebacks} in the {logs} of {}", nodes.join(", ")))
 }
 
-fn crashes<'a>(
+fn find_crashes<'a>(
     log: &'a NodeLog,
     assume: &'a Assumptions,
     faults: &'a [String],
 ) -> impl Iterator<Item = Anomaly> + use<'a> {
-    // The last crash that a disk fault caused, if no other crash followed.
-    let mut broken = None;
+    // The line number of the most recent crash, if an injected disk fault caused it; otherwise
+    // `None`.
+    let mut disk_crash = None;
     let mut number = 0_usize;
     let crash = move |(at, line): (usize, &String)| {
-        number = number.saturating_add(lines_in(line));
-        let pattern = pattern_in(line, assume)?;
-        let aborts = ABORTS.iter().any(|word| line.contains(word));
-        let is_told = broken.is_some_and(|before| number - before <= ABORT_WITHIN);
-        if names_broken_disk(&log.lines, at, faults) {
-            broken = Some(number);
+        number = number.saturating_add(represented_line_count(line));
+        let pattern = crash_pattern(line, assume)?;
+        let aborts = ABORT_MARKERS.iter().any(|message| line.contains(message));
+        let is_explained = disk_crash.is_some_and(|before| number - before <= ABORT_DISTANCE_MAX);
+        if mentions_disk_fault(&log.lines, at, faults) {
+            disk_crash = Some(number);
             return None;
         }
-        if aborts && is_told {
+        // This abort message only follows up on the crash that an injected disk fault caused, so it
+        // is not a separate crash.
+        if aborts && is_explained {
             return None;
         }
-        broken = None;
+        disk_crash = None;
         let quoted: String = line.trim().chars().take(QUOTED_MAX).collect();
         Some(Anomaly {
             name: "crash".into(),
@@ -245,44 +254,50 @@ fn crashes<'a>(
     log.lines.iter().enumerate().filter_map(crash)
 }
 
-/// Whether a crash names an error that a disk fault caused. Stopping is right then.
-fn names_broken_disk(lines: &[String], at: usize, faults: &[String]) -> bool {
+/// Whether the crash message at `lines[at]` mentions an error that one of the injected disk faults
+/// causes. A node is allowed to stop after such an error.
+fn mentions_disk_fault(lines: &[String], at: usize, faults: &[String]) -> bool {
+    // The error may be on the line before or after the crash message.
     let near = &lines[at.saturating_sub(1)..lines.len().min(at + 2)];
     let injected = DISK_ERRORS
         .iter()
         .filter(|(fault, _)| faults.iter().any(|it| it == fault));
-    let mut words = injected.flat_map(|(_, words)| *words);
-    words.any(|word| {
+    let mut messages = injected.flat_map(|(_, messages)| *messages);
+    messages.any(|message| {
         near.iter().any(|line| {
-            let mut found = line.match_indices(word);
-            // `error 5` is not in `error 50`.
-            found.any(|(at, _)| !line[at + word.len()..].starts_with(|c: char| c.is_ascii_digit()))
+            let mut found = line.match_indices(message);
+            // Reject a match that is followed by a digit, so that `error 5` does not match
+            // `error 50`.
+            found.any(|(at, _)| {
+                !line[at + message.len()..].starts_with(|c: char| c.is_ascii_digit())
+            })
         })
     })
 }
 
 /// The pattern that marks this line as a crash, if there is one.
-fn pattern_in<'a>(line: &str, assume: &'a Assumptions) -> Option<&'a str> {
-    let given = assume.crash_patterns.iter().map(String::as_str);
+fn crash_pattern<'a>(line: &str, assume: &'a Assumptions) -> Option<&'a str> {
+    let custom = assume.crash_patterns.iter().map(String::as_str);
     let is_session_error =
         || line.contains("FATAL: ") && SESSION_ERRORS.iter().any(|text| line.contains(text));
-    let built_in = PATTERNS
+    let built_in = CRASH_PATTERNS
         .into_iter()
         .filter(|pattern| *pattern != "FATAL" || !is_session_error());
-    let pattern = holds(line, given).or_else(|| holds(line, built_in))?;
+    let pattern = find_pattern(line, custom).or_else(|| find_pattern(line, built_in))?;
     (!is_exempt(line, assume)).then_some(pattern)
 }
 
-/// Whether the suite declares the line harmless, or it is the record of an assertion.
+/// Whether a log line must not be treated as a crash: the suite declares it harmless, or it is the
+/// output of an assertion, which the checker `assertions` judges.
 fn is_exempt(line: &str, assume: &Assumptions) -> bool {
     let harmless = assume.harmless_patterns.iter().map(String::as_str);
-    holds(line, harmless).is_some() || AssertionLine::of(line).is_some()
+    find_pattern(line, harmless).is_some() || AssertionLine::of(line).is_some()
 }
 
-/// The first of the patterns that is in the line at the beginning of a word.
-fn holds<'a>(line: &str, patterns: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+/// The first pattern that occurs in the line at the start of a word.
+fn find_pattern<'a>(line: &str, patterns: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     patterns.into_iter().find(|pattern| {
-        // `contains` is much faster, and nearly all lines end here.
+        // `contains` is much faster, and rejects nearly all lines.
         line.contains(*pattern)
             && line.match_indices(*pattern).any(|(at, _)| {
                 let before = line.get(..at).and_then(|text| text.chars().next_back());
@@ -291,22 +306,22 @@ fn holds<'a>(line: &str, patterns: impl IntoIterator<Item = &'a str>) -> Option<
     })
 }
 
-/// Whether a node ended because this machine's disk was full, though no fault had filled it.
-fn is_for_want_of_space(exit: &Anomaly, record: &RunRecord) -> bool {
+/// Whether a node exited because this machine's disk was full, although no fault had filled it.
+fn is_host_disk_full(exit: &Anomaly, record: &RunRecord) -> bool {
     exit.sentence.contains("No space left on device")
         && !record.faults.iter().any(|fault| fault == "disk-full")
 }
 
-/// Whether a node was ever ready, or any operation was invoked. A node that ends before may have
-/// been started with wrong arguments, which is no bug of the system.
-fn has_served(node: &NodeId, record: &RunRecord) -> bool {
+/// Whether a node was ever ready, or any operation was invoked. A node that exits before that may
+/// have been started with wrong arguments, which is not a bug in the system.
+fn was_node_or_run_started(node: &NodeId, record: &RunRecord) -> bool {
     let events = record.history.node_events();
     let was_ready =
         |(_, event): &(Nanos, NodeEvent)| event.state == NodeState::Ready && event.node == *node;
     !record.is_run || !record.history.calls().is_empty() || events.iter().any(was_ready)
 }
 
-fn exit((time, event): &(Nanos, NodeEvent)) -> Anomaly {
+fn describe_exit((time, event): &(Nanos, NodeEvent)) -> Anomaly {
     let detail = match event.detail.as_str() {
         "" => "no details known",
         detail => detail,
@@ -314,13 +329,13 @@ fn exit((time, event): &(Nanos, NodeEvent)) -> Anomaly {
     Anomaly {
         name: "unexpected-exit".into(),
         sentence: format!(
-            "{} ended by itself at {}: {detail}",
+            "{} exited unexpectedly at {}: {detail}",
             event.node,
-            explain::seconds(*time)
+            explain::format_seconds(*time)
         ),
         key: None,
         calls: Vec::new(),
-        facts: vec!["No fault had killed it.".into()],
+        facts: vec!["No injected fault had killed the node.".into()],
         span: (*time, *time),
     }
 }
@@ -342,18 +357,18 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_ends_as_the_machines_disk_is_full_is_not_to_blame() {
-        let asked = r#"{"index":0,"time":1,"process":0,"node":"n1","type":"invoke","f":"read","key":"k","value":null}
+    fn an_exit_caused_by_a_full_host_disk_is_not_a_violation() {
+        let invocation = r#"{"index":0,"time":1,"process":0,"node":"n1","type":"invoke","f":"read","key":"k","value":null}
 "#;
-        let died = |asked: &str, detail: &str, fault: Option<&str>| {
-            let index = asked.lines().count();
+        let died = |invocation: &str, detail: &str, fault: Option<&str>| {
+            let index = invocation.lines().count();
             let text = format!(
                 r#"{{"format":"tribunal-history","version":2,"nodes":["n1"]}}
-{asked}{{"index":{index},"time":5,"process":"nemesis","node":"n1","type":"info","f":"node","value":{{"state":"died","detail":"{detail}"}}}}
+{invocation}{{"index":{index},"time":5,"process":"nemesis","node":"n1","type":"info","f":"node","value":{{"state":"died","detail":"{detail}"}}}}
 "#
             );
             let record = RunRecord {
-                history: tribunal_results::journal::read(text.as_bytes())
+                history: tribunal_results::history::journal::read(text.as_bytes())
                     .unwrap()
                     .history,
                 faults: fault.map(str::to_owned).into_iter().collect(),
@@ -363,13 +378,13 @@ mod tests {
             CrashLogChecker.check(&record, Budget::default())
         };
         let full = "exit code 64: cannot write: No space left on device (os error 28)";
-        let verdict = died(asked, full, None);
+        let verdict = died(invocation, full, None);
         assert_eq!(verdict.unknown.unwrap().code, "disk-full");
         for (detail, fault) in [("exit code 64", None), (full, Some("disk-full"))] {
-            let verdict = died(asked, detail, fault);
+            let verdict = died(invocation, detail, fault);
             assert_eq!(verdict.anomalies[0].name, "unexpected-exit", "{detail}");
         }
-        // It may only have been started wrongly.
+        // The node may just have been started with wrong arguments.
         let verdict = died("", "exit code 64", None);
         assert_eq!(verdict.unknown.unwrap().code, "never-served");
     }
@@ -392,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_crashes_as_a_fault_breaks_its_disk_is_not_to_blame() {
+    fn a_crash_caused_by_a_disk_fault_is_not_a_violation() {
         let judge = |faults: &[&str], lines: &[&str]| {
             let record = RunRecord {
                 logs: vec![NodeLog {
@@ -434,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_means_what_the_suite_says_it_means() {
+    fn the_suite_can_add_crash_patterns_and_harmless_patterns() {
         let judge = |line: &str| {
             let record = RunRecord {
                 logs: vec![NodeLog {
@@ -476,7 +491,7 @@ mod tests {
 
     #[test]
     fn every_pattern_is_found() {
-        for pattern in PATTERNS {
+        for pattern in CRASH_PATTERNS {
             assert_eq!(
                 verdict(&[&format!("1.2s {pattern} x")]).anomalies_total,
                 1,

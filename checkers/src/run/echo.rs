@@ -12,9 +12,9 @@ earlier_names!(run::echo);
 
 define_checker! {
     EchoChecker, "echo";
-    about: "each answer to an echo equals the request (Maelstrom's `echo`)",
+    about: "each response to an echo request equals the request (Maelstrom's `echo`)",
     anomalies: &ANOMALIES,
-    blind_to: "missing answers",
+    blind_to: "requests that get no response",
     check: check_record,
 }
 
@@ -22,7 +22,7 @@ const ANOMALIES: [&str; 1] = ["wrong-echo"];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let mut findings = RankedFindings::new(&ANOMALIES);
-    let mut right = 0;
+    let mut correct = 0;
     for call in record.history.calls() {
         let (Operation::Custom { name, value }, Outcome::Ok(Answer::Custom(answer))) =
             (&call.operation, &call.outcome)
@@ -30,27 +30,27 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             continue;
         };
         match name == NAME {
-            true if value == answer => right += 1,
-            true => findings.add("wrong-echo", || wrong(call)),
+            true if value == answer => correct += 1,
+            true => findings.add("wrong-echo", || describe_wrong_echo(call)),
             false => {}
         }
     }
-    findings.verdict(NAME, || match right {
+    findings.into_verdict_or(NAME, || match correct {
         0 => Verdict::unknown(NAME, "vacuous", "no echo was answered"),
         _ => Verdict::valid(
             NAME,
             format!(
-                "{}, each equal to its request",
-                explain::count(right, "echo")
+                "{echoes}, each equal to its request",
+                echoes = explain::pluralize(correct, "echo"),
             ),
         ),
     })
 }
 
-fn wrong(call: &Call) -> ProvenFinding<'_> {
+fn describe_wrong_echo(call: &Call) -> ProvenFinding<'_> {
     let sentence = format!(
-        "{}, which differs from the request",
-        explain::returned(call)
+        "{response}, which differs from the request",
+        response = explain::describe_return(call),
     );
     ProvenFinding::new(None, sentence, [call], Proof::differ([call]))
 }

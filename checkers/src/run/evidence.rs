@@ -1,9 +1,9 @@
-//! `evidence`: the run did enough for a pass to mean something.
+//! `evidence`: the run exercised the system enough for a pass to be meaningful.
 
-mod availability;
+pub(crate) mod availability;
+mod latency;
 mod moot;
-mod pace;
-pub(crate) mod recovery;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -26,23 +26,24 @@ define_checker! {
     EvidenceChecker, "evidence";
     about: "the run had at least the operations, observations and faults that the plan requires",
     anomalies: &[],
-    blind_to: "whether answers are correct; effects of faults that their proof does not count",
+    blind_to: "whether results are correct; fault effects that the nemesis does not measure",
     check: check_record,
 }
 
-/// Without faults, operations count as final if they are invoked after this share of the time until
-/// the last answer. The time that nodes take to stop does not matter.
-const FINAL_SHARE: (Nanos, Nanos) = (9, 10);
+/// The point at which the final phase of a run without faults begins, as a fraction (numerator,
+/// denominator) of the run's duration. Operations that are invoked later count as final. The
+/// duration ends at the last answer, so it excludes the time that nodes take to stop.
+const FINAL_PHASE_START: (Nanos, Nanos) = (9, 10);
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let evidence = gather(record);
-    let missed = missed(&evidence, record);
+    let missed = unmet_minimums(&evidence, record);
     let verdict = if !record.is_run {
-        let operations = explain::count(evidence.total.total() as usize, "operation");
+        let operations = explain::pluralize(evidence.total.total() as usize, "operation");
         let text = format!("{operations}; no minimum applies, since only a history was given");
         Verdict::valid(NAME, text)
     } else if missed.is_empty() {
-        Verdict::valid(NAME, summary(&evidence))
+        Verdict::valid(NAME, summarize_evidence(&evidence))
     } else {
         Verdict::unknown(
             NAME,
@@ -62,51 +63,53 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         .figure("final-reads", evidence.final_reads)
 }
 
-fn summary(evidence: &Evidence) -> String {
+fn summarize_evidence(evidence: &Evidence) -> String {
     format!(
-        "{} ok, {} saw another client's effect, up to {} at once, {} took effect",
-        explain::count(evidence.total.ok as usize, "operation"),
-        evidence.cross_observations,
-        evidence.concurrency_peak,
-        explain::count(
+        "{operations} ok, {cross_observations} saw another client's effect, up to {concurrency} at \
+         once, {faults} took effect",
+        operations = explain::pluralize(evidence.total.ok as usize, "operation"),
+        cross_observations = evidence.cross_observations,
+        concurrency = evidence.concurrency_peak,
+        faults = explain::pluralize(
             evidence.faults_bitten.values().sum::<u64>() as usize,
             "fault"
         ),
     )
 }
 
-/// The minimums that were not reached, each with its figures.
-fn missed(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
-    let floor = &record.floor;
+/// Describes each minimum that was not reached.
+fn unmet_minimums(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
+    let min_evidence = &record.floor;
     let mut missed = Vec::new();
-    let mut ask = |what: String, have: u64, least: u64| {
-        if have < least {
-            missed.push(format!("{what} {have} (min {least})"));
+    let mut require = |label: String, actual: u64, min: u64| {
+        if actual < min {
+            missed.push(format!("{label} {actual} (min {min})"));
         }
     };
-    ask(
+    require(
         "operations ok:".into(),
         evidence.total.ok,
-        floor.ok_operations,
+        min_evidence.ok_operations,
     );
-    ask(
-        "answers that showed another client's effect, or cross-observations:".into(),
+    require(
+        "results that showed another client's effect (cross-observations):".into(),
         evidence.cross_observations,
-        floor.cross_observations,
+        min_evidence.cross_observations,
     );
-    ask(
+    require(
         "concurrent operations:".into(),
         evidence.concurrency_peak,
-        floor.concurrency,
+        min_evidence.concurrency,
     );
-    ask(
+    require(
         "final operations ok:".into(),
         evidence.final_reads,
-        floor.final_reads,
+        min_evidence.final_reads,
     );
-    let bitten = &evidence.faults_bitten;
-    // This includes faults that the run was too short to inject.
-    let faults: BTreeSet<&String> = bitten
+    let effective = &evidence.faults_bitten;
+    // Include all planned faults (`record.faults`), so that a fault is also reported if the run was
+    // too short to ever inject it.
+    let faults: BTreeSet<&String> = effective
         .keys()
         .chain(evidence.faults_idle.keys())
         .chain(evidence.faults_skipped.keys())
@@ -114,18 +117,20 @@ fn missed(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
         .collect();
     let spans = record.history.fault_spans();
     for fault in faults {
-        let bit = bitten.get(fault).copied().unwrap_or_default();
-        if bit == 0 && moot::is_moot(fault, &spans, record) {
+        let count = effective.get(fault).copied().unwrap_or_default();
+        // A network fault on links that carry no messages cannot have an effect, so do not require
+        // one.
+        if count == 0 && moot::targets_unused_links(fault, &spans, record) {
             continue;
         }
-        if bit < floor.faults_of_each {
+        if count < min_evidence.faults_of_each {
             let mut text = format!(
-                "{fault} faults that took effect: {bit} (min {})",
-                floor.faults_of_each
+                "{fault} faults that took effect: {count} (min {})",
+                min_evidence.faults_of_each
             );
-            if let Some(why) = evidence.skip_reasons.get(fault) {
+            if let Some(reason) = evidence.skip_reasons.get(fault) {
                 let skipped = evidence.faults_skipped.get(fault).copied();
-                let _ = write!(text, ", {} skipped: {why}", skipped.unwrap_or_default());
+                let _ = write!(text, ", {} skipped: {reason}", skipped.unwrap_or_default());
             }
             missed.push(text);
         }
@@ -135,33 +140,32 @@ fn missed(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
 
 /// Gathers the evidence of a record.
 ///
-/// * *Cross-observations*: reads (also as steps of transactions, and compare-and-sets) that found
-///   a value, or a list whose last element, only other clients had written, or a set with an
-///   element that only others had added, or a counter that only others had incremented; reads of
-///   balances that the client's own transfers since its last read do not explain; holds of a lock or
-///   permits of a semaphore that follow another client's; identifiers given to others than the first
-///   client.
-/// * *Overlap*: the share of operations that were outstanding at any time between the injection and
+/// * *Cross-observations*: results that show another client's effect. These are reads (including
+///   transaction steps and compare-and-sets) of a value, last list element, set element or counter
+///   that only other clients wrote; reads of balances that the client's own transfers since its
+///   last read do not explain; grants of a lock or of permits that follow another client's; and
+///   identifiers issued to any but the first client.
+/// * *Overlap*: the fraction of operations that were pending at any time between the injection and
 ///   the healing of a fault that was not skipped.
-/// * *Final reads*: successful reads, or if there are none grants and identifiers, that were
-///   invoked after the last such fault was healed; without faults, in the last tenth of the time
-///   until the last answer.
+/// * *Final reads*: successful reads (or, if the workload has none, grants and identifiers) that
+///   were invoked after the last such fault was healed; without faults, in the last tenth of the
+///   time until the last answer.
 pub fn gather(record: &RunRecord) -> Evidence {
     let history = &record.history;
     let mut evidence = Evidence {
-        cross_observations: cross_reads(history)
-            + cross_counts(history)
-            + cross_balances(history)
-            + cross_holds(history)
-            + cross_permits(history)
-            + cross_identifiers(history)
-            + crate::collections::log::cross_polls(history),
+        cross_observations: count_cross_client_reads(history)
+            + count_cross_counter_reads(history)
+            + count_cross_balance_reads(history)
+            + count_lock_handovers(history)
+            + count_permit_handovers(history)
+            + count_cross_client_ids(history)
+            + crate::collections::log::count_cross_client_polls(history),
         concurrency_peak: concurrency_peak(history),
         ..Evidence::default()
     };
     for (kind, counts) in stats::counts(history) {
         evidence.operations.insert(kind.name().into(), counts);
-        add(&mut evidence.total, counts);
+        add_counts(&mut evidence.total, counts);
     }
     let spans = history.fault_spans();
     for span in &spans {
@@ -169,56 +173,60 @@ pub fn gather(record: &RunRecord) -> Evidence {
             (Some(_), _) => &mut evidence.faults_skipped,
             (None, Some(true)) => &mut evidence.faults_bitten,
             (None, Some(false)) => &mut evidence.faults_idle,
-            // The record ends before the effect was known.
+            // The record ends before it says whether this fault had an effect, so the fault is not
+            // counted.
             (None, None) => continue,
         };
         *tally.entry(span.fault.clone()).or_default() += 1;
     }
     evidence.skip_reasons = skip_reasons(&spans);
     let end = history.end().map_or(0, |end| end.time);
-    let installed: Vec<&FaultSpan> = spans.iter().filter(|span| span.skipped.is_none()).collect();
-    let faulty = merged(&installed, end);
-    let overlaps = |call: &&Call| overlaps(call, &faulty, end);
+    let injected: Vec<&FaultSpan> = spans.iter().filter(|span| span.skipped.is_none()).collect();
+    let faulty = fault_intervals(&injected, end);
+    let overlaps = |call: &&Call| overlaps_fault(call, &faulty, end);
     let overlapping = history.calls().iter().filter(overlaps).count();
     evidence.overlap = overlapping as f64 / history.calls().len().max(1) as f64;
-    evidence.calm = pace::count_undisturbed_operations(history, overlaps);
-    evidence.latency = pace::latency(history);
-    evidence.final_reads = final_reads(history, &installed);
-    evidence.availability = availability::gather(history, &spans);
-    evidence.recoveries = recovery::gather(history, &spans);
+    evidence.calm = latency::count_undisturbed_operations(history, overlaps);
+    evidence.latency = latency::summarize_latency(history);
+    evidence.final_reads = count_final_reads(history, &injected);
+    evidence.availability = availability::measure_availability(history, &spans);
+    evidence.recoveries = recovery::measure_recovery_times(history, &spans);
     evidence.stood_still = history.standstills_covered(0, end, MachineStall::is_of_machine);
     evidence.waited_for_processor =
-        history.standstills_covered(0, end, |still| !still.is_of_machine());
+        history.standstills_covered(0, end, |stall| !stall.is_of_machine());
     evidence
 }
 
-/// The most frequent reason for which faults of each name were skipped.
+/// Maps each fault name to the most frequent reason why such a fault was skipped.
 fn skip_reasons(spans: &[FaultSpan]) -> BTreeMap<String, String> {
     let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for span in spans {
-        if let Some(why) = span.skipped.as_deref().filter(|why| !why.is_empty()) {
-            *counts.entry((&span.fault, why)).or_default() += 1;
+        if let Some(reason) = span.skipped.as_deref().filter(|reason| !reason.is_empty()) {
+            *counts.entry((&span.fault, reason)).or_default() += 1;
         }
     }
     let mut by_count: Vec<_> = counts.into_iter().collect();
     by_count.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let mut reasons = BTreeMap::new();
-    for ((fault, why), _) in by_count {
+    for ((fault, reason), _) in by_count {
         reasons
             .entry(fault.to_owned())
-            .or_insert_with(|| why.to_owned());
+            .or_insert_with(|| reason.to_owned());
     }
     reasons
 }
 
-fn add(total: &mut OutcomeCounts, more: OutcomeCounts) {
+fn add_counts(total: &mut OutcomeCounts, more: OutcomeCounts) {
     total.ok += more.ok;
     total.fail += more.fail;
     total.info += more.info;
 }
 
-/// How many selects found a wanted row.
-fn found_rows(steps: &[TableStep], is_wanted: impl Fn(&Scalar, &Scalar) -> bool) -> u64 {
+/// Counts the selects that returned a row for which `is_wanted(class, row)` is true.
+fn count_selects_with_row(
+    steps: &[TableStep],
+    is_wanted: impl Fn(&Scalar, &Scalar) -> bool,
+) -> u64 {
     let selects = steps.iter().filter(|step| match step {
         TableStep::Select {
             class,
@@ -229,7 +237,8 @@ fn found_rows(steps: &[TableStep], is_wanted: impl Fn(&Scalar, &Scalar) -> bool)
     selects.count() as u64
 }
 
-fn cross_reads<'h>(history: &'h History) -> u64 {
+/// Counts the reads of a value that only other clients wrote.
+fn count_cross_client_reads<'h>(history: &'h History) -> u64 {
     let mut writers: FxHashMap<(&Scalar, &Scalar), ValueWriters> = FxHashMap::default();
     for call in history.calls().iter().filter(|call| !call.is_fail()) {
         let mut wrote = |key: &'h Scalar, value: &'h Scalar| {
@@ -262,7 +271,7 @@ fn cross_reads<'h>(history: &'h History) -> u64 {
     }
     let crosses = |call: &Call, key: &Scalar, value: &Scalar| {
         let writers = writers.get(&(key, value));
-        writers.is_some_and(|writers| writers.exclude(call.process))
+        writers.is_some_and(|writers| writers.excludes_process(call.process))
     };
     let crossings = |call: &Call| match (&call.operation, &call.outcome) {
         (Operation::Read { key }, Outcome::Ok(Answer::Value(Some(value)))) => {
@@ -273,13 +282,14 @@ fn cross_reads<'h>(history: &'h History) -> u64 {
         }
         (Operation::Cas { key, from, .. }, Outcome::Ok(_)) => u64::from(crosses(call, key, from)),
         (Operation::TableTxn { .. }, Outcome::Ok(Answer::TableTxn(steps))) => {
-            found_rows(steps, |class, row| crosses(call, class, row))
+            count_selects_with_row(steps, |class, row| crosses(call, class, row))
         }
         (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => {
             let steps = micros.iter().filter(|micro| match micro {
                 MicroOp::Read { key, seen } => match seen {
                     ReadObservation::Value(value) => crosses(call, key, value),
-                    // The last element identifies the version.
+                    // A list read counts as a read of its last element, because the append of that
+                    // element created the version that was read.
                     ReadObservation::List(list) => {
                         list.last().is_some_and(|v| crosses(call, key, v))
                     }
@@ -310,7 +320,7 @@ impl ValueWriters {
         }
     }
 
-    fn exclude(&self, process: u64) -> bool {
+    fn excludes_process(&self, process: u64) -> bool {
         match self {
             Self::One(first) => *first != process,
             Self::Many(all) => !all.contains(&process),
@@ -318,8 +328,8 @@ impl ValueWriters {
     }
 }
 
-/// Reads of counters that are not 0, by clients that never incremented them.
-fn cross_counts(history: &History) -> u64 {
+/// Counts the non-zero counter reads by clients that never incremented that counter.
+fn count_cross_counter_reads(history: &History) -> u64 {
     let calls = history.calls().iter();
     let own: BTreeSet<(&Scalar, u64)> = calls
         .filter_map(|call| match &call.operation {
@@ -336,8 +346,9 @@ fn cross_counts(history: &History) -> u64 {
     history.calls().iter().filter(crosses).count() as u64
 }
 
-/// Reads of balances that differ from the client's last read by more than its own transfers.
-fn cross_balances(history: &History) -> u64 {
+/// Counts the reads of bank balances that show another client's transfer: the balances changed
+/// since the client's previous read in a way that its own transfers do not explain.
+fn count_cross_balance_reads(history: &History) -> u64 {
     let mut known: FxHashMap<(&Scalar, u64), BTreeMap<&Scalar, i128>> = FxHashMap::default();
     let mut crossings = 0;
     for call in history.calls().iter().filter(|call| call.is_ok()) {
@@ -371,16 +382,19 @@ fn cross_balances(history: &History) -> u64 {
     crossings
 }
 
-fn cross_identifiers(history: &History) -> u64 {
-    let given = |call: &&Call| call.is_ok() && matches!(call.operation, Operation::Generate { .. });
-    let mut given = history.calls().iter().filter(given);
-    let first = given.next().map(|call| call.process);
-    given.filter(|call| Some(call.process) != first).count() as u64
+/// Counts the identifiers that were issued to clients other than the client that received the first
+/// identifier.
+fn count_cross_client_ids(history: &History) -> u64 {
+    let issued =
+        |call: &&Call| call.is_ok() && matches!(call.operation, Operation::Generate { .. });
+    let mut issued = history.calls().iter().filter(issued);
+    let first = issued.next().map(|call| call.process);
+    issued.filter(|call| Some(call.process) != first).count() as u64
 }
 
-fn cross_holds(history: &History) -> u64 {
+fn count_lock_handovers(history: &History) -> u64 {
     let mut crossings = 0;
-    for lock in holds::HoldTracker::of(history).locks {
+    for lock in holds::HoldTracker::from_history(history).locks {
         let pairs = lock.holds.iter().zip(lock.holds.iter().skip(1));
         crossings += pairs
             .filter(|(one, next)| one.process != next.process)
@@ -389,8 +403,8 @@ fn cross_holds(history: &History) -> u64 {
     crossings
 }
 
-/// Grants of permits that follow a grant of the same semaphore to another client.
-fn cross_permits(history: &History) -> u64 {
+/// Counts the grants of permits that follow a grant of the same semaphore to another client.
+fn count_permit_handovers(history: &History) -> u64 {
     let mut last: FxHashMap<&Scalar, u64> = FxHashMap::default();
     let mut crossings = 0;
     for call in history.calls().iter().filter(|call| call.is_ok()) {
@@ -421,16 +435,18 @@ fn concurrency_peak(history: &History) -> u64 {
     peak
 }
 
-fn overlaps(call: &Call, faulty: &[(Nanos, Nanos)], end: Nanos) -> bool {
-    let until = call.completed.map_or(end, |stamp| stamp.time);
-    // The first interval that has not ended when the call begins.
-    let at = faulty.partition_point(|(_, to)| *to < call.invoked.time);
-    faulty.get(at).is_some_and(|(from, _)| *from <= until)
+fn overlaps_fault(call: &Call, fault_periods: &[(Nanos, Nanos)], history_end: Nanos) -> bool {
+    let until = call.completed.map_or(history_end, |stamp| stamp.time);
+    // Find the first fault period that has not ended when the call is invoked.
+    let at = fault_periods.partition_point(|(_, to)| *to < call.invoked.time);
+    fault_periods
+        .get(at)
+        .is_some_and(|(from, _)| *from <= until)
 }
 
-/// The intervals during which any fault was active: sorted, without overlap.
-fn merged(installed: &[&FaultSpan], end: Nanos) -> Vec<(Nanos, Nanos)> {
-    let mut spans: Vec<(Nanos, Nanos)> = installed
+/// The intervals during which any fault was active, sorted and disjoint.
+fn fault_intervals(injected: &[&FaultSpan], end: Nanos) -> Vec<(Nanos, Nanos)> {
+    let mut spans: Vec<(Nanos, Nanos)> = injected
         .iter()
         .map(|span| (span.from, span.to.unwrap_or(end)))
         .collect();
@@ -445,14 +461,15 @@ fn merged(installed: &[&FaultSpan], end: Nanos) -> Vec<(Nanos, Nanos)> {
     merged
 }
 
-fn final_reads(history: &History, installed: &[&FaultSpan]) -> u64 {
-    if installed.iter().any(|span| span.to.is_none()) {
+fn count_final_reads(history: &History, injected: &[&FaultSpan]) -> u64 {
+    // No read is final while a fault is still active.
+    if injected.iter().any(|span| span.to.is_none()) {
         return 0;
     }
-    let healed = installed.iter().filter_map(|span| span.to).max();
+    let healed = injected.iter().filter_map(|span| span.to).max();
     let answers = history.calls().iter().filter_map(|call| call.completed);
     let last = answers.map(|stamp| stamp.time).max().unwrap_or(0);
-    let since = healed.unwrap_or(last / FINAL_SHARE.1 * FINAL_SHARE.0);
+    let since = healed.unwrap_or(last / FINAL_PHASE_START.1 * FINAL_PHASE_START.0);
     let answered = |wanted: fn(&Operation) -> bool| {
         let late = |call: &&Call| call.is_ok() && call.invoked.time >= since;
         history
@@ -492,14 +509,15 @@ mod tests {
     use crate::history::sequential_calls;
 
     #[test]
-    fn a_mere_history_is_never_too_little() {
+    fn no_minimum_applies_to_a_history_without_a_run() {
         let verdict = EvidenceChecker.check(&RunRecord::default(), Budget::default());
         assert_eq!(verdict.validity, tribunal_results::Validity::Valid);
     }
 
     #[test]
     fn a_system_that_never_answers_again_is_missed() {
-        let missing = missed(&gather(&RunRecord::default()), &RunRecord::default()).join("; ");
+        let missing =
+            unmet_minimums(&gather(&RunRecord::default()), &RunRecord::default()).join("; ");
         assert!(
             missing.contains("final operations ok: 0 (min 1)"),
             "{missing}"
@@ -513,20 +531,20 @@ mod tests {
             ..RunRecord::default()
         };
         record.floor.faults_of_each = 1;
-        let missing = |record: &RunRecord| missed(&gather(record), record).join("; ");
+        let missing = |record: &RunRecord| unmet_minimums(&gather(record), record).join("; ");
         assert!(missing(&record).contains("kill faults that took effect: 0 (min 1)"));
         let mut history = String::from(r#"{"format":"tribunal-history","version":1}"#);
-        for (id, why) in ["busy", "no leader", "no leader"].iter().enumerate() {
+        for (id, reason) in ["busy", "no leader", "no leader"].iter().enumerate() {
             let (at, to) = (2 * id, 2 * id + 1);
             let _ = write!(
                 history,
                 r#"
 {{"index":{at},"time":{at},"process":"nemesis","type":"invoke","f":"kill","value":{{"id":{id},"phase":"inject"}}}}
-{{"index":{to},"time":{to},"process":"nemesis","type":"info","f":"kill","value":{{"id":{id},"phase":"injected","skipped":"{why}"}}}}"#
+{{"index":{to},"time":{to},"process":"nemesis","type":"info","f":"kill","value":{{"id":{id},"phase":"injected","skipped":"{reason}"}}}}"#
             );
         }
         history.push('\n');
-        let read = tribunal_results::journal::read(history.as_bytes());
+        let read = tribunal_results::history::journal::read(history.as_bytes());
         record.history = read.unwrap().history;
         let text = missing(&record);
         let expected = "kill faults that took effect: 0 (min 1), 3 skipped: no leader";
@@ -536,7 +554,7 @@ mod tests {
     }
 
     fn answered<const N: usize>(calls: [(u64, Operation, Answer); N]) -> History {
-        let done = |(client, asked, answer)| (client, asked, Outcome::Ok(answer));
+        let done = |(client, request, answer)| (client, request, Outcome::Ok(answer));
         sequential_calls(0, calls.map(done))
     }
 
@@ -554,7 +572,7 @@ mod tests {
             key: "x".into(),
             seen: ReadObservation::Value(1.into()),
         };
-        let asked = [
+        let request = [
             (1, vec![write.clone()], vec![write]),
             (1, vec![read(ReadObservation::Nothing)], vec![found.clone()]),
             (
@@ -563,14 +581,14 @@ mod tests {
                 vec![found.clone(), found],
             ),
         ];
-        let history = answered(asked.map(|(process, micros, done)| {
+        let history = answered(request.map(|(process, micros, done)| {
             (process, Operation::Txn { micros }, Answer::Txn(done))
         }));
-        assert_eq!(cross_reads(&history), 2);
+        assert_eq!(count_cross_client_reads(&history), 2);
     }
 
     #[test]
-    fn what_others_added_incremented_or_were_given_counts_too() {
+    fn set_reads_counter_reads_and_identifiers_are_cross_observations() {
         let key = || Scalar::from("x");
         let add = |value: i64| Operation::Add {
             key: key(),
@@ -595,7 +613,12 @@ mod tests {
             (1, generate.clone(), value(8)),
             (2, generate, value(9)),
         ]);
-        let crossed = [cross_reads, cross_counts, cross_identifiers].map(|of| of(&history));
+        let crossed = [
+            count_cross_client_reads,
+            count_cross_counter_reads,
+            count_cross_client_ids,
+        ]
+        .map(|count_in| count_in(&history));
         assert_eq!(crossed, [1, 1, 1]);
     }
 
@@ -626,12 +649,13 @@ mod tests {
             (1, read(6, 14)), // the other's
             (2, read(6, 14)), // its own
         ];
-        let history = answered(steps.map(|(process, (asked, answer))| (process, asked, answer)));
-        assert_eq!(cross_balances(&history), 1);
+        let history =
+            answered(steps.map(|(process, (request, answer))| (process, request, answer)));
+        assert_eq!(count_cross_balance_reads(&history), 1);
     }
 
     #[test]
-    fn faults_that_touch_are_one_stretch() {
+    fn adjacent_faults_form_one_interval() {
         let span = |from, to| FaultSpan {
             fault: "kill".into(),
             from,
@@ -645,6 +669,6 @@ mod tests {
             span(20, None),
         ];
         let spans: Vec<&FaultSpan> = spans.iter().collect();
-        assert_eq!(merged(&spans, 30), [(0, 9), (20, 30)]);
+        assert_eq!(fault_intervals(&spans, 30), [(0, 9), (20, 30)]);
     }
 }

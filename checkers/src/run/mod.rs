@@ -1,4 +1,4 @@
-//! The run as a whole: whether it did enough to prove something, what crashed, what recovered.
+//! Checkers for the run as a whole: sufficient evidence, crashes, and recovery.
 
 pub mod assertions;
 pub mod crash_log;

@@ -1,6 +1,6 @@
-//! `protocol`: nodes follow the protocol between them and the controller.
+//! `protocol`: nodes follow the message protocol that they speak with the controller.
 
-use tribunal_results::assumptions::ProtocolErrorPolicy;
+use tribunal_results::history::assumptions::ProtocolErrorPolicy;
 use tribunal_results::record::VIOLATION;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, NodeLog, RunRecord, Verdict};
@@ -12,8 +12,8 @@ earlier_names!(run::protocol);
 
 define_checker! {
     ProtocolChecker, "protocol";
-    about: "nodes print nothing but messages to known receivers; anything else is a violation only \
-        if the run says so",
+    about: "nodes print only protocol messages, addressed to known receivers; other output is a \
+            violation only if the run treats protocol errors as violations",
     anomalies: &["protocol-violation"],
     blind_to: "valid messages of the wrong type",
     check: check_record,
@@ -24,18 +24,19 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         let text = "the nodes use no known protocol";
         return Verdict::unknown(NAME, "vacuous", text);
     };
-    let found: Vec<Anomaly> = record.logs.iter().flat_map(violations).collect();
-    let total = found.len();
-    let verdict = match (found.first(), protocol) {
+    let anomalies: Vec<Anomaly> = record.logs.iter().flat_map(find_violations).collect();
+    let total = anomalies.len();
+    let verdict = match (anomalies.first(), protocol) {
         (Some(_), ProtocolErrorPolicy::Strict) => {
-            let listed = found.into_iter().take(ANOMALIES_LISTED_MAX).collect();
+            let listed = anomalies.into_iter().take(ANOMALIES_LISTED_MAX).collect();
             Verdict::invalid(NAME, listed, total as u64)
         }
         (Some(first), ProtocolErrorPolicy::Told) => {
-            let times = explain::count(total, "time");
+            let times = explain::pluralize(total, "time");
             let text = format!(
-                "broken {times}, which this run allows; first, {}",
-                first.sentence
+                "the protocol was violated {times}, which this run tolerates; first: \
+                 {first_violation}",
+                first_violation = first.sentence,
             );
             Verdict::valid(NAME, text)
         }
@@ -46,28 +47,29 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 
 /// Whether a log line reports a violation of the protocol.
 pub fn is_violation(line: &str) -> bool {
-    description(line).is_some()
+    violation_text(line).is_some()
 }
 
-fn description(line: &str) -> Option<&str> {
+fn violation_text(line: &str) -> Option<&str> {
     let (before, text) = line.rsplit_once(VIOLATION)?;
-    // The report follows the node's own output if that did not end with a newline.
+    // A report of a violation usually starts its log line. But if the node's own output did not end
+    // with a newline, the report is appended to that output.
     (before.is_empty() || text.starts_with(" line ")).then(|| text.trim())
 }
 
-fn violations(log: &NodeLog) -> impl Iterator<Item = Anomaly> {
-    let told = |line: &String| {
-        let what = description(line)?;
+fn find_violations(log: &NodeLog) -> impl Iterator<Item = Anomaly> {
+    let to_anomaly = |line: &String| {
+        let text = violation_text(line)?;
         Some(Anomaly {
             name: "protocol-violation".into(),
-            sentence: format!("{} broke the protocol: {what}", log.node),
+            sentence: format!("{} broke the protocol: {text}", log.node),
             key: None,
             calls: Vec::new(),
             facts: vec!["This line was ignored; later lines were processed.".into()],
             span: (0, 0),
         })
     };
-    log.lines.iter().filter_map(told)
+    log.lines.iter().filter_map(to_anomaly)
 }
 
 #[cfg(test)]
@@ -92,16 +94,16 @@ mod tests {
     }
 
     #[test]
-    fn what_broke_it_is_told_and_is_a_violation_only_where_that_is_asked_for() {
+    fn a_protocol_error_is_reported_but_is_a_violation_only_if_strict() {
         let lines = [
             "started",
             "protocol violation: line 3, 0.100 s: a blank line",
         ];
-        let told = judge(Some(ProtocolErrorPolicy::Told), &lines);
-        assert_eq!(told.validity, Validity::Valid);
+        let lenient = judge(Some(ProtocolErrorPolicy::Told), &lines);
+        assert_eq!(lenient.validity, Validity::Valid);
         assert!(
-            told.summary.contains("1 time") && told.summary.contains("line 3"),
-            "{told:?}"
+            lenient.summary.contains("1 time") && lenient.summary.contains("line 3"),
+            "{lenient:?}"
         );
         let strict = judge(Some(ProtocolErrorPolicy::Strict), &lines);
         assert_eq!(strict.validity, Validity::Invalid);

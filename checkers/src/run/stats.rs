@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::reasons::LOST_EVIDENCE;
 use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::OutcomeCounts;
+use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
@@ -16,18 +16,18 @@ define_checker! {
     StatsChecker, "stats";
     about: "every kind of operation that was invoked succeeded at least once",
     anomalies: &[],
-    blind_to: "whether the answers are correct",
+    blind_to: "whether the results are correct",
     check: check_record,
 }
 
-const REASONS_TOLD_MAX: usize = 3;
-/// The longest text of an error, in characters.
+const REASONS_LISTED_MAX: usize = 3;
+/// The maximum length of a quoted error, in characters.
 const REASON_LENGTH_MAX: usize = 200;
 /// The error code for answers in an unknown format.
-const REFUSED: &str = "bad-answer";
+const BAD_ANSWER: &str = "bad-answer";
 /// The error code for output of an adapter that is not an answer.
 const ADAPTER_PROTOCOL: &str = "adapter-protocol";
-/// The error code for operations that the client does not know.
+/// The error code for operations that the client does not support.
 const UNSUPPORTED: &str = "not-supported";
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
@@ -38,60 +38,72 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         .filter(|(_, counts)| counts.ok == 0)
         .map(|(kind, counts)| format!("{kind} (0 of {})", counts.total()))
         .collect();
-    let errors = ErrorCounts::of(&record.history, |_| true);
-    let refused = counts.iter().find_map(|(kind, counts)| {
-        let refused = ErrorCounts::of(&record.history, |one| one == *kind).count(REFUSED);
-        let text = format!("{refused} of {} answers to {kind}", counts.total());
-        (refused > counts.ok).then_some(text)
+    let errors = ErrorCounts::from_history(&record.history, |_| true);
+    let malformed = counts.iter().find_map(|(kind, counts)| {
+        let malformed =
+            ErrorCounts::from_history(&record.history, |other| other == *kind).count(BAD_ANSWER);
+        let text = format!("{malformed} of {} answers to {kind}", counts.total());
+        (malformed > counts.ok).then_some(text)
     });
     let mut verdict = if counts.is_empty() {
         Verdict::unknown(NAME, "vacuous", "no operation was invoked")
     } else if !never.is_empty() {
         let is_never = |kind| counts.get(&kind).is_some_and(|counts| counts.ok == 0);
-        let text = match ErrorCounts::of(&record.history, is_never).told().join("; ") {
-            why if why.is_empty() => String::new(),
-            why => format!("; errors: {why}"),
+        let text = match ErrorCounts::from_history(&record.history, is_never)
+            .most_common()
+            .join("; ")
+        {
+            reasons if reasons.is_empty() => String::new(),
+            reasons => format!("; errors: {reasons}"),
         };
         let unknown = counts.iter().filter(|(kind, counts)| {
-            let errors = ErrorCounts::of(&record.history, |one| one == **kind);
+            let errors = ErrorCounts::from_history(&record.history, |other| other == **kind);
             errors.count(UNSUPPORTED) == counts.total()
         });
         let unknown: Vec<&str> = unknown.map(|(kind, _)| kind.name()).collect();
         let advice = match unknown.is_empty() {
             true => String::new(),
             false => format!(
-                "; the client does not support {}: list all that it does in its `operations`",
+                "; the client does not support {}: list the supported operations in its `operations`",
                 unknown.join(", ")
             ),
         };
         let text = format!("never successful: {}{text}{advice}", never.join(", "));
         Verdict::unknown(NAME, "insufficient", text)
-    } else if let Some(refused) = refused {
-        let example = errors.example(REFUSED).unwrap_or_default();
-        let text = format!("{refused} had an invalid format: {example}");
+    } else if let Some(malformed) = malformed {
+        let example = errors.format_example(BAD_ANSWER).unwrap_or_default();
+        let text = format!("{malformed} had an invalid format: {example}");
         Verdict::unknown(NAME, "insufficient", text)
-    } else if let Some(text) = unexplained_answers(record) {
+    } else if let Some(text) = describe_unparsable_answers(record) {
         Verdict::unknown(NAME, LOST_EVIDENCE, text)
     } else {
-        let operations = explain::count(total as usize, "operation");
-        let kinds = explain::count(counts.len(), "kind");
-        let why = errors.told().into_iter().next();
-        let why = why.map_or(String::new(), |why| format!("; most common error: {why}"));
+        let operations = explain::pluralize(total as usize, "operation");
+        let kinds = explain::pluralize(counts.len(), "kind");
+        let common_error = errors.most_common().into_iter().next();
+        let common_error = common_error.map_or(String::new(), |common_error| {
+            format!("; most common error: {common_error}")
+        });
         Verdict::valid(
             NAME,
-            format!("{operations} of {kinds}, each successful at least once{why}"),
+            format!("{operations} of {kinds}, each successful at least once{common_error}"),
         )
     };
-    if let Some(example) = errors.example(REFUSED) {
+    if let Some(example) = errors.format_example(BAD_ANSWER) {
         verdict = verdict.figure("bad-answers", example);
     }
-    if let count @ 1.. = errors.count(REFUSED) + errors.count(ADAPTER_PROTOCOL) {
-        verdict = verdict.figure(CAVEAT, explain::count(count as usize, "unparsable answer"));
+    if let count @ 1.. = errors.count(BAD_ANSWER) + errors.count(ADAPTER_PROTOCOL) {
+        verdict = verdict.figure(
+            CAVEAT,
+            explain::pluralize(count as usize, "unparsable answer"),
+        );
     }
-    with_counts(verdict, counts).figure("operations", total)
+    add_outcome_figures(verdict, counts).figure("operations", total)
 }
 
-fn with_counts(mut verdict: Verdict, counts: BTreeMap<OperationKind, OutcomeCounts>) -> Verdict {
+fn add_outcome_figures(
+    mut verdict: Verdict,
+    counts: BTreeMap<OperationKind, OutcomeCounts>,
+) -> Verdict {
     for (kind, counts) in counts {
         for (outcome, count) in [
             ("ok", counts.ok),
@@ -104,9 +116,10 @@ fn with_counts(mut verdict: Verdict, counts: BTreeMap<OperationKind, OutcomeCoun
     verdict
 }
 
-/// Describes the unparsable answers that arrived while no fault was in force. A fault can cut an
-/// answer off or corrupt it; without one, the answer may be the wrong value that we look for.
-fn unexplained_answers(record: &RunRecord) -> Option<String> {
+/// Describes the unparsable answers that arrived while no fault was active; `None` if there are
+/// none. During a fault, a truncated or corrupt answer is expected. At other times, such an answer
+/// may hide a violation.
+fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
     let faults = record.history.fault_spans();
     let overlaps_fault = |call: &Call| {
         let end = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
@@ -117,24 +130,24 @@ fn unexplained_answers(record: &RunRecord) -> Option<String> {
         let (Outcome::Fail(reason) | Outcome::Info(reason)) = &call.outcome else {
             return None;
         };
-        let is_unparsable = [REFUSED, ADAPTER_PROTOCOL].contains(&&*reason.code);
+        let is_unparsable = [BAD_ANSWER, ADAPTER_PROTOCOL].contains(&&*reason.code);
         (is_unparsable && !overlaps_fault(call)).then_some((call, reason))
     });
     let (call, reason) = unexplained.next()?;
-    let answers = explain::count(1 + unexplained.count(), "unparsable answer");
+    let answers = explain::pluralize(1 + unexplained.count(), "unparsable answer");
     let text: String = reason.to_string().chars().take(REASON_LENGTH_MAX).collect();
     Some(format!(
-        "{answers} while no fault was in force, first to {} at {}: {text}",
-        call.operation,
-        explain::seconds(call.invoked.time)
+        "{answers} while no fault was active; the first was for {operation} at {time}: {text}",
+        operation = call.operation,
+        time = explain::format_seconds(call.invoked.time),
     ))
 }
 
-/// Why operations did not succeed: the count of each error code, with its first message.
+/// Maps each error code to its number of occurrences and to the first error with that code.
 struct ErrorCounts<'h>(BTreeMap<&'h str, (u64, &'h Reason)>);
 
 impl<'h> ErrorCounts<'h> {
-    fn of(history: &'h History, wanted: impl Fn(OperationKind) -> bool) -> Self {
+    fn from_history(history: &'h History, wanted: impl Fn(OperationKind) -> bool) -> Self {
         let mut errors = BTreeMap::new();
         for call in history.calls() {
             if let (true, Outcome::Fail(reason) | Outcome::Info(reason)) =
@@ -150,22 +163,22 @@ impl<'h> ErrorCounts<'h> {
         self.0.get(code).map_or(0, |(count, _)| *count)
     }
 
-    fn example(&self, code: &str) -> Option<String> {
+    fn format_example(&self, code: &str) -> Option<String> {
         let (count, reason) = self.0.get(code)?;
-        let words: String = reason.to_string().chars().take(REASON_LENGTH_MAX).collect();
-        Some(format!("{count} × {words}"))
+        let text: String = reason.to_string().chars().take(REASON_LENGTH_MAX).collect();
+        Some(format!("{count} × {text}"))
     }
 
     /// The most common errors, each with its count and an example.
-    fn told(&self) -> Vec<String> {
+    fn most_common(&self) -> Vec<String> {
         let mut codes: Vec<&str> = self.0.keys().copied().collect();
         codes.sort_by_key(|code| std::cmp::Reverse(self.count(code)));
-        let told = codes.into_iter().take(REASONS_TOLD_MAX);
-        told.filter_map(|code| self.example(code)).collect()
+        let top = codes.into_iter().take(REASONS_LISTED_MAX);
+        top.filter_map(|code| self.format_example(code)).collect()
     }
 }
 
-/// Outcomes by kind of operation, of the kinds that were invoked.
+/// Counts the outcomes of each kind of operation that was invoked.
 pub fn counts(history: &History) -> BTreeMap<OperationKind, OutcomeCounts> {
     let mut by_kind: BTreeMap<OperationKind, OutcomeCounts> = BTreeMap::new();
     for call in history.calls() {
@@ -184,8 +197,8 @@ mod tests {
     use super::*;
     use crate::checker::Checker;
 
-    /// What is said of writes that all failed so.
-    fn told(errors: &[&str]) -> String {
+    /// The summary for a history of writes that failed with these error codes.
+    fn summary_for(errors: &[&str]) -> String {
         let mut text = String::from(r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}"#);
         for (i, code) in errors.iter().enumerate() {
             let event = |index: usize, kind: &str, error: &str| {
@@ -200,7 +213,7 @@ mod tests {
         }
         text.push('\n');
         let record = RunRecord::from(
-            tribunal_results::journal::read(text.as_bytes())
+            tribunal_results::history::journal::read(text.as_bytes())
                 .unwrap()
                 .history,
         );
@@ -208,25 +221,25 @@ mod tests {
     }
 
     #[test]
-    fn what_never_succeeds_is_told_with_its_commonest_reasons() {
+    fn an_operation_that_never_succeeds_is_reported_with_its_most_common_errors() {
         let errors = [
             "refused", "refused", "odd", "timeout", "timeout", "timeout", "rare",
         ];
         assert_eq!(
-            told(&errors),
+            summary_for(&errors),
             "never successful: write (0 of 7); errors: 3 × timeout: as seen at 3; \
              2 × refused: as seen at 0; 1 × odd: as seen at 2"
         );
     }
 
     #[test]
-    fn what_the_client_does_not_support_is_told_with_where_to_say_so() {
-        let told = told(&["not-supported"]);
+    fn an_unsupported_operation_is_reported_with_advice() {
+        let summary = summary_for(&["not-supported"]);
         assert!(
-            told.ends_with(
-                "the client does not support write: list all that it does in its `operations`"
+            summary.ends_with(
+                "the client does not support write: list the supported operations in its `operations`"
             ),
-            "{told}"
+            "{summary}"
         );
     }
 }

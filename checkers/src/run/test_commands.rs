@@ -12,9 +12,9 @@ use crate::findings::tally::RankedFindings;
 
 define_checker! {
     TestCommandsChecker, "test-commands";
-    about: "every command of the project's own tests ended with exit code 0 (workload test-template)",
+    about: "every command of the project's own tests exited with code 0 (workload test-template)",
     anomalies: &ANOMALIES,
-    blind_to: "commands that were ended since their time was over",
+    blind_to: "commands that were killed after their timeout",
     check: check_record,
 }
 
@@ -31,36 +31,42 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         };
         match TestCommandEnd::read(answer) {
             Some(end) if end.exit == Some(0) => succeeded += 1,
-            Some(end) => findings.add(ANOMALIES[0], || failed(call, &command, &end)),
+            Some(end) => findings.add(ANOMALIES[0], || describe_failure(call, &command, &end)),
             None => {}
         }
     }
-    let verdict = findings.verdict(NAME, || match (succeeded, unfinished_phase(record)) {
-        (_, Some(text)) => Verdict::unknown(NAME, "insufficient", text),
-        (0, None) => Verdict::unknown(NAME, "vacuous", "no test command ended by itself"),
-        _ => Verdict::valid(
-            NAME,
-            format!("{} succeeded", explain::count(succeeded, "test command")),
-        ),
+    let verdict = findings.into_verdict_or(NAME, || {
+        match (succeeded, describe_incomplete_phase(record)) {
+            (_, Some(text)) => Verdict::unknown(NAME, "insufficient", text),
+            (0, None) => Verdict::unknown(NAME, "vacuous", "no test command ran to completion"),
+            _ => Verdict::valid(
+                NAME,
+                format!(
+                    "{} succeeded",
+                    explain::pluralize(succeeded, "test command")
+                ),
+            ),
+        }
     });
-    match describe_unfinished(record) {
+    match describe_incomplete_commands(record) {
         Some(text) => verdict.figure(CAVEAT, text),
         None => verdict,
     }
 }
 
-fn commands(record: &RunRecord) -> impl Iterator<Item = (TestCommand, &Call)> {
+fn test_command_calls(record: &RunRecord) -> impl Iterator<Item = (TestCommand, &Call)> {
     let calls = record.history.calls().iter();
     calls.filter_map(|call| Some((TestCommand::of(&call.operation)?, call)))
 }
 
-/// Names the first or last command if it never ran to its end: its checks are then undecided.
-fn unfinished_phase(record: &RunRecord) -> Option<String> {
+/// Describes a command of the first or last phase of the tests that never ran to completion, if
+/// there is one. The checks in such a command have no result.
+fn describe_incomplete_phase(record: &RunRecord) -> Option<String> {
     [TestCommandKind::First, TestCommandKind::Last]
         .into_iter()
         .find_map(|kind| {
-            let attempts =
-                commands(record).filter(|(it, _)| TestCommandKind::of(&it.command) == Some(kind));
+            let attempts = test_command_calls(record)
+                .filter(|(it, _)| TestCommandKind::of(&it.command) == Some(kind));
             let (command, call) = attempts.last()?;
             match &call.outcome {
                 Outcome::Ok(_) => None,
@@ -71,27 +77,32 @@ fn unfinished_phase(record: &RunRecord) -> Option<String> {
         })
 }
 
-fn describe_unfinished(record: &RunRecord) -> Option<String> {
-    let count = commands(record).filter(|(_, call)| !call.is_ok()).count();
-    let unfinished = explain::count(count, "test command");
-    (count > 0)
-        .then(|| format!("{unfinished} did not complete, which rules out `finally_` commands"))
+fn describe_incomplete_commands(record: &RunRecord) -> Option<String> {
+    let count = test_command_calls(record)
+        .filter(|(_, call)| !call.is_ok())
+        .count();
+    let unfinished = explain::pluralize(count, "test command");
+    (count > 0).then(|| format!("{unfinished} did not complete, so `finally_` commands cannot run"))
 }
 
-fn failed<'a>(call: &'a Call, command: &TestCommand, end: &TestCommandEnd) -> ProvenFinding<'a> {
-    let how = match end.exit {
-        Some(code) => format!("ended with exit code {code}"),
-        None => "was ended by a signal".to_owned(),
+fn describe_failure<'a>(
+    call: &'a Call,
+    command: &TestCommand,
+    end: &TestCommandEnd,
+) -> ProvenFinding<'a> {
+    let result = match end.exit {
+        Some(code) => format!("exited with code {code}"),
+        None => "was killed by a signal".to_owned(),
     };
     let at = call.completed.map_or(0, |stamp| stamp.time);
-    let said = match end.said.as_str() {
+    let output = match end.said.as_str() {
         "" => String::new(),
-        said => format!(": {said}"),
+        output => format!(": {output}"),
     };
     let sentence = format!(
-        "{} {how} at {}{said}",
+        "{} {result} at {}{output}",
         command.command,
-        explain::seconds(at)
+        explain::format_seconds(at)
     );
     ProvenFinding::new(None, sentence, [call], Proof::differ([call]))
 }

@@ -1,4 +1,4 @@
-//! `bank`: money is moved, never made or destroyed, and no account is overdrawn.
+//! `bank`: money is moved but never created or destroyed, and no account is overdrawn.
 
 mod accounts;
 mod aftermath;
@@ -23,13 +23,13 @@ earlier_names!(transactions::bank);
 
 define_checker! {
     BankChecker, "bank";
-    about: "every read of all accounts has the same accounts and the same total, and none overdrawn \
+    about: "every read returns the same accounts and the same total, and no account is overdrawn \
         (Jepsen's `bank`)",
     anomalies: &ANOMALIES,
-    blind_to: "stale reads and wrong balances whose total is right; a wrong total of all reads alike, \
-        unless `bank_total` is assumed",
-    check: |record, _| judge(&record.history, &record.assume),
-    fold: |assume, _| Box::new(PerObjectFold::<BankFold>::new(judge, assume)),
+    blind_to: "stale reads and wrong balances, as long as they add up to the total. A total that is \
+        equally wrong in all reads is detected only if `bank_total` is assumed",
+    check: |record, _| judge_history(&record.history, &record.assume),
+    fold: |assume, _| Box::new(PerObjectFold::<BankFold>::new(judge_history, assume)),
 }
 
 const ANOMALIES: [&str; 4] = [
@@ -39,17 +39,18 @@ const ANOMALIES: [&str; 4] = [
     "negative-balance",
 ];
 
-fn judge(history: &History, assume: &Assumptions) -> Verdict {
-    let mut account = BankTally::default();
+fn judge_history(history: &History, assume: &Assumptions) -> Verdict {
+    let mut totals = BankTally::default();
     let mut findings = RankedFindings::new(&ANOMALIES);
     let kinds = [OperationKind::Transfer, OperationKind::Balances];
-    for (key, calls) in tally::by_key(history, &kinds) {
-        account.take(key, &calls, assume, &mut findings);
+    for (key, calls) in tally::group_by_key(history, &kinds) {
+        totals.judge_bank(key, &calls, assume, &mut findings);
     }
-    account.verdict(findings)
+    totals.into_verdict(findings)
 }
 
-/// The place of the first read of a bank that was answered: what the others must agree with.
+/// The state of the streaming check for one bank. It holds the index of the bank's first completed
+/// read, which all later reads must agree with.
 #[derive(Default)]
 struct BankFold(Option<usize>);
 
@@ -57,14 +58,14 @@ impl ObjectFold for BankFold {
     const KINDS: &[OperationKind] = &[OperationKind::Balances];
 
     fn returned(&mut self, place: usize, history: &History, assume: &Assumptions) -> bool {
-        let read = |place: usize| history.calls().get(place).and_then(BalanceRead::of);
-        let Some(own) = read(place) else {
+        let read = |place: usize| history.calls().get(place).and_then(BalanceRead::from_call);
+        let Some(current) = read(place) else {
             return false;
         };
         let first = read(*self.0.get_or_insert(place));
         first.is_some_and(|first| {
-            ExpectedBalances::of(first, assume)
-                .error(&own, assume)
+            ExpectedBalances::from_first_read(first, assume)
+                .find_error(&current, assume)
                 .is_some()
         })
     }
@@ -77,7 +78,7 @@ struct BalanceRead<'a> {
 }
 
 impl<'a> BalanceRead<'a> {
-    fn of(call: &'a Call) -> Option<Self> {
+    fn from_call(call: &'a Call) -> Option<Self> {
         match (&call.operation, &call.outcome) {
             (Operation::Balances { .. }, Outcome::Ok(Answer::Balances(balances))) => {
                 Some(Self { call, balances })
@@ -86,8 +87,8 @@ impl<'a> BalanceRead<'a> {
         }
     }
 
-    /// Whether it has an account twice, or one without a balance.
-    fn is_odd(&self) -> bool {
+    /// Whether the read lists an account twice, or one without a balance.
+    fn is_malformed(&self) -> bool {
         let mut known = FxHashSet::default();
         let mut balances = self.balances.iter();
         balances.any(|(account, balance)| balance.is_none() || !known.insert(account))
@@ -99,18 +100,20 @@ impl<'a> BalanceRead<'a> {
     }
 }
 
-/// What every read of a bank must agree with.
+/// The accounts and the total that every read of a bank must return.
 struct ExpectedBalances<'a> {
     accounts: Vec<&'a Scalar>,
     total: i128,
-    /// The read that it is taken from.
+    /// The first completed read. It defines the expected accounts and, unless `bank_total` is
+    /// assumed, the expected total.
     first: BalanceRead<'a>,
-    /// Whether the total is assumed instead.
+    /// Whether the expected total is the assumption `bank_total`, and not the total of the first
+    /// read.
     assumed: bool,
 }
 
 impl<'a> ExpectedBalances<'a> {
-    fn of(first: BalanceRead<'a>, assume: &Assumptions) -> Self {
+    fn from_first_read(first: BalanceRead<'a>, assume: &Assumptions) -> Self {
         let mut accounts: Vec<&Scalar> =
             first.balances.iter().map(|(account, _)| account).collect();
         accounts.sort_unstable();
@@ -123,14 +126,15 @@ impl<'a> ExpectedBalances<'a> {
         }
     }
 
-    /// What is wrong with a read. Of several errors the first counts, as in Jepsen.
-    fn error(&self, read: &BalanceRead<'a>, assume: &Assumptions) -> Option<BalanceError<'a>> {
+    /// Checks a read for wrong accounts, a wrong total or an overdraft. As in Jepsen, only the
+    /// first error is returned if the read has several.
+    fn find_error(&self, read: &BalanceRead<'a>, assume: &Assumptions) -> Option<BalanceError<'a>> {
         let overdrawn = |(account, balance): &'a (Scalar, Option<i64>)| {
             let balance = balance.filter(|balance| *balance < 0 && !assume.overdraft)?;
             Some(BalanceError::Overdrawn(account, balance))
         };
-        if let Some((name, account)) = self.stranger(read) {
-            Some(BalanceError::Stranger(name, account))
+        if let Some((name, account)) = self.find_account_mismatch(read) {
+            Some(BalanceError::AccountMismatch(name, account))
         } else if read.total() != self.total {
             Some(BalanceError::Total)
         } else {
@@ -138,21 +142,21 @@ impl<'a> ExpectedBalances<'a> {
         }
     }
 
-    /// The first account that is not as it should be, and what kind of anomaly that is.
-    fn stranger(&self, read: &BalanceRead<'a>) -> Option<(&'static str, &'a Scalar)> {
-        let same = read.balances.len() == self.accounts.len()
+    /// Finds the first unexpected or missing account, and returns it with the anomaly's name.
+    fn find_account_mismatch(&self, read: &BalanceRead<'a>) -> Option<(&'static str, &'a Scalar)> {
+        let is_same = read.balances.len() == self.accounts.len()
             && read
                 .balances
                 .iter()
                 .zip(&self.accounts)
                 .all(|((a, _), b)| a == *b);
         let mut seen: Vec<&Scalar> = read.balances.iter().map(|(account, _)| account).collect();
-        if !same {
+        if !is_same {
             seen.sort_unstable();
             let twice = seen.windows(2).find(|pair| pair[0] == pair[1]);
             let unknown = |account: &&&Scalar| self.accounts.binary_search(account).is_err();
-            let stranger = seen.iter().find(unknown).copied();
-            if let Some(account) = stranger.or(twice.map(|pair| pair[0])) {
+            let unexpected = seen.iter().find(unknown).copied();
+            if let Some(account) = unexpected.or(twice.map(|pair| pair[0])) {
                 return Some(("unexpected-account", account));
             }
             let unseen = |account: &&&Scalar| seen.binary_search(account).is_err();
@@ -166,8 +170,9 @@ impl<'a> ExpectedBalances<'a> {
 }
 
 enum BalanceError<'a> {
-    /// An account too many or too few, and which of both.
-    Stranger(&'static str, &'a Scalar),
+    /// The read returned an unexpected account or omitted an expected one. Holds the anomaly's name
+    /// and that account.
+    AccountMismatch(&'static str, &'a Scalar),
     Total,
     /// An account that was overdrawn, and its balance.
     Overdrawn(&'a Scalar, i64),
@@ -176,16 +181,16 @@ enum BalanceError<'a> {
 #[derive(Default)]
 struct BalanceErrorSummary {
     count: u64,
-    /// Index of the first and of the last such read's invocation.
+    /// The invocation indices of the first and the last read with this error.
     first: u64,
     last: u64,
-    /// Totals of such reads.
+    /// The lowest and the highest total among the reads with this error.
     lowest: i128,
     highest: i128,
 }
 
 impl BalanceErrorSummary {
-    fn add(&mut self, read: &BalanceRead<'_>) {
+    fn record_read(&mut self, read: &BalanceRead<'_>) {
         let total = read.total();
         if self.count == 0 {
             self.first = read.call.event();
@@ -197,7 +202,7 @@ impl BalanceErrorSummary {
         self.count += 1;
     }
 
-    fn json(&self) -> Json {
+    fn to_json(&self) -> Json {
         let total =
             |sum: i128| i64::try_from(sum).map_or_else(|_| json!(sum.to_string()), |n| json!(n));
         json!({
@@ -212,7 +217,8 @@ impl BalanceErrorSummary {
 
 #[derive(Default)]
 struct BankTally {
-    /// Banks that were changed, and of which a total could be compared.
+    /// The number of banks that could be checked: they had a successful transfer, and a read whose
+    /// total could be compared with an expected one.
     judged: usize,
     reads: usize,
     transfers: usize,
@@ -220,7 +226,7 @@ struct BankTally {
 }
 
 impl BankTally {
-    fn take<'a>(
+    fn judge_bank<'a>(
         &mut self,
         key: &'a Scalar,
         calls: &[&'a Call],
@@ -230,59 +236,68 @@ impl BankTally {
         let mut reads: Vec<BalanceRead<'_>> = Vec::new();
         let transfers_before = self.transfers;
         for &call in calls {
-            let moved = matches!(call.operation, Operation::Transfer { .. }) && call.is_ok();
-            self.transfers += usize::from(moved);
-            reads.extend(BalanceRead::of(call));
+            let is_transfer = matches!(call.operation, Operation::Transfer { .. }) && call.is_ok();
+            self.transfers += usize::from(is_transfer);
+            reads.extend(BalanceRead::from_call(call));
         }
         self.reads += reads.len();
-        // The first read tells nothing unless it is known what the accounts are worth.
+        // Without an assumed total, the first read only defines the total and checks nothing.
         let compared = reads.len() > usize::from(assume.bank_total.is_none());
         self.judged += usize::from(compared && self.transfers > transfers_before);
-        let Some(&first) = reads.iter().min_by_key(|read| tally::end(read.call)) else {
+        // Take the expected accounts and total from the first read to complete, as the streaming
+        // check does.
+        let Some(&first) = reads
+            .iter()
+            .min_by_key(|read| tally::effect_deadline(read.call))
+        else {
             return;
         };
-        let norm = ExpectedBalances::of(first, assume);
+        let expected = ExpectedBalances::from_first_read(first, assume);
         for read in &reads {
-            self.judge(key, read, &norm, (calls, assume), findings);
+            self.judge_read(key, read, &expected, (calls, assume), findings);
         }
     }
 
-    fn judge<'a>(
+    fn judge_read<'a>(
         &mut self,
         key: &'a Scalar,
         read: &BalanceRead<'a>,
-        norm: &ExpectedBalances<'a>,
+        expected: &ExpectedBalances<'a>,
         (calls, assume): (&[&'a Call], &Assumptions),
         findings: &mut RankedFindings,
     ) {
-        let Some(error) = norm.error(read, assume) else {
+        let Some(error) = expected.find_error(read, assume) else {
             return;
         };
         let name = match error {
-            BalanceError::Stranger(name, _) => name,
+            BalanceError::AccountMismatch(name, _) => name,
             BalanceError::Total => "wrong-total",
             BalanceError::Overdrawn(..) => "negative-balance",
         };
-        self.errors.entry(name).or_default().add(read);
+        self.errors.entry(name).or_default().record_read(read);
         findings.add(name, || match error {
-            BalanceError::Stranger(_, account) => stranger(key, name, account, read, norm),
-            BalanceError::Total => wrong_total(key, read, norm, calls),
-            BalanceError::Overdrawn(account, balance) => negative(key, account, balance, read),
+            BalanceError::AccountMismatch(_, account) => {
+                describe_account_mismatch(key, name, account, read, expected)
+            }
+            BalanceError::Total => describe_wrong_total(key, read, expected, calls),
+            BalanceError::Overdrawn(account, balance) => {
+                describe_negative_balance(key, account, balance, read)
+            }
         });
     }
 
-    fn verdict(self, findings: RankedFindings) -> Verdict {
-        let verdict = findings.verdict(NAME, || {
+    fn into_verdict(self, findings: RankedFindings) -> Verdict {
+        let verdict = findings.into_verdict_or(NAME, || {
             if self.judged == 0 {
-                let text = "no bank was changed by a transfer and read more than once (once, with \
-                            `bank_total` assumed), so there is nothing to compare";
+                let text = "nothing to compare: a bank needs a successful transfer and two reads (one read \
+                            is enough if `bank_total` is assumed)";
                 return Verdict::unknown(NAME, "vacuous", text);
             }
-            let reads = explain::count(self.reads, "read");
-            let transfers = explain::count(self.transfers, "transfer");
+            let reads = explain::pluralize(self.reads, "read");
+            let transfers = explain::pluralize(self.transfers, "transfer");
             Verdict::valid(
                 NAME,
-                format!("{reads} beside {transfers}: the total stayed"),
+                format!("{reads} and {transfers}: the total never changed"),
             )
         });
         let firsts = self.errors.values().map(|errors| errors.first);
@@ -291,7 +306,7 @@ impl BankTally {
         let errors = self
             .errors
             .iter()
-            .map(|(name, errors)| ((*name).to_owned(), errors.json()));
+            .map(|(name, errors)| ((*name).to_owned(), errors.to_json()));
         verdict
             .figure("read-count", self.reads)
             .figure("error-count", total)
@@ -300,82 +315,94 @@ impl BankTally {
     }
 }
 
-fn stranger<'a>(
+fn describe_account_mismatch<'a>(
     key: &'a Scalar,
     name: &str,
     account: &Scalar,
     read: &BalanceRead<'a>,
-    norm: &ExpectedBalances<'a>,
+    expected: &ExpectedBalances<'a>,
 ) -> ProvenFinding<'a> {
-    let what = match name {
-        "missing-account" => "without a balance of",
-        _ => "with an account too many,",
+    let problem = match name {
+        "missing-account" => "but got no balance for",
+        _ => "and found the unexpected",
     };
-    let sentence = format!("{} {what} account {account}", tally::read(read.call));
-    let calls = [norm.first.call, read.call];
-    let itself = read.is_odd() || std::ptr::eq(calls[0], calls[1]);
-    let proof = Proof::differ(calls.into_iter().skip(usize::from(itself)));
+    let who_read = tally::describe_read(read.call);
+    let sentence = format!("{who_read} {problem} account {account}");
+    let calls = [expected.first.call, read.call];
+    // A malformed read is a violation by itself, so the proof needs no second read.
+    let is_self_evident = read.is_malformed() || std::ptr::eq(calls[0], calls[1]);
+    let proof = Proof::differ(calls.into_iter().skip(usize::from(is_self_evident)));
     ProvenFinding::new(key, sentence, calls, proof)
 }
 
-fn negative<'a>(
+fn describe_negative_balance<'a>(
     key: &'a Scalar,
     account: &Scalar,
     balance: i64,
     read: &BalanceRead<'a>,
 ) -> ProvenFinding<'a> {
     let read = read.call;
-    let sentence = format!(
-        "account {account} was overdrawn: {} and found {balance}",
-        tally::read(read)
-    );
+    let who_read = tally::describe_read(read);
+    let sentence = format!("account {account} was overdrawn: {who_read} and found {balance}");
     let proof = Proof::beyond(read, Quantity::Balance, balance.into(), (Some(0), None));
     ProvenFinding::new(key, sentence, [read], proof)
 }
 
-fn wrong_total<'a>(
+fn describe_wrong_total<'a>(
     key: &'a Scalar,
     read: &BalanceRead<'a>,
-    norm: &ExpectedBalances<'a>,
+    expected: &ExpectedBalances<'a>,
     calls: &[&'a Call],
 ) -> ProvenFinding<'a> {
-    let (total, due) = (read.total(), norm.total);
-    let first = Some(norm.first.call).filter(|_| !norm.assumed);
-    let mut named = vec![read.call];
-    named.extend(first);
+    let (total, expected_total) = (read.total(), expected.total);
+    let first = Some(expected.first.call).filter(|_| !expected.assumed);
+    let mut involved = vec![read.call];
+    involved.extend(first);
     let mut remarks = Vec::new();
-    let difference = match total - due {
+    let difference = match total - expected_total {
         more if more > 0 => format!("{more} too much"),
         less => format!("{} too little", -less),
     };
-    let mut sentence = format!(
-        "{} and found {total} in all, {difference}",
-        tally::read(read.call)
-    );
-    let aftermath = Aftermath::of(read, calls, due);
-    if let Some(clause) = aftermath.clause(total > due, due) {
+    let who_read = tally::describe_read(read.call);
+    let mut sentence = format!("{who_read} and found a total of {total}, which is {difference}");
+    // Explain the wrong total. First check whether later reads show that money was really created
+    // or lost. If not, look for transfers of which the read saw only the debit or only the credit.
+    // Failing that, list the accounts whose balances are wrong.
+    let aftermath = Aftermath::from_later_reads(read, calls, expected_total);
+    if let Some(clause) = aftermath.summary_clause(total > expected_total, expected_total) {
         sentence = format!("{sentence}: {clause}");
-        remarks.extend(aftermath.facts().into_iter().map(|fact| format!("{fact}.")));
-        remarks.extend(accounts::explain(read, calls, due));
-        named.extend(aftermath.calls());
-    } else if let Some(halves) = halves::explain(read.call, calls, total - due) {
+        remarks.extend(
+            aftermath
+                .detail_sentences()
+                .into_iter()
+                .map(|fact| format!("{fact}.")),
+        );
+        remarks.extend(accounts::describe_wrong_accounts(
+            read,
+            calls,
+            expected_total,
+        ));
+        involved.extend(aftermath.involved_calls());
+    } else if let Some(halves) =
+        halves::find_half_seen_transfers(read.call, calls, total - expected_total)
+    {
         for half in &halves {
-            remarks.push(format!("{}.", half.sentence()));
+            remarks.push(format!("{}.", half.describe()));
         }
-        let transfers = explain::count(halves.len(), "transfer");
-        sentence = format!("{sentence}, as if {transfers} under way had been seen by half");
-        named.extend(halves.into_iter().map(|half| half.transfer));
+        let transfers = explain::pluralize(halves.len(), "transfer");
+        sentence = format!("{sentence}, as if {transfers} in progress had been only half visible");
+        involved.extend(halves.into_iter().map(|half| half.transfer));
     } else {
-        let accounts = accounts::explain(read, calls, due);
+        let accounts = accounts::describe_wrong_accounts(read, calls, expected_total);
         remarks.push(accounts.unwrap_or_else(|| {
-            "Transfers under way do not explain the difference, even if half of each was seen."
+            "Transfers in progress do not explain the difference, even if the read saw only their debit or only their credit."
                 .to_owned()
         }));
     }
-    let limits = (Some(due), Some(due));
+    let limits = (Some(expected_total), Some(expected_total));
     let proof = Proof::beyond(read.call, Quantity::Total, total, limits);
     let proof = proof.map(|proof| proof.with(first));
-    let mut found = ProvenFinding::new(key, sentence, named, proof);
-    found.remarks = remarks;
-    found
+    let mut finding = ProvenFinding::new(key, sentence, involved, proof);
+    finding.remarks = remarks;
+    finding
 }

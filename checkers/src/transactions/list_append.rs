@@ -1,7 +1,7 @@
-//! `list-append`: transactions that append to lists and read them happen one at a time.
+//! `list-append`: transactions that append to lists and read them are strictly serializable.
 //!
-//! A list that only grows tells the order of its versions, so every dependency between
-//! transactions is known and a contradiction is a cycle (Kingsbury & Alvaro, *Elle*, 2020).
+//! Reads of an append-only list reveal its version order. So the dependencies between transactions
+//! are known, and an anomaly is a cycle (Kingsbury & Alvaro, *Elle*, 2020).
 
 mod order;
 mod reads;
@@ -10,7 +10,7 @@ use tribunal_results::{History, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::history::normal::TransactionHistory;
-use crate::transactions::dependencies::with_cycles;
+use crate::transactions::dependencies::with_cycle_names;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 
 earlier_names!(transactions::list_append);
@@ -19,13 +19,13 @@ define_checker! {
     ListAppendChecker, "list-append";
     about: "transactions on lists are strictly serializable (Kingsbury & Alvaro, Elle, 2020; Adya 1999)",
     anomalies: &ANOMALIES,
-    blind_to: "the order of elements that no read returned; elements that were appended twice; reads by \
-        predicate",
-    check: |record, budget| infer(&record.history, record.assume.isolation.as_deref(), budget),
+    blind_to: "the order of elements that no read returned; elements that were appended twice; \
+        predicate reads",
+    check: |record, budget| judge_list_append(&record.history, record.assume.isolation.as_deref(), budget),
 }
 
-/// The clearest first.
-const ANOMALIES: [&str; 25] = with_cycles([
+/// The anomalies in the order in which they are listed, clearest first.
+const ANOMALIES: [&str; 25] = with_cycle_names([
     "future-read",
     "not-own-write",
     "internal",
@@ -38,27 +38,28 @@ const ANOMALIES: [&str; 25] = with_cycles([
     "lost-update",
 ]);
 
-/// What the dependencies that reads show contradict: a level, or strict serializability.
-pub(crate) fn infer(history: &History, level: Option<&str>, budget: Budget) -> Verdict {
-    let txns = TransactionHistory::of(history);
-    let work = (txns.size() + txns.listed()) as u64;
-    let mut lists = reads::lists(&txns);
+/// Infers dependencies from the reads, and checks them against a level (by default, strict
+/// serializability).
+pub(crate) fn judge_list_append(history: &History, level: Option<&str>, budget: Budget) -> Verdict {
+    let txns = TransactionHistory::from_history(history);
+    let work = (txns.step_count() + txns.list_element_count()) as u64;
+    let mut lists = reads::collect_lists(&txns);
     let mut anomalies = std::mem::take(&mut lists.anomalies);
     let mut edges = Vec::new();
-    let mut is_complete = txns.written_twice().is_none();
+    let mut is_complete = txns.first_duplicate_write().is_none();
     for list in &mut lists.lists {
-        list.judge(&txns, &mut anomalies);
-        is_complete &= list.edges(&txns, &mut edges);
+        list.check_reads(&txns, &mut anomalies);
+        is_complete &= list.add_dependencies(&txns, &mut edges);
     }
     let inferred = TransactionAnalysis {
         checker: NAME,
         anomalies,
         edges,
         observations: lists.observations,
-        ambiguous: txns.written_twice(),
+        ambiguous: txns.first_duplicate_write(),
         steps: work,
         level,
     };
-    let verdict = verdict::judge(&txns, &lists.lists, inferred, budget, &ANOMALIES);
+    let verdict = verdict::judge_dependencies(&txns, &lists.lists, inferred, budget, &ANOMALIES);
     verdict.figure("version-order-complete", is_complete)
 }

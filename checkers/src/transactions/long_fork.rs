@@ -1,8 +1,9 @@
 //! `long-fork`: no two reads see two writes in opposite orders.
 //!
-//! Keys come to be and stay. Of reads of the same keys, what one saw must include what the other
-//! saw. Sorted by how much they saw, each read must include the one before it: that finds any two
-//! reads that do not agree, and loops of more, in O(R log R) for R reads.
+//! Keys are never deleted, so if two reads cover the same keys, one of them must have seen every
+//! write that the other saw. The checker sorts the reads by the number of writes that they saw, and
+//! verifies that each read saw all writes that its predecessor saw. This finds any two reads that
+//! disagree, as well as longer cycles, in O(R log R) time for R reads.
 
 use rustc_hash::FxHashMap;
 use serde_json::{Value as Json, json};
@@ -20,119 +21,130 @@ earlier_names!(transactions::long_fork);
 
 define_checker! {
     LongForkChecker, "long-fork";
-    about: "no two transactions see two writes in opposite orders, as parallel snapshot isolation \
-        allows (Sovran et al. 2011; Jepsen's `long-fork`)",
+    about: "no two transactions see two writes in opposite orders; parallel snapshot isolation allows \
+        this anomaly (Sovran et al. 2011; Jepsen's `long-fork`)",
     anomalies: &ANOMALIES,
-    blind_to: "reads of different groups of keys; the order of two writes of one key",
+    blind_to: "disagreements between reads of different sets of keys. The order of two writes of one key is not checked",
     check: check_record,
 }
 
 const ANOMALIES: [&str; 1] = ["long-fork"];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let txns = TransactionHistory::of(&record.history);
-    let registers = GroupReads::of(&txns);
+    let txns = TransactionHistory::from_history(&record.history);
+    let registers = GroupReads::from_transactions(&txns);
     let mut findings = RankedFindings::new(&ANOMALIES);
     let (mut early, mut late, mut compared) = (0_usize, 0_usize, 0_usize);
-    let mut telling = false;
+    let mut saw_any_write = false;
     for read in &registers.reads {
-        early += usize::from(read.keys.iter().all(|(_, there)| !there));
-        late += usize::from(read.keys.iter().all(|(_, there)| *there));
+        early += usize::from(read.keys.iter().all(|(_, is_present)| !is_present));
+        late += usize::from(read.keys.iter().all(|(_, is_present)| *is_present));
     }
     let mut forks: Vec<Json> = Vec::new();
-    for group in groups(&registers.reads) {
+    for group in group_by_keys(&registers.reads) {
         if group.len() > 1 {
             compared += group.len();
-            // Of keys that nobody found, reads cannot disagree.
-            telling |= group
+            // Track whether any read saw a write. If none did, the reads cannot disagree, and the
+            // check is vacuous.
+            saw_any_write |= group
                 .iter()
-                .any(|read| read.keys.iter().any(|(_, there)| *there));
+                .any(|read| read.keys.iter().any(|(_, is_present)| *is_present));
         }
-        judge(group, &registers, &mut forks, &mut findings);
+        judge_group(group, &registers, &mut forks, &mut findings);
     }
     let reads = registers.reads.len();
-    let count = findings.count("long-fork");
-    let verdict = findings.verdict(NAME, || {
-        if compared == 0 || !telling {
-            let text = "no two reads of the same keys, or none that saw a write";
+    let count = findings.anomaly_count("long-fork");
+    let verdict = findings.into_verdict_or(NAME, || {
+        if compared == 0 || !saw_any_write {
+            let text = "nothing to compare: this checker needs two reads of the same keys, at least one of which saw a write";
             return Verdict::unknown(NAME, "vacuous", text);
         }
-        let reads = explain::count(compared, "read");
-        Verdict::valid(NAME, format!("{reads} of groups of keys, all in one order"))
+        let reads = explain::pluralize(compared, "read");
+        Verdict::valid(NAME, format!("{reads} compared: no two saw writes in opposite orders"))
     });
     verdict
         .figure("reads-count", reads)
         .figure("early-read-count", early)
         .figure("late-read-count", late)
         .figure("fork-count", count)
-        .figure("forks", tally::bounded(forks, count as usize))
+        .figure("forks", tally::truncated_json_list(forks, count as usize))
 }
 
-/// Reads of the same keys, in the order of the first one.
-fn groups<'r, 'a>(reads: &'r [GroupRead<'a>]) -> Vec<Vec<&'r GroupRead<'a>>> {
-    let mut places: FxHashMap<SmallVec<[u32; 8]>, usize> = FxHashMap::default();
+/// Groups reads by their set of keys, in the order of each group's first read.
+fn group_by_keys<'r, 'a>(reads: &'r [GroupRead<'a>]) -> Vec<Vec<&'r GroupRead<'a>>> {
+    let mut indices: FxHashMap<SmallVec<[u32; 8]>, usize> = FxHashMap::default();
     let mut groups: Vec<Vec<&GroupRead<'a>>> = Vec::new();
     for read in reads {
         let keys: SmallVec<[u32; 8]> = read.keys.iter().map(|(number, _)| *number).collect();
-        let place = *places.entry(keys).or_insert_with(|| {
+        let index = *indices.entry(keys).or_insert_with(|| {
             groups.push(Vec::new());
             groups.len() - 1
         });
-        groups[place].push(read);
+        groups[index].push(read);
     }
     groups
 }
 
-fn judge<'a>(
+fn judge_group<'a>(
     mut group: Vec<&GroupRead<'a>>,
     registers: &GroupReads<'a>,
     forks: &mut Vec<Json>,
     findings: &mut RankedFindings,
 ) {
-    group.sort_by_key(|read| read.keys.iter().filter(|(_, there)| *there).count());
+    group.sort_by_key(|read| {
+        read.keys
+            .iter()
+            .filter(|(_, is_present)| *is_present)
+            .count()
+    });
     for pair in group.windows(2) {
         let [less, more] = pair else { continue };
-        // One that the smaller read saw and the larger one did not.
-        let Some(ahead) = only(less, more) else {
+        // Each read must include all writes that the previous read saw. Inclusion is transitive, so
+        // comparing adjacent reads is enough.
+        let Some(ahead) = key_seen_only_by(less, more) else {
             continue;
         };
-        let Some(behind) = only(more, less) else {
+        let Some(behind) = key_seen_only_by(more, less) else {
             continue;
         };
-        let names = (registers.get(ahead), registers.get(behind));
+        let names = (
+            registers.first_writes(ahead),
+            registers.first_writes(behind),
+        );
         let (Some(x), Some(y)) = names else { continue };
-        if findings.count("long-fork") < 32 {
+        if findings.anomaly_count("long-fork") < 32 {
             forks.push(json!([less.call.event(), more.call.event()]));
         }
         findings.add("long-fork", || {
             let writers = [x.first, y.first];
-            fork((x.key, y.key), (less.call, more.call), writers)
+            describe_fork((x.key, y.key), (less.call, more.call), writers)
         });
     }
 }
 
-/// A key that the one read found there and the other did not.
-fn only(one: &GroupRead<'_>, other: &GroupRead<'_>) -> Option<u32> {
-    let mut both = one.keys.iter().zip(&other.keys);
-    both.find_map(|((number, here), (_, there))| (*here && !there).then_some(*number))
+/// Finds a key that the first read saw and the other did not.
+fn key_seen_only_by(first: &GroupRead<'_>, other: &GroupRead<'_>) -> Option<u32> {
+    let mut both = first.keys.iter().zip(&other.keys);
+    both.find_map(|((number, is_seen), (_, is_present))| {
+        (*is_seen && !is_present).then_some(*number)
+    })
 }
 
-fn fork<'a>(
+fn describe_fork<'a>(
     (x, y): (&Scalar, &Scalar),
     (one, other): (&'a Call, &'a Call),
     writers: [Option<&'a Call>; 2],
 ) -> ProvenFinding<'a> {
-    let when = |call: &Call| {
-        let when = explain::seconds(explain::ended(call));
-        format!("p{} at {when}{}", call.process, explain::place(call))
+    let describe_reader = |call: &Call| {
+        let time = explain::format_seconds(explain::end_time(call));
+        format!("p{} at {time}{}", call.process, explain::node_suffix(call))
     };
+    let (one_reader, other_reader) = (describe_reader(one), describe_reader(other));
     let sentence = format!(
-        "{} saw {x} written but not {y}, and {} saw {y} but not {x}",
-        when(one),
-        when(other)
+        "{one_reader} saw the write to {x} but not the write to {y}, whereas {other_reader} saw the write to {y} but not the write to {x}"
     );
     let older = |first: &Call, then: &Call, key: &Scalar| {
-        let seen = tally::first_value(then, key, true);
+        let seen = tally::first_accessed_value(then, key, true);
         let fact = Fact::new(FactKind::Older, [first, then]);
         fact.about(key).values(seen)
     };

@@ -9,7 +9,7 @@ pub mod monotonic;
 pub mod phantoms;
 pub mod rw_register;
 
-// Shared by the checkers above.
+// The following modules are helpers that the checkers above share.
 pub(crate) mod definitions;
 pub(crate) mod dependencies;
 pub(crate) mod levels;

@@ -1,5 +1,6 @@
-//! `monotonic`: rows that each hold the largest value so far plus one have values that grow with
-//! the timestamps of the database, and none is lost, doubled, skipped or revived.
+//! `monotonic`: each inserted row holds the largest value so far plus one. The values must grow
+//! with the database's timestamps. No row may be lost or duplicated, no value may be skipped, and
+//! no row of a failed insert may appear.
 
 use std::fmt;
 
@@ -19,11 +20,11 @@ earlier_names!(transactions::monotonic);
 
 define_checker! {
     MonotonicChecker, "monotonic";
-    about: "values that each add one to the largest grow with their timestamps: in all, for each \
-        process and for each node (Jepsen's `monotonic` for CockroachDB)",
+    about: "each insert stores the largest value plus one, so values must grow with their timestamps: \
+        overall, per process and per node (Jepsen's `monotonic` for CockroachDB)",
     anomalies: &ANOMALIES,
-    blind_to: "all reads but the last; rows of the smallest values that nobody was told of: they may \
-        have been there before",
+    blind_to: "all reads of a table except the last. Unacknowledged rows below the smallest \
+        acknowledged value are ignored, since they may predate the run",
     check: check_record,
 }
 
@@ -39,32 +40,34 @@ const ANOMALIES: [&str; 8] = [
 ];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let mut account = MonotonicTally::default();
+    let mut totals = MonotonicTally::default();
     let mut findings = RankedFindings::new(&ANOMALIES);
     let kinds = [OperationKind::Advance, OperationKind::Rows];
-    for (key, calls) in tally::by_key(&record.history, &kinds) {
-        account.take(key, &TableCalls::of(&calls), &mut findings);
+    for (key, calls) in tally::group_by_key(&record.history, &kinds) {
+        totals.judge_table(key, &TableCalls::from_calls(&calls), &mut findings);
     }
-    account.verdict(findings)
+    totals.into_verdict(findings)
 }
 
 #[derive(Default)]
 struct TableCalls<'a> {
     /// Rows that were acknowledged, in the order of invocation.
     acknowledged: Vec<(TableRow, &'a Call)>,
-    /// Inserts of unknown end, and all that were asked for.
+    /// Indeterminate inserts.
     unknown: Vec<&'a Call>,
     attempted: usize,
     last: Option<(&'a Call, &'a [TableRow])>,
 }
 
 impl<'a> TableCalls<'a> {
-    fn of(calls: &[&'a Call]) -> Self {
+    fn from_calls(calls: &[&'a Call]) -> Self {
         let mut table = Self::default();
         for call in calls {
             match (&call.operation, &call.outcome) {
                 (Operation::Rows { .. }, Outcome::Ok(Answer::Rows(rows))) => {
-                    let newer = |(last, _): &(&Call, _)| tally::end(last) < tally::end(call);
+                    let newer = |(last, _): &(&Call, _)| {
+                        tally::effect_deadline(last) < tally::effect_deadline(call)
+                    };
                     if table.last.as_ref().is_none_or(newer) {
                         table.last = Some((call, rows));
                     }
@@ -91,12 +94,18 @@ struct MonotonicTally {
     read: usize,
     recovered: usize,
     unread: Option<String>,
-    /// Rows that were acknowledged too late for the last read, and are not in it.
+    /// The number of rows that could not be checked for loss. They are missing from the last read,
+    /// but were acknowledged only after that read was invoked.
     unread_rows: usize,
 }
 
 impl MonotonicTally {
-    fn take<'a>(&mut self, key: &'a Scalar, table: &TableCalls<'a>, findings: &mut RankedFindings) {
+    fn judge_table<'a>(
+        &mut self,
+        key: &'a Scalar,
+        table: &TableCalls<'a>,
+        findings: &mut RankedFindings,
+    ) {
         self.attempted += table.attempted;
         self.acknowledged += table.acknowledged.len();
         let Some((read, rows)) = table.last else {
@@ -109,32 +118,37 @@ impl MonotonicTally {
         let mut inserts: FxHashMap<i64, &Call> = FxHashMap::default();
         for &(row, call) in &table.acknowledged {
             if let Some(first) = inserts.insert(row.value, call) {
-                findings.add("duplicate-row", || given_twice(key, row.value, first, call));
+                findings.add("duplicate-row", || {
+                    describe_duplicate_insert(key, row.value, first, call)
+                });
             }
         }
         let mut values: Vec<i64> = rows.iter().map(|row| row.value).collect();
         values.sort();
         let unread = table.acknowledged.iter().filter(|(row, insert)| {
-            tally::end(insert) > read.invoked.index && values.binary_search(&row.value).is_err()
+            tally::effect_deadline(insert) > read.invoked.index
+                && values.binary_search(&row.value).is_err()
         });
         self.unread_rows += unread.count();
-        lost(key, table, read, &values, findings);
-        gaps(key, read, &values, findings);
-        self.recovered += strangers(key, table, read, &values, &inserts, findings);
-        sorted(key, read, rows, findings);
-        orders(key, read, rows, &inserts, findings);
+        check_lost_rows(key, table, read, &values, findings);
+        check_consecutive_values(key, read, &values, findings);
+        self.recovered += check_unacknowledged_rows(key, table, read, &values, &inserts, findings);
+        check_timestamp_order(key, read, rows, findings);
+        check_value_order(key, read, rows, &inserts, findings);
     }
 
-    fn verdict(self, findings: RankedFindings) -> Verdict {
-        let counts = ANOMALIES.map(|name| (name, findings.count(name)));
-        let verdict = findings.verdict(NAME, || match &self.unread {
+    fn into_verdict(self, findings: RankedFindings) -> Verdict {
+        let counts = ANOMALIES.map(|name| (name, findings.anomaly_count(name)));
+        let verdict = findings.into_verdict_or(NAME, || match &self.unread {
             Some(key) => {
-                let text = format!("table {key} was never read, so nobody knows what it kept");
+                let text = format!("table {key} was never read, so its rows cannot be checked");
                 Verdict::unknown(NAME, "vacuous", text)
             }
             None if self.unread_rows > 0 => {
-                let rows = explain::count(self.unread_rows, "acknowledged row");
-                let text = format!("{rows} never read back, so a loss would go unnoticed");
+                let rows = explain::pluralize(self.unread_rows, "acknowledged row");
+                let text = format!(
+                    "cannot check {rows} for loss, because the last read began before the acknowledgement"
+                );
                 Verdict::unknown(NAME, "vacuous", text)
             }
             None if self.read == 0 || self.acknowledged == 0 => {
@@ -142,10 +156,10 @@ impl MonotonicTally {
                 Verdict::unknown(NAME, "vacuous", text)
             }
             None => {
-                let rows = explain::count(self.read, "row");
+                let rows = explain::pluralize(self.read, "row");
                 Verdict::valid(
                     NAME,
-                    format!("{rows} in the order of their timestamps, none lost"),
+                    format!("{rows} checked: the values increase with their timestamps, and no row was lost"),
                 )
             }
         });
@@ -178,8 +192,8 @@ impl MonotonicTally {
     }
 }
 
-/// Rows that were acknowledged before the read was invoked and are not there.
-fn lost<'a>(
+/// Reports rows that were acknowledged before the read was invoked, but are missing from it.
+fn check_lost_rows<'a>(
     key: &'a Scalar,
     table: &TableCalls<'a>,
     read: &'a Call,
@@ -187,14 +201,13 @@ fn lost<'a>(
     findings: &mut RankedFindings,
 ) {
     for &(row, insert) in &table.acknowledged {
-        let before = tally::end(insert) < read.invoked.index;
+        let before = tally::effect_deadline(insert) < read.invoked.index;
         if before && values.binary_search(&row.value).is_err() {
             findings.add("lost-row", || {
+                let (value, insert_was_acked) = (row.value, explain::describe_ack(insert));
+                let who_read = tally::describe_read(read);
                 let sentence = format!(
-                    "the row {} of {key} is lost: {}, and {} without it",
-                    row.value,
-                    explain::acknowledged(insert),
-                    tally::read(read)
+                    "the row {value} of {key} is lost: {insert_was_acked}, but later {who_read} and did not find that row"
                 );
                 let proof = Proof::unseen(insert, read, &row.value.into());
                 ProvenFinding::new(key, sentence, [insert, read], proof)
@@ -203,26 +216,38 @@ fn lost<'a>(
     }
 }
 
-/// Values that are there twice, and values that are left out.
-fn gaps<'a>(key: &'a Scalar, read: &'a Call, values: &[i64], findings: &mut RankedFindings) {
+/// Reports values that occur twice, and values that were skipped.
+fn check_consecutive_values<'a>(
+    key: &'a Scalar,
+    read: &'a Call,
+    values: &[i64],
+    findings: &mut RankedFindings,
+) {
     for pair in values.windows(2) {
         let &[one, next] = pair else { continue };
         if one == next {
             findings.add("duplicate-row", || {
-                let what = format!("found the value {one} in two rows");
-                in_read(key, read, &what, Proof::repeated([read], &one.into()))
+                let observation = format!("found the value {one} in two rows");
+                single_read_finding(
+                    key,
+                    read,
+                    &observation,
+                    Proof::repeated([read], &one.into()),
+                )
             });
         } else if one.checked_add(1) != Some(next) {
             findings.add("skipped-value", || {
-                let what = format!("found the values {one} and {next} and none between");
-                in_read(key, read, &what, Proof::differ([read]))
+                let observation = format!("found a gap between the values {one} and {next}");
+                single_read_finding(key, read, &observation, Proof::differ([read]))
             });
         }
     }
 }
 
-/// Rows that nobody was told of: no more than inserts of unknown end. Counts those.
-fn strangers<'a>(
+/// Checks the rows that the read returned although no insert of them was acknowledged. Each
+/// indeterminate insert can explain one such row, and any further rows are an anomaly. Returns the
+/// number of rows that are explained.
+fn check_unacknowledged_rows<'a>(
     key: &'a Scalar,
     table: &TableCalls<'a>,
     read: &'a Call,
@@ -230,41 +255,50 @@ fn strangers<'a>(
     inserts: &FxHashMap<i64, &'a Call>,
     findings: &mut RankedFindings,
 ) -> usize {
-    let begun = |call: &&&Call| call.invoked.index < tally::end(read);
-    let unknown = table.unknown.iter().filter(begun).count();
-    // What was there before all that is known of may have been there from the start.
+    let is_invoked = |call: &&&Call| call.invoked.index < tally::effect_deadline(read);
+    let unknown = table.unknown.iter().filter(is_invoked).count();
+    // Rows below the smallest acknowledged value may predate the run.
     let Some(smallest) = inserts.keys().min() else {
         return 0;
     };
-    let told = |value: &&i64| *value > smallest && !inserts.contains_key(value);
-    let strangers: Vec<i64> = values.iter().filter(told).copied().collect();
-    if strangers.len() > unknown {
+    let is_unacknowledged = |value: &&i64| *value > smallest && !inserts.contains_key(value);
+    let unacknowledged: Vec<i64> = values.iter().filter(is_unacknowledged).copied().collect();
+    if unacknowledged.len() > unknown {
         findings.add("revived-row", || {
-            let rows = explain::count(strangers.len(), "row");
-            let ends = explain::count(unknown, "insert");
-            let what = format!("found {rows} that nobody was told of, with {ends} of unknown end");
-            let (rows, most) = (strangers.len() as i128, Some(unknown as i128));
+            let rows = explain::pluralize(unacknowledged.len(), "row");
+            let indeterminate = explain::pluralize(unknown, "insert");
+            let observation = format!("found {rows} that no acknowledged insert explains, although only {indeterminate} had an unknown outcome");
+            let (rows, most) = (unacknowledged.len() as i128, Some(unknown as i128));
             let proof = Proof::beyond(read, Quantity::Rows, rows, (None, most));
-            in_read(key, read, &what, proof)
+            single_read_finding(key, read, &observation, proof)
         });
     }
-    strangers.len().min(unknown)
+    unacknowledged.len().min(unknown)
 }
 
-/// Rows that did not come in the order of their timestamps.
-fn sorted<'a>(key: &'a Scalar, read: &'a Call, rows: &[TableRow], findings: &mut RankedFindings) {
+/// Reports rows that were not returned in timestamp order.
+fn check_timestamp_order<'a>(
+    key: &'a Scalar,
+    read: &'a Call,
+    rows: &[TableRow],
+    findings: &mut RankedFindings,
+) {
     for pair in rows.windows(2) {
         let &[one, next] = pair else { continue };
         if one.timestamp > next.timestamp {
-            let what = format!("got the row {one} before the row {next}");
+            let observation = format!(
+                "found the rows out of timestamp order: row {one} came before row {next}, which has an earlier timestamp"
+            );
             let proof = || Proof::differ([read]);
-            findings.add("unsorted-rows", || in_read(key, read, &what, proof()));
+            findings.add("unsorted-rows", || {
+                single_read_finding(key, read, &observation, proof())
+            });
         }
     }
 }
 
-/// Values that fall while the timestamps rise: within a process, on a node, in all.
-fn orders<'a>(
+/// Reports values that decrease as timestamps increase: per process, per node, and overall.
+fn check_value_order<'a>(
     key: &'a Scalar,
     read: &'a Call,
     rows: &[TableRow],
@@ -272,76 +306,75 @@ fn orders<'a>(
     findings: &mut RankedFindings,
 ) {
     let mut rows = rows.to_vec();
-    // Rows of one timestamp may have come in any order.
+    // Rows with equal timestamps have no order, so sort them by value.
     rows.sort_by_key(|row| (row.timestamp, row.value));
-    let mut of_process: FxHashMap<u64, TableRow> = FxHashMap::default();
-    let mut on_node: FxHashMap<&NodeId, TableRow> = FxHashMap::default();
+    let mut by_process: FxHashMap<u64, TableRow> = FxHashMap::default();
+    let mut by_node: FxHashMap<&NodeId, TableRow> = FxHashMap::default();
     let mut before: Option<TableRow> = None;
     for row in rows {
-        let mut fell = |name, last: Option<TableRow>, whose: &dyn fmt::Display| {
+        let mut check_increase = |name, last: Option<TableRow>, scope: &dyn fmt::Display| {
             if let Some(last) = last.filter(|last| last.value > row.value) {
                 findings.add(name, || {
                     let by = |row: TableRow| inserts.get(&row.value).copied();
-                    off_order(key, read, whose, (last, by(last)), (row, by(row)))
+                    describe_inversion(key, read, scope, (last, by(last)), (row, by(row)))
                 });
             }
         };
         if let Some(insert) = inserts.get(&row.value) {
-            let last = of_process.insert(insert.process, row);
-            fell(
+            let last = by_process.insert(insert.process, row);
+            check_increase(
                 "off-order-in-process",
                 last,
                 &format_args!(" of p{}", insert.process),
             );
             if let Some(node) = &insert.node {
-                let last = on_node.insert(node, row);
-                fell(
+                let last = by_node.insert(node, row);
+                check_increase(
                     "off-order-on-node",
                     last,
                     &format_args!(" inserted on {node}"),
                 );
             }
         }
-        fell("off-order", before.replace(row), &"");
+        check_increase("off-order", before.replace(row), &"");
     }
 }
 
-fn off_order<'a>(
+fn describe_inversion<'a>(
     key: &'a Scalar,
     read: &'a Call,
-    whose: &dyn fmt::Display,
+    scope: &dyn fmt::Display,
     (one, first): (TableRow, Option<&'a Call>),
     (next, second): (TableRow, Option<&'a Call>),
 ) -> ProvenFinding<'a> {
+    let (larger, earlier) = (one.value, one.timestamp);
+    let (smaller, later) = (next.value, next.timestamp);
     let sentence = format!(
-        "the rows{whose} in {key} are off order: {} at the timestamp {}, then {} at {}",
-        one.value, one.timestamp, next.value, next.timestamp
+        "the rows{scope} in {key} are out of order: value {larger} has timestamp {earlier}, but the smaller value {smaller} has the later timestamp {later}"
     );
     let calls = first.into_iter().chain(second).chain([read]);
     ProvenFinding::new(key, sentence, calls.clone(), Proof::differ(calls))
 }
 
-/// What contradicts itself within one read.
-fn in_read<'a>(
+/// Builds a finding that a single read proves.
+fn single_read_finding<'a>(
     key: &'a Scalar,
     read: &'a Call,
-    what: &str,
+    observation: &str,
     proof: impl Into<Option<Proof>>,
 ) -> ProvenFinding<'a> {
-    let sentence = format!("{} and {what}", tally::read(read));
+    let sentence = format!("{} and {observation}", tally::describe_read(read));
     ProvenFinding::new(key, sentence, [read], proof)
 }
 
-fn given_twice<'a>(
+fn describe_duplicate_insert<'a>(
     key: &'a Scalar,
     value: i64,
     first: &'a Call,
     again: &'a Call,
 ) -> ProvenFinding<'a> {
-    let sentence = format!(
-        "p{} and p{} both inserted the value {value} into {key}",
-        first.process, again.process
-    );
+    let (one, other) = (first.process, again.process);
+    let sentence = format!("p{one} and p{other} both inserted the value {value} into {key}");
     let calls = [first, again];
     ProvenFinding::new(key, sentence, calls, Proof::repeated(calls, &value.into()))
 }

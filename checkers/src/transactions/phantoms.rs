@@ -1,14 +1,15 @@
-//! `phantoms`: transactions that select rows by a condition happen one at a time.
+//! `phantoms`: transactions that select rows by a predicate are strictly serializable.
 //!
-//! Every row that was inserted into a class is a register of its own, and a `select` reads all of them:
-//! the rows that it returned and those that it missed are both edges of the graph (the *predicate
-//! dependencies* of Adya, *Weak Consistency*, 1999). So the exact checkers of registers judge them
-//! (`super::polygraph`), at the level that the record assumes.
+//! Each row belongs to a *class*, and a `select` returns the rows of one class. Every row that was
+//! ever inserted is treated as a register, and a `select` as a read of all registers of its class.
+//! So both the rows that it returned and those that it missed become edges of the graph (the
+//! *predicate dependencies* of Adya, *Weak Consistency*, 1999). The exact checkers of registers
+//! (`super::polygraph`) then judge them, at the level that the record assumes.
 
 use tribunal_results::{History, OperationKind, RunRecord, Validity, Verdict};
 
 use crate::checker::{Budget, define_checker};
-use crate::history::normal::{TransactionHistory, table_reads};
+use crate::history::normal::{TransactionHistory, count_table_reads};
 use crate::transactions::dependencies::level_called;
 use crate::transactions::levels::WeakIsolationLevel;
 use crate::transactions::polygraph::{RequiredOrder, StrongIsolation, StrongIsolationLevel};
@@ -18,12 +19,13 @@ define_checker! {
     about: "transactions that select rows by a condition are strictly serializable (predicate \
         dependencies of Adya, 1999)",
     anomalies: &ANOMALIES,
-    blind_to: "conditions on anything but the class of a row; at repeatable read, rows that a select \
-        missed; levels between read committed and snapshot isolation, if snapshot isolation is violated",
+    blind_to: "conditions on anything other than a row's class. At repeatable read, rows that a select \
+        missed are ignored. If snapshot isolation is violated, the levels between read committed and \
+        snapshot isolation cannot be decided",
     check: check_record,
 }
 
-/// The clearest first.
+/// The anomalies in the order in which they are listed, clearest first.
 const ANOMALIES: [&str; 13] = [
     "phantom-value",
     "G1a",
@@ -39,45 +41,52 @@ const ANOMALIES: [&str; 13] = [
     "not-serializable-process",
     "not-serializable-realtime",
 ];
-/// What checkers of registers call some of these.
-const SAME: [(&str, &str); 5] = [
+/// Maps the anomaly names that the register checkers report to the names that this checker uses for
+/// the same anomalies.
+const REGISTER_NAMES: [(&str, &str); 5] = [
     ("thin-air-read", "phantom-value"),
     ("aborted-read", "G1a"),
     ("intermediate-read", "G1b"),
     ("cyclic-causality", "G1c"),
     ("not-last-own-write", "not-own-write"),
 ];
-/// More registers than selects can read within a usual budget of memory.
+/// Each select is expanded into one register read per row of its class. This limit on the total
+/// number of those reads keeps the memory within a typical budget.
 const READS_MAX: usize = 50_000_000;
 
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
-    at_level(&record.history, record.assume.isolation.as_deref(), budget)
+    judge_tables_at_level(&record.history, record.assume.isolation.as_deref(), budget)
 }
 
-/// Whether transactions on tables are in a history.
+/// Whether the history has transactions on tables.
 pub(crate) fn has_tables(history: &History) -> bool {
     let mut calls = history.calls().iter();
     calls.any(|call| call.operation.kind() == OperationKind::TableTxn)
 }
 
 /// Judges transactions on tables at a level; strict serializability if none is given.
-pub(crate) fn at_level(history: &History, level: Option<&str>, budget: Budget) -> Verdict {
-    let reads = table_reads(history);
+pub(crate) fn judge_tables_at_level(
+    history: &History,
+    level: Option<&str>,
+    budget: Budget,
+) -> Verdict {
+    let reads = count_table_reads(history);
     if reads > READS_MAX {
         let text = format!(
-            "the selects of this history look for {reads} rows in all, and at most {READS_MAX} can be \
-             compared: use more classes with fewer rows"
+            "the selects in this history cover {reads} rows in total, but the limit is {READS_MAX}; \
+             use more classes with fewer rows each"
         );
         return Verdict::unknown(NAME, "too-large", text);
     }
     let level = level.unwrap_or("strict-serializable");
     let Some(level) = level_called(level) else {
-        let text = format!("no isolation level is called {level:?}");
+        let text = format!("unknown isolation level {level:?}");
         return Verdict::unknown(NAME, "unsupported", text);
     };
-    let (order, base) = strength(&level);
-    // At repeatable read, selects may miss rows.
-    let txns = TransactionHistory::of_tables(history, base != "repeatable-read");
+    let (order, base) = split_level(&level);
+    // Repeatable read allows phantoms, so at that level the rows that a select missed add no
+    // dependencies.
+    let txns = TransactionHistory::from_tables(history, base != "repeatable-read");
     let judge = |isolation| {
         let level = StrongIsolationLevel { isolation, order };
         level.judge_transactions(NAME, &txns, budget, |_| None)
@@ -86,17 +95,20 @@ pub(crate) fn at_level(history: &History, level: Option<&str>, budget: Budget) -
         "serializable" | "repeatable-read" => judge(StrongIsolation::Serializable),
         "snapshot-isolation" => judge(StrongIsolation::Snapshot),
         _ => {
+            // First run the exact checker for snapshot isolation. If that level holds, so does the
+            // weaker level that was requested.
             let stronger = judge(StrongIsolation::Snapshot);
-            match (base, stronger.validity) {
-                (_, Validity::Valid) | ("read-uncommitted", _) => stronger,
-                _ => weaker(&txns, base, budget),
+            match stronger.validity {
+                Validity::Valid => stronger,
+                _ => judge_weak_level(&txns, base, budget),
             }
         }
     };
     let mut verdict = verdict.figure("level", level.as_str());
     for anomaly in &mut verdict.anomalies {
-        let name = match name_of(&anomaly.name) {
-            // There, only rows that were found count.
+        let name = match row_anomaly_name(&anomaly.name) {
+            // At repeatable read, the rows that a select missed are ignored. So the cycle has no
+            // predicate anti-dependency, and is a G2-item.
             "G2" if base == "repeatable-read" => "G2-item",
             name => name,
         };
@@ -105,9 +117,9 @@ pub(crate) fn at_level(history: &History, level: Option<&str>, budget: Budget) -
     verdict
 }
 
-/// What an anomaly of registers is called if they are rows.
-fn name_of(anomaly: &str) -> &'static str {
-    let same = SAME.iter().find(|(other, _)| *other == anomaly);
+/// Translates the name of an anomaly on registers to its name for rows.
+fn row_anomaly_name(anomaly: &str) -> &'static str {
+    let same = REGISTER_NAMES.iter().find(|(other, _)| *other == anomaly);
     let name = same.map_or(anomaly, |(_, name)| name);
     let known = ANOMALIES.into_iter().find(|known| *known == name);
     known.unwrap_or(match name.rsplit_once('-') {
@@ -117,8 +129,9 @@ fn name_of(anomaly: &str) -> &'static str {
     })
 }
 
-/// The order that a level keeps, and its name without that.
-fn strength(level: &str) -> (RequiredOrder, &str) {
+/// Splits an isolation level's name into the order that the level requires (none, session or
+/// real-time), and the name of its base level.
+fn split_level(level: &str) -> (RequiredOrder, &str) {
     if let Some(base) = level.strip_prefix("strong-session-") {
         (RequiredOrder::Session, base)
     } else if let Some(base) = level.strip_prefix("strong-") {
@@ -130,21 +143,33 @@ fn strength(level: &str) -> (RequiredOrder, &str) {
     }
 }
 
-/// The verdict at a level below snapshot isolation, which is violated.
-fn weaker(txns: &TransactionHistory<'_>, level: &str, budget: Budget) -> Verdict {
+/// Judges a history at `level`, which is weaker than snapshot isolation. The history is already
+/// known to violate snapshot isolation.
+fn judge_weak_level(txns: &TransactionHistory<'_>, level: &str, budget: Budget) -> Verdict {
     let rule = WeakIsolationLevel::ReadCommitted;
     let mut verdict = rule.judge_transactions(NAME, &ANOMALIES, txns, budget);
     for anomaly in &mut verdict.anomalies {
-        let same = SAME.iter().find(|(other, _)| *other == anomaly.name);
+        let same = REGISTER_NAMES
+            .iter()
+            .find(|(other, _)| *other == anomaly.name);
         same.iter()
             .for_each(|(_, name)| (*name).clone_into(&mut anomaly.name));
+    }
+    if level == "read-uncommitted" {
+        // If read committed holds, so does read uncommitted. If it does not, its anomalies may
+        // still be allowed at read uncommitted.
+        let text = "cannot decide read-uncommitted for predicate reads: the stronger read committed is violated, but read-uncommitted may allow its anomalies";
+        return match verdict.validity {
+            Validity::Invalid => Verdict::unknown(NAME, "unsupported", text),
+            _ => verdict,
+        };
     }
     if level == "read-committed" || verdict.validity != Validity::Valid {
         return verdict;
     }
     let text = format!(
-        "snapshot isolation is violated and read committed holds; {level}, which is between them, is \
-         not decided for selects by a condition"
+        "cannot decide {level} for predicate reads: the weaker read committed holds, but the \
+         stronger snapshot isolation is violated"
     );
     Verdict::unknown(NAME, "unsupported", text)
 }

@@ -1,16 +1,16 @@
-//! What transactions read of registers, and the reads that no order of transactions explains.
+//! Collects the register reads of transactions, and reports those that no order can explain.
 
 use smallvec::SmallVec;
 use tribunal_results::{Anomaly, Scalar};
 
 use crate::findings::contradiction::AnomalyFinding;
-use crate::findings::explain::name;
+use crate::findings::explain::call_name;
 use crate::history::normal::{
     MicroOpKind, NumberedMicroOp, ReadOrigin, TransactionHistory, TransactionOutcome,
 };
 use crate::transactions::verdict::BoundedAnomalies;
 
-/// The first read of a register, before its transaction wrote it.
+/// A transaction's first read of a register, made before the transaction itself wrote the register.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RegisterRead {
     pub(crate) txn: u32,
@@ -23,41 +23,43 @@ pub(crate) struct RegisterRead {
 
 #[derive(Debug, Default)]
 pub(crate) struct RegisterReads {
-    /// Transaction by transaction.
+    /// The reads, sorted by transaction.
     pub(crate) reads: Vec<RegisterRead>,
-    /// Transactions that contradict themselves.
+    /// The anomalies in which a read contradicts its own transaction's reads or writes.
     pub(crate) anomalies: BoundedAnomalies,
-    /// Reads that returned something written.
+    /// The number of reads that returned a written value.
     pub(crate) observations: usize,
 }
 
 struct KnownRegister {
     key: u32,
-    /// What it must hold from here on.
+    /// The value that the transaction's later reads must return.
     holds: Option<u32>,
-    /// The place of its read.
+    /// The index of the transaction's first read of the register.
     read: Option<usize>,
 }
 
-/// Follows each transaction through its own steps.
-pub(crate) fn reads(txns: &TransactionHistory<'_>) -> RegisterReads {
-    let mut found = RegisterReads::default();
-    for txn in (0..txns.len()).filter(|txn| txns.ended(*txn) == TransactionOutcome::Ok) {
-        found.follow(txns, txn);
+/// Collects each committed transaction's first read of each register that it had not written (its
+/// *external* reads). Also checks that all other reads agree with the transaction's own earlier
+/// reads and writes.
+pub(crate) fn collect_reads(txns: &TransactionHistory<'_>) -> RegisterReads {
+    let mut collected = RegisterReads::default();
+    for txn in (0..txns.len()).filter(|txn| txns.outcome(*txn) == TransactionOutcome::Ok) {
+        collected.replay_transaction(txns, txn);
     }
-    found
+    collected
 }
 
 impl RegisterReads {
-    fn follow(&mut self, txns: &TransactionHistory<'_>, txn: u32) {
+    fn replay_transaction(&mut self, txns: &TransactionHistory<'_>, txn: u32) {
         let mut known: SmallVec<[KnownRegister; 8]> = SmallVec::new();
-        // After a contradiction, reads tell nothing.
-        let mut is_sound = true;
-        for (at, step) in txns.numbered(txn) {
+        // Once a transaction contradicts itself, its later reads are ignored.
+        let mut is_consistent = true;
+        for (at, step) in txns.numbered_steps(txn) {
             let key = step.key;
             let before = known.iter_mut().find(|known| known.key == key);
             if step.did == MicroOpKind::Wrote {
-                let holds = step.left().flatten();
+                let holds = step.value_after_write().flatten();
                 match before {
                     Some(before) => {
                         before.holds = holds;
@@ -72,21 +74,23 @@ impl RegisterReads {
                 }
                 continue;
             }
-            let Some(seen) = step.saw().filter(|_| is_sound) else {
+            let Some(seen) = step.observed_value().filter(|_| is_consistent) else {
                 continue;
             };
             if let Some(before) = before {
-                is_sound = before.holds == seen;
+                // The transaction has accessed this register before, so the read must return the
+                // value that the transaction last read or wrote.
+                is_consistent = before.holds == seen;
             } else {
                 self.observations += usize::from(seen.is_some());
-                let origin = txns.origin(txn, key, seen);
-                is_sound = origin != ReadOrigin::Own;
+                let origin = txns.read_origin(txn, key, seen);
+                is_consistent = origin != ReadOrigin::Own;
                 known.push(KnownRegister {
                     key,
                     holds: seen,
-                    read: is_sound.then_some(self.reads.len()),
+                    read: is_consistent.then_some(self.reads.len()),
                 });
-                self.reads.extend(is_sound.then_some(RegisterRead {
+                self.reads.extend(is_consistent.then_some(RegisterRead {
                     txn,
                     key,
                     seen,
@@ -94,141 +98,144 @@ impl RegisterReads {
                     writes: false,
                 }));
             }
-            if !is_sound {
-                self.anomalies.extend(internal(txns, txn, at));
+            if !is_consistent {
+                self.anomalies.extend(classify_internal_read(txns, txn, at));
             }
         }
     }
 }
 
-/// What a transaction that contradicts itself in that step is called.
-fn internal(txns: &TransactionHistory<'_>, txn: u32, at: u32) -> Option<Anomaly> {
+/// Names and describes a read that contradicts its own transaction.
+fn classify_internal_read(txns: &TransactionHistory<'_>, txn: u32, at: u32) -> Option<Anomaly> {
     let step = txns.step(at)?;
-    let steps = txns.numbered(txn);
+    let steps = txns.numbered_steps(txn);
     let own = steps.filter(|(_, other)| other.did == MicroOpKind::Wrote && other.key == step.key);
-    let saw = |(_, write): (u32, NumberedMicroOp)| step.saw() == Some(Some(write.value));
+    let saw = |(_, write): (u32, NumberedMicroOp)| step.observed_value() == Some(Some(write.value));
     let (mut earlier, mut later) = (
-        own.clone().take_while(|(place, _)| *place < at),
-        own.skip_while(|(place, _)| *place < at),
+        own.clone().take_while(|(index, _)| *index < at),
+        own.skip_while(|(index, _)| *index < at),
     );
-    let is_early = txns.origin(txn, step.key, step.saw()?) == ReadOrigin::Own && later.any(saw);
-    let name = match is_early {
-        _ if txns.is_of_tables() => return contradictory_select(txns, txn, (at, step)),
+    let is_future = txns.read_origin(txn, step.key, step.observed_value()?) == ReadOrigin::Own
+        && later.any(saw);
+    let name = match is_future {
+        _ if txns.has_table_rows() => return describe_contradictory_select(txns, txn, (at, step)),
         true => "future-read",
         false if earlier.clone().next().is_none() => "internal",
         false if earlier.any(saw) => "not-last-own-write",
         false => "not-own-write",
     };
-    contradicts_itself(txns, (txn, at), name)
+    describe_internal_anomaly(txns, (txn, at), name)
 }
 
-/// A transaction that found or missed a row in that step, although it knew better.
-fn contradictory_select(
+/// Describes a select that contradicts the transaction's own earlier selects or changes.
+fn describe_contradictory_select(
     txns: &TransactionHistory<'_>,
     txn: u32,
     (at, step): (u32, NumberedMicroOp),
 ) -> Option<Anomaly> {
-    let is_there = step.did == MicroOpKind::Saw;
+    let is_present = step.did == MicroOpKind::Saw;
     let call = txns.call(txn)?;
-    let mut before = txns.numbered(txn).take_while(|(place, _)| *place < at);
-    let wrote = before.any(|(_, other)| other.key == step.key && other.left().is_some());
-    let (class, row) = txns.row(step.key)?;
-    let (of, what) = match (wrote, is_there) {
-        (true, true) => (
-            "not-own-write",
-            "still found, after it had deleted it itself,",
-        ),
-        (true, false) => (
-            "not-own-write",
-            "did not find, after it had inserted it itself,",
-        ),
-        (false, true) => ("phantom", "found, after an earlier select had missed it,"),
-        (false, false) => (
-            "non-repeatable-read",
-            "missed, after an earlier select had found it,",
-        ),
+    let mut before = txns
+        .numbered_steps(txn)
+        .take_while(|(index, _)| *index < at);
+    let wrote =
+        before.any(|(_, other)| other.key == step.key && other.value_after_write().is_some());
+    let (class, row) = txns.table_row(step.key)?;
+    let (anomaly_name, problem) = match (wrote, is_present) {
+        (true, true) => ("not-own-write", "deleted and then still found"),
+        (true, false) => ("not-own-write", "inserted and then did not find"),
+        (false, true) => ("phantom", "first missed and then found"),
+        (false, false) => ("non-repeatable-read", "first found and then missed"),
     };
     let finding = AnomalyFinding {
-        name: of,
-        sentence: format!("{} {what} row {row} of class {class}", name(call)),
+        name: anomaly_name,
+        sentence: format!("{} {problem} row {row} of class {class}", call_name(call)),
         calls: vec![call],
         remarks: Vec::new(),
     };
-    Some(finding.about(Some(class)))
+    Some(finding.into_anomaly(Some(class)))
 }
 
-/// A transaction that contradicts itself in that step, by the name of that.
-pub(crate) fn contradicts_itself(
+/// Describes a read that contradicts its own transaction, under the given anomaly name.
+pub(crate) fn describe_internal_anomaly(
     txns: &TransactionHistory<'_>,
     (txn, at): (u32, u32),
-    of: &str,
+    anomaly_name: &str,
 ) -> Option<Anomaly> {
-    let (call, read) = (txns.call(txn)?, txns.micro(at)?);
-    let what = match of {
-        "future-read" => "which it wrote only later",
-        "not-last-own-write" => "which it had overwritten itself",
-        "not-own-write" => "but had written something else itself",
-        _ => "but had read something else before",
+    let (call, read) = (txns.call(txn)?, txns.to_micro_op(at)?);
+    let problem = match anomaly_name {
+        "future-read" => "a value that the same transaction wrote only later",
+        "not-last-own-write" => "a value that the same transaction had already overwritten",
+        "not-own-write" => "which differs from its own earlier write",
+        _ => "which differs from its own earlier read",
     };
     let finding = AnomalyFinding {
-        name: of,
-        sentence: format!("{} did {read}, {what}", name(call)),
+        name: anomaly_name,
+        sentence: format!("{} did {read}, {problem}", call_name(call)),
         calls: vec![call],
         remarks: Vec::new(),
     };
-    Some(finding.about(Some(read.key())))
+    Some(finding.into_anomaly(Some(read.key())))
 }
 
-/// A read of what nobody wrote or committed, or of what its writer overwrote itself.
-pub(crate) fn doubt(txns: &TransactionHistory<'_>, read: &RegisterRead) -> Option<Anomaly> {
-    let (name_of, what, writer) = match read.origin {
-        ReadOrigin::Nobody => ("phantom-value", "which nobody wrote", None),
-        ReadOrigin::Failed(writer) => ("G1a", "of a transaction that failed", Some(writer)),
-        ReadOrigin::Middle(writer) => ("G1b", "from the middle of a transaction", Some(writer)),
+/// Reports a read of a value that was never written, was aborted (G1a), or was intermediate (G1b).
+pub(crate) fn find_invalid_read(
+    txns: &TransactionHistory<'_>,
+    read: &RegisterRead,
+) -> Option<Anomaly> {
+    let (anomaly_name, problem, writer) = match read.origin {
+        ReadOrigin::Unwritten => ("phantom-value", "which no transaction wrote", None),
+        ReadOrigin::Failed(writer) => ("G1a", "written by a transaction that failed", Some(writer)),
+        ReadOrigin::Intermediate(writer) => (
+            "G1b",
+            "which its writer overwrote in the same transaction",
+            Some(writer),
+        ),
         _ => return None,
     };
     let (reader, key) = (txns.call(read.txn)?, txns.key(read.key)?);
-    let value = version(txns, read.key, read.seen);
+    let value = format_version(txns, read.key, read.seen);
     let writer = writer.and_then(|writer| txns.call(writer));
-    let did = match txns.row(read.key) {
+    let action = match txns.table_row(read.key) {
         Some((class, row)) => format!("found row {row} of class {class}"),
         None => format!("read {key} → {value}"),
     };
-    let key = txns.row(read.key).map_or(key, |(class, _)| class);
+    let key = txns.table_row(read.key).map_or(key, |(class, _)| class);
     let finding = AnomalyFinding {
-        name: name_of,
-        sentence: format!("{} {did}, {what}", name(reader)),
+        name: anomaly_name,
+        sentence: format!("{} {action}, {problem}", call_name(reader)),
         calls: [reader].into_iter().chain(writer).collect(),
         remarks: Vec::new(),
     };
-    Some(finding.about(Some(key)))
+    Some(finding.into_anomaly(Some(key)))
 }
 
-/// Two transactions that read the same version of an object, and both changed it.
-pub(crate) fn lost_update(
+/// Describes two transactions that read the same version of an object, and both changed it.
+pub(crate) fn describe_lost_update(
     txns: &TransactionHistory<'_>,
     key: u32,
     (one, other): (u32, u32),
 ) -> Option<Anomaly> {
     let (key, calls) = (txns.key(key)?, vec![txns.call(one)?, txns.call(other)?]);
-    let names: Vec<String> = calls.iter().map(|call| name(call)).collect();
+    let names: Vec<String> = calls.iter().map(|call| call_name(call)).collect();
+    let two_names = names.join(" and ");
     let finding = AnomalyFinding {
         name: "lost-update",
         sentence: format!(
-            "{} both read the same version of {key} and changed it, so one update is lost",
-            names.join(" and ")
+            "{two_names} both read the same version of {key} and changed it, so one update is lost"
         ),
         calls,
         remarks: Vec::new(),
     };
-    Some(finding.about(Some(key)))
+    Some(finding.into_anomaly(Some(key)))
 }
 
-/// What a register held, as people write it, if its version is the one of that number or the first.
-pub(crate) fn version(txns: &TransactionHistory<'_>, key: u32, seen: Option<u32>) -> String {
+/// Formats the value that a read of register `key` returned. `seen` is the value's id, or `None`
+/// for the register's initial value.
+pub(crate) fn format_version(txns: &TransactionHistory<'_>, key: u32, seen: Option<u32>) -> String {
     let value = match seen {
         Some(value) => txns.value(value),
-        None => txns.first(key),
+        None => txns.initial_value(key),
     };
     value.map_or_else(|| "nothing".to_owned(), Scalar::to_string)
 }

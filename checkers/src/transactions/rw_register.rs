@@ -1,22 +1,26 @@
-//! `rw-register`: transactions that write registers and read them happen one at a time.
+//! `rw-register`: transactions that read and write registers are strictly serializable.
 //!
-//! Values are unique, so each read names the write that it saw. What came after a version is
-//! known where the writer had read that version and where the version is the initial absence;
-//! where models respect it, also from the order of each process and from real time (the sources
-//! *wfr-keys*, *initial*, *sequential-keys* and *linearizable-keys* of Kingsbury & Alvaro, *Elle*,
-//! 2020). If every transaction reads what it writes, all of the order is known, and a valid verdict
-//! is a proof (Huang et al., *MTC*, 2025). Otherwise exact checkers decide where nothing was found
-//! (`strictly`).
+//! Values are unique, so each read identifies the write that it saw. Four rules order the versions
+//! of a register (Kingsbury & Alvaro, *Elle*, 2020):
+//!
+//! - *initial*: the initial state precedes every other version.
+//! - *wfr-keys*: a version that a transaction read precedes the version that it then wrote.
+//! - *sequential-keys*: versions follow process order, if the consistency model preserves it.
+//! - *linearizable-keys*: versions follow real time, if the consistency model preserves it.
+//!
+//! If every transaction reads what it overwrites, the whole version order is known, so the absence
+//! of anomalies proves the history valid (Huang et al., *MTC*, 2025). Otherwise, a history without
+//! anomalies is passed on to the exact checkers (module `exact`).
 
+mod exact;
 mod order;
-mod strictly;
 
 use tribunal_results::{History, RunRecord, Validity, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 use crate::history::normal::TransactionHistory;
-use crate::transactions::dependencies::with_cycles;
+use crate::transactions::dependencies::with_cycle_names;
 use crate::transactions::registers;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 use order::{SOURCES, VersionDependencies};
@@ -27,14 +31,14 @@ define_checker! {
     RwRegisterChecker, "rw-register";
     about: "transactions on registers are strictly serializable (Kingsbury & Alvaro, Elle, 2020)",
     anomalies: &ANOMALIES,
-    blind_to: "the order of overlapping writes by transactions that did not read first; values written \
-        twice; reads by predicate",
+    blind_to: "the order of overlapping writes by transactions that did not first read the register. \
+        Values that were written twice and predicate reads are not checked",
     check: check_record,
 }
 
 const STRICTEST: &str = "strict-serializable";
-/// The clearest first.
-const ANOMALIES: [&str; 27] = with_cycles([
+/// The anomalies in the order in which they are listed, clearest first.
+const ANOMALIES: [&str; 27] = with_cycle_names([
     "future-read",
     "not-own-write",
     "not-last-own-write",
@@ -54,24 +58,28 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
         history, assume, ..
     } = record;
     let level = assume.isolation.as_deref();
-    let verdict = infer(history, level, budget);
+    let verdict = judge_rw_register(history, level, budget);
     match level {
-        None | Some(STRICTEST) => strictly::decided(record, verdict, budget),
-        // The checker of that level decides.
+        None | Some(STRICTEST) => exact::refine_verdict(record, verdict, budget),
+        // The exact search here decides only strict serializability. Weaker levels have their own
+        // exact checkers.
         Some(_) => verdict,
     }
 }
 
-/// What the dependencies that reads show contradict: a level, or strict serializability.
-pub(crate) fn infer(history: &History, level: Option<&str>, budget: Budget) -> Verdict {
-    let txns = TransactionHistory::of(history);
-    let mut found = registers::reads(&txns);
-    let registers = order::registers(&txns, &found.reads);
+/// Infers dependencies from the reads, and checks them against a level (by default, strict
+/// serializability).
+pub(crate) fn judge_rw_register(history: &History, level: Option<&str>, budget: Budget) -> Verdict {
+    let txns = TransactionHistory::from_history(history);
+    let mut collected = registers::collect_reads(&txns);
+    let registers = order::group_by_register(&txns, &collected.reads);
     let mut edges = VersionDependencies::default();
     for register in &registers {
-        register.judge(&txns, &mut found.anomalies);
-        found.anomalies.extend(register.cyclic_versions(&txns));
-        register.edges(&txns, &mut edges);
+        register.check_reads(&txns, &mut collected.anomalies);
+        collected
+            .anomalies
+            .extend(register.find_version_cycle(&txns));
+        register.add_dependencies(&txns, &mut edges);
     }
     let sources: serde_json::Map<String, serde_json::Value> = SOURCES
         .into_iter()
@@ -79,27 +87,30 @@ pub(crate) fn infer(history: &History, level: Option<&str>, budget: Budget) -> V
         .map(|(source, count)| (source.name().to_owned(), count.into()))
         .collect();
     let mut all = registers.iter();
-    let is_complete = txns.written_twice().is_none() && all.all(|r| r.is_chain(&txns));
+    let is_complete =
+        txns.first_duplicate_write().is_none() && all.all(|r| r.has_known_version_order(&txns));
     let inferred = TransactionAnalysis {
         checker: NAME,
-        anomalies: found.anomalies,
+        anomalies: collected.anomalies,
         edges: edges.edges,
-        observations: found.observations,
-        ambiguous: txns.written_twice(),
-        steps: txns.size() as u64,
+        observations: collected.observations,
+        ambiguous: txns.first_duplicate_write(),
+        steps: txns.step_count() as u64,
         level,
     };
-    let mut verdict = verdict::judge(&txns, &registers, inferred, budget, &ANOMALIES);
-    // Not if the level permits what was found.
+    let mut verdict = verdict::judge_dependencies(&txns, &registers, inferred, budget, &ANOMALIES);
+    // Check that no anomaly was found at all. A valid verdict is not enough, since the isolation
+    // level may permit some anomalies.
     let nothing_found = !verdict.figures.contains_key("anomaly-types");
     if is_complete && nothing_found && verdict.validity == Validity::Valid {
-        let happened = (0..txns.len()).filter(|txn| txns.happened(*txn)).count();
+        let happened = (0..txns.len()).filter(|txn| txns.took_effect(*txn)).count();
         let (count, are) = (
-            explain::count(happened, "transaction"),
-            explain::are(happened),
+            explain::pluralize(happened, "transaction"),
+            explain::is_or_are(happened),
         );
-        verdict.summary =
-            format!("{count} {are} strictly serializable: each read what it overwrote");
+        verdict.summary = format!(
+            "{count} {are} strictly serializable: every writer first read the version that it overwrote"
+        );
         verdict = verdict.figure("models-satisfied", vec![STRICTEST]);
     }
     verdict

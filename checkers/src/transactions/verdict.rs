@@ -1,4 +1,4 @@
-//! The verdict on transactions whose dependencies are known.
+//! Builds the verdict on transactions whose dependencies are known.
 
 use std::collections::BTreeSet;
 
@@ -8,34 +8,37 @@ use tribunal_results::{Anomaly, Scalar, Verdict};
 
 use crate::checker::Budget;
 use crate::findings::contradiction::AnomalyFinding;
-use crate::findings::explain::{self, name};
-use crate::graph::{Edge, RealTimeInterval, real_time};
+use crate::findings::explain::{self, call_name};
+use crate::graph::{Edge, RealTimeInterval, add_real_time_edges};
 use crate::history::normal::{
     MicroOpKind, NumberedMicroOp, OPEN, TransactionHistory, TransactionOutcome,
 };
 use crate::transactions::dependencies::{self, Cycle, DependencySet};
-use crate::transactions::sentences::{self, ToldStep};
+use crate::transactions::sentences::{self, CycleStep};
 
-/// The most edges that one key gives for versions whose order nobody saw.
+/// The maximum number of edges that one key contributes for versions whose order was not observed.
 pub(crate) const UNORDERED_EDGES_MAX: usize = 1 << 16;
 
+/// An object whose version order implies dependencies between transactions.
 pub(crate) trait VersionOrder {
     fn key(&self) -> u32;
 
     fn dependencies(&self, txns: &TransactionHistory<'_>) -> Vec<Edge<DependencySet>>;
 
-    /// Other transactions without whose answers nobody would know of this one of them.
-    fn shown_by(&self, txns: &TransactionHistory<'_>, edge: Edge<DependencySet>) -> Vec<u32>;
+    /// Returns the transactions, other than the two ends of `edge`, whose reads or writes are
+    /// needed to prove this dependency.
+    fn witnesses_of(&self, txns: &TransactionHistory<'_>, edge: Edge<DependencySet>) -> Vec<u32>;
 }
 
-/// The first object that has a dependency.
-fn object_of<'o, V: VersionOrder>(
+/// Finds the first of `objects` (registers or lists) whose version order implies the dependency
+/// `edge`.
+fn find_object_with_edge<'o, V: VersionOrder>(
     objects: &'o [V],
     txns: &TransactionHistory<'_>,
     edge: Edge<DependencySet>,
 ) -> Option<&'o V> {
     let is_same = |other: &Edge<DependencySet>| {
-        (other.from, other.to) == (edge.from, edge.to) && other.why.meets(edge.why)
+        (other.from, other.to) == (edge.from, edge.to) && other.reason.intersects(edge.reason)
     };
     let mut objects = objects.iter();
     objects.find(|object| {
@@ -44,32 +47,33 @@ fn object_of<'o, V: VersionOrder>(
     })
 }
 
-/// The transactions that show a dependency, by the first object that has it.
-fn shown_by<V: VersionOrder>(
+/// Returns the additional transactions that are needed to prove the dependency `edge`. If several
+/// objects imply the dependency, the first one is used.
+fn dependency_witnesses<V: VersionOrder>(
     objects: &[V],
     txns: &TransactionHistory<'_>,
     edge: Edge<DependencySet>,
 ) -> Vec<u32> {
-    let object = object_of(objects, txns, edge);
-    object.map_or_else(Vec::new, |object| object.shown_by(txns, edge))
+    let object = find_object_with_edge(objects, txns, edge);
+    object.map_or_else(Vec::new, |object| object.witnesses_of(txns, edge))
 }
 
 pub(crate) struct TransactionAnalysis<'a> {
     pub(crate) checker: &'static str,
-    /// Contradictions that need no cycle.
+    /// Anomalies that were found without searching for dependency cycles.
     pub(crate) anomalies: BoundedAnomalies,
     pub(crate) edges: Vec<Edge<DependencySet>>,
-    /// Reads that returned something written.
+    /// The number of reads that returned a written value.
     pub(crate) observations: usize,
-    /// Values written more than once, of which nobody knows which write a read saw.
+    /// A key and a value that was written to it more than once, which makes reads of it ambiguous.
     pub(crate) ambiguous: Option<(&'a Scalar, &'a Scalar)>,
     pub(crate) steps: u64,
-    /// The level by which they are judged; strict serializability if none is given.
+    /// The isolation level to check; strict serializability if `None`.
     pub(crate) level: Option<&'a str>,
 }
 
 impl TransactionAnalysis<'_> {
-    /// Whether the level permits what has that name. A level that nobody knows permits nothing.
+    /// Whether the level permits an anomaly. An unknown level permits nothing.
     fn permits(&self, anomaly: &str) -> bool {
         let forbidden = self
             .level
@@ -78,7 +82,9 @@ impl TransactionAnalysis<'_> {
     }
 }
 
-pub(crate) fn judge<V: VersionOrder>(
+/// Searches the inferred dependencies for cycles, and builds the verdict from all anomalies that
+/// the level forbids. `names` gives the order in which anomalies are listed.
+pub(crate) fn judge_dependencies<V: VersionOrder>(
     txns: &TransactionHistory<'_>,
     objects: &[V],
     mut inferred: TransactionAnalysis<'_>,
@@ -86,33 +92,36 @@ pub(crate) fn judge<V: VersionOrder>(
     names: &[&'static str],
 ) -> Verdict {
     let mut edges = std::mem::take(&mut inferred.edges);
-    let nodes = add_orders(txns, &mut edges);
-    let graph = dependencies::graph(nodes, edges);
+    let nodes = add_process_and_real_time_edges(txns, &mut edges);
+    let graph = dependencies::build_graph(nodes, edges);
     let steps_max = budget.steps.saturating_sub(inferred.steps);
-    let found = dependencies::search(&graph, txns.len(), steps_max);
+    let search = dependencies::search_cycles(&graph, txns.len(), steps_max);
     let BoundedAnomalies { kept, dropped } = std::mem::take(&mut inferred.anomalies);
     let mut anomalies = kept;
-    for cycle in &found.cycles {
-        let shown_by = |step: &Edge<DependencySet>| shown_by(objects, txns, *step);
-        let others = cycle.steps.iter().flat_map(shown_by).collect();
-        let told = |edge: &Edge<DependencySet>| ToldStep {
+    for cycle in &search.cycles {
+        let of_step = |step: &Edge<DependencySet>| dependency_witnesses(objects, txns, *step);
+        let others = cycle.steps.iter().flat_map(of_step).collect();
+        let to_step = |edge: &Edge<DependencySet>| CycleStep {
             edge: *edge,
-            key: object_of(objects, txns, *edge).map(VersionOrder::key),
+            key: find_object_with_edge(objects, txns, *edge).map(VersionOrder::key),
         };
-        let told: Vec<ToldStep> = cycle.steps.iter().map(told).collect();
-        anomalies.push(cycle_anomaly(txns, cycle, &told, others));
+        let steps: Vec<CycleStep> = cycle.steps.iter().map(to_step).collect();
+        anomalies.push(cycle_anomaly(txns, cycle, &steps, others));
     }
     let rank = |anomaly: &Anomaly| names.iter().position(|name| *name == anomaly.name);
     anomalies.sort_by_key(|a| (rank(a), a.calls.len(), a.span.1, a.calls.first().copied()));
+    // The verdict's statistics list all anomalies that were found, including those that the
+    // isolation level permits.
     let types: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
-    let left = dependencies::models_left(types.iter().map(String::as_str));
+    let left = dependencies::strongest_models_left(types.iter().map(String::as_str));
     anomalies.retain(|anomaly| !inferred.permits(&anomaly.name));
-    let transactions = happened(txns).count();
-    let verdict = if anomalies.is_empty() && found.exhausted {
-        // The graph has cycles that were not classified, and the level may forbid one of them.
-        exhausted(inferred.checker, transactions)
+    let transactions = committed_transactions(txns).count();
+    let verdict = if anomalies.is_empty() && search.exhausted {
+        // The budget ran out before all cycles were classified. The level may forbid one of the
+        // remaining cycles, so the result is unknown.
+        exhausted_verdict(inferred.checker, transactions)
     } else if anomalies.is_empty() {
-        clean(&inferred, transactions)
+        verdict_without_anomalies(&inferred, transactions)
     } else {
         let total = anomalies.len() as u64 + dropped;
         Verdict::invalid(inferred.checker, anomalies, total)
@@ -120,7 +129,8 @@ pub(crate) fn judge<V: VersionOrder>(
     let verdict = if types.is_empty() {
         verdict
     } else if inferred.ambiguous.is_some() {
-        // What else there is may not have been found.
+        // A read of a value that was written more than once adds no edges, so further anomalies may
+        // have been missed.
         verdict
             .figure("anomaly-types", types.into_iter().collect::<Vec<_>>())
             .figure("models-not-ruled-out", left)
@@ -132,65 +142,70 @@ pub(crate) fn judge<V: VersionOrder>(
     };
     verdict
         .figure("transactions", transactions)
-        .figure("edges", graph.size())
+        .figure("edges", graph.edge_count())
         .figure("observations", inferred.observations)
-        .figure("search-complete", !found.exhausted)
-        .figure("steps", inferred.steps + found.steps)
+        .figure("search-complete", !search.exhausted)
+        .figure("steps", inferred.steps + search.steps)
 }
 
-fn clean(inferred: &TransactionAnalysis<'_>, transactions: usize) -> Verdict {
+fn verdict_without_anomalies(inferred: &TransactionAnalysis<'_>, transactions: usize) -> Verdict {
     let checker = inferred.checker;
     if inferred.observations == 0 {
-        vacuous(checker)
+        vacuous_verdict(checker)
     } else if let Some(twice) = inferred.ambiguous {
-        not_unique(checker, twice)
+        not_unique_verdict(checker, twice)
     } else {
-        let count = explain::count(transactions, "transaction");
+        let count = explain::pluralize(transactions, "transaction");
         Verdict::valid(
             checker,
             match inferred.level {
                 None | Some("strict-serializable") => {
                     format!("{count}: nothing contradicts strict serializability")
                 }
-                Some(level) => format!("{count}: nothing that {level} forbids"),
+                Some(level) => format!("{count}: found no anomaly that {level} forbids"),
             },
         )
         .figure("level", inferred.level.unwrap_or("strict-serializable"))
     }
 }
 
-pub(crate) fn vacuous(checker: &str) -> Verdict {
+pub(crate) fn vacuous_verdict(checker: &str) -> Verdict {
     let text = "no read returned a written value, so there is nothing to judge";
     Verdict::unknown(checker, "vacuous", text)
 }
 
-/// The verdict where a value was written to a key more than once.
-pub(crate) fn not_unique(checker: &str, (key, value): (&Scalar, &Scalar)) -> Verdict {
+/// The verdict for a history in which a value was written to a key more than once.
+pub(crate) fn not_unique_verdict(checker: &str, (key, value): (&Scalar, &Scalar)) -> Verdict {
     let text = format!(
         "{value} was written to {key} more than once, so it is unknown which write a read saw"
     );
     Verdict::unknown(checker, "not-unique", text)
 }
 
-pub(crate) fn exhausted(checker: &str, transactions: usize) -> Verdict {
-    let count = explain::count(transactions, "transaction");
-    let text = format!("the budget ran out before {count} could be compared");
+pub(crate) fn exhausted_verdict(checker: &str, transactions: usize) -> Verdict {
+    let count = explain::pluralize(transactions, "transaction");
+    let text = format!("the budget ran out before {count} could be fully checked");
     Verdict::unknown(checker, "budget", text)
 }
 
-fn happened(txns: &TransactionHistory<'_>) -> impl Iterator<Item = u32> + Clone {
-    (0..txns.len()).filter(|txn| txns.happened(*txn))
+fn committed_transactions(txns: &TransactionHistory<'_>) -> impl Iterator<Item = u32> + Clone {
+    (0..txns.len()).filter(|txn| txns.took_effect(*txn))
 }
 
-/// Adds the order of each process and of real time; answers how many nodes there are with barriers.
-fn add_orders(txns: &TransactionHistory<'_>, edges: &mut Vec<Edge<DependencySet>>) -> u32 {
+/// Adds the edges of process order and real-time order. Returns the number of nodes in the graph,
+/// which includes the auxiliary barrier nodes that encode real-time order.
+fn add_process_and_real_time_edges(
+    txns: &TransactionHistory<'_>,
+    edges: &mut Vec<Edge<DependencySet>>,
+) -> u32 {
     let mut last: FxHashMap<u32, u32> = FxHashMap::default();
-    for txn in happened(txns) {
+    for txn in committed_transactions(txns) {
+        // An edge from the previous transaction is enough: the rest follows by transitivity.
         let before = last.insert(txns.process(txn), txn);
         edges.extend(before.map(|before| Edge::new(before, txn, DependencySet::PROCESS)));
     }
-    let spans = happened(txns).map(|txn| {
-        let (call, ret) = txns.interval(txn);
+    let intervals = committed_transactions(txns).map(|txn| {
+        let (call, ret) = txns.event_interval(txn);
         RealTimeInterval {
             begin: txn,
             end: txn,
@@ -199,32 +214,39 @@ fn add_orders(txns: &TransactionHistory<'_>, edges: &mut Vec<Edge<DependencySet>
         }
     });
     let mut nodes = txns.len();
-    real_time(spans, &mut nodes, DependencySet::REALTIME, edges);
+    add_real_time_edges(intervals, &mut nodes, DependencySet::REALTIME, edges);
     nodes
 }
 
 fn cycle_anomaly(
     txns: &TransactionHistory<'_>,
     cycle: &Cycle,
-    told: &[ToldStep],
+    steps: &[CycleStep],
     others: Vec<u32>,
 ) -> Anomaly {
-    let mut named: Vec<u32> = cycle.steps.iter().map(|step| step.from).collect();
-    let names = named.iter().filter_map(|node| txns.call(*node)).map(name);
-    let sentence = sentences::cycle(txns, told);
+    let mut involved: Vec<u32> = cycle.steps.iter().map(|step| step.from).collect();
+    let names = involved
+        .iter()
+        .filter_map(|node| txns.call(*node))
+        .map(call_name);
+    let sentence = sentences::describe_cycle(txns, steps);
     let sentence = sentence.unwrap_or_else(|| cycle_sentence(&names.collect::<Vec<_>>()));
-    named.extend(others);
-    named.extend(witnesses(txns, &named));
+    involved.extend(others);
+    involved.extend(commit_witnesses(txns, &involved));
     let finding = AnomalyFinding {
         name: cycle.name,
         sentence,
-        calls: named.iter().filter_map(|node| txns.call(*node)).collect(),
+        calls: involved
+            .iter()
+            .filter_map(|node| txns.call(*node))
+            .collect(),
         remarks: Vec::new(),
     };
-    finding.about(None)
+    finding.into_anomaly(None)
 }
 
-/// A cycle of what is called so: `cycle: a must precede b, which must precede a`.
+/// Formats a cycle as a sentence, given the names of its transactions in order. For example:
+/// `cycle: a must precede b, which must precede a`.
 pub(crate) fn cycle_sentence(names: &[String]) -> String {
     let first = names.first().map_or("", String::as_str);
     let rest = names.iter().skip(1).map(String::as_str);
@@ -233,40 +255,50 @@ pub(crate) fn cycle_sentence(names: &[String]) -> String {
     format!("cycle: {first} must precede {rest}")
 }
 
-/// Of each transaction whose end is unknown, one that saw that it took effect.
-fn witnesses(txns: &TransactionHistory<'_>, named: &[u32]) -> Vec<u32> {
+/// Returns transactions that prove that the indeterminate transactions in `involved` committed.
+/// Each of them read a write of one such transaction.
+fn commit_witnesses(txns: &TransactionHistory<'_>, involved: &[u32]) -> Vec<u32> {
     let saw = |reader: u32, writer: u32| {
         let mut reads = txns.steps(reader);
-        txns.ended(reader) == TransactionOutcome::Ok
-            && reads.any(|read| txns.steps(writer).any(|write| shows(txns, read, write)))
+        txns.outcome(reader) == TransactionOutcome::Ok
+            && reads.any(|read| {
+                txns.steps(writer)
+                    .any(|write| has_observed_write(txns, read, write))
+            })
     };
-    let mut more: Vec<u32> = Vec::new();
-    for &writer in named {
-        let mut known = named.iter().chain(&more);
-        if txns.ended(writer) == TransactionOutcome::Unknown
+    let mut witnesses_found: Vec<u32> = Vec::new();
+    for &writer in involved {
+        let mut known = involved.iter().chain(&witnesses_found);
+        if txns.outcome(writer) == TransactionOutcome::Unknown
             && !known.any(|reader| saw(*reader, writer))
         {
-            more.extend((0..txns.len()).find(|reader| saw(*reader, writer)));
+            witnesses_found.extend((0..txns.len()).find(|reader| saw(*reader, writer)));
         }
     }
-    more
+    witnesses_found
 }
 
-/// Whether a step read what another wrote or appended.
-fn shows(txns: &TransactionHistory<'_>, read: NumberedMicroOp, write: NumberedMicroOp) -> bool {
+/// Whether `read` returned the value that `write` wrote or appended.
+fn has_observed_write(
+    txns: &TransactionHistory<'_>,
+    read: NumberedMicroOp,
+    write: NumberedMicroOp,
+) -> bool {
     let value = write.value;
     read.key == write.key
         && match write.did {
-            MicroOpKind::Wrote => read.saw() == Some(Some(value)),
-            MicroOpKind::Appended => txns.elements(read).contains(&value),
+            MicroOpKind::Wrote => read.observed_value() == Some(Some(value)),
+            MicroOpKind::Appended => txns.list_elements(read).contains(&value),
             _ => false,
         }
 }
 
-/// How many of one name are kept, to take the clearest of.
+/// The maximum number of anomalies with the same name that are kept. The verdict later lists only
+/// the clearest of them.
 const KEPT_MAX: usize = 4 * ANOMALIES_LISTED_MAX;
 
-/// Contradictions: of each name the first are kept, the rest are counted.
+/// Collects anomalies with bounded memory. It keeps the first [`KEPT_MAX`] anomalies with each
+/// name, and only counts the rest.
 #[derive(Debug, Default)]
 pub(crate) struct BoundedAnomalies {
     pub(crate) kept: Vec<Anomaly>,
@@ -278,7 +310,8 @@ impl BoundedAnomalies {
         self.add_with(&anomaly.name.clone(), || Some(anomaly));
     }
 
-    /// Counts an anomaly, and describes it only if it is kept.
+    /// Adds an anomaly with this name. `describe` builds the anomaly, and is not called if the
+    /// limit for that name has been reached.
     pub(crate) fn add_with(&mut self, name: &str, describe: impl FnOnce() -> Option<Anomaly>) {
         let same = self.kept.iter().filter(|kept| kept.name == name);
         if same.count() < KEPT_MAX {
@@ -303,7 +336,7 @@ mod tests {
     use crate::findings::contradiction::AnomalyFinding;
 
     #[test]
-    fn no_name_crowds_out_another() {
+    fn each_anomaly_name_has_its_own_limit() {
         let named = |name| {
             let finding = AnomalyFinding {
                 name,
@@ -311,7 +344,7 @@ mod tests {
                 calls: Vec::new(),
                 remarks: Vec::new(),
             };
-            finding.about(None)
+            finding.into_anomaly(None)
         };
         let mut collected = BoundedAnomalies::default();
         collected.extend((0..KEPT_MAX + 5).map(|_| named("G1a")));

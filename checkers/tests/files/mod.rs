@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use tribunal_results::history::{journal, message};
 use tribunal_results::verdict::EvidenceFloor;
-use tribunal_results::{MessageJournal, NodeLog, RunRecord, Validity, journal, message};
+use tribunal_results::{MessageJournal, NodeLog, RunRecord, Validity};
 
 /// A hand-written history, and what a checker must say of it.
 pub(crate) struct Case {

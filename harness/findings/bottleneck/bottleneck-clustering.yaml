@@ -1,7 +1,8 @@
-# Bottleneck limits how many jobs run at once in Node.js. With Redis, "`{ maxConcurrent: 5 }` guarantees no more than 5
-# jobs can ever run at a time in the entire cluster of limiters". It also recommends an `expiration` for every job
-# (https://github.com/SGrondin/bottleneck#clustering). But Redis and the limiter count this time from different moments.
-# harness/findings/bottleneck/README.md has the cause in its source, and a script that shows it without Tribunal.
+# Bottleneck limits how many jobs run at once in Node.js. With Redis, "`{ maxConcurrent: 5 }` guarantees no
+# more than 5 jobs can ever run at a time in the entire cluster of limiters". It also recommends an
+# `expiration` for every job (https://github.com/SGrondin/bottleneck#clustering). But Redis and the limiter
+# start this timer at different moments. See harness/findings/bottleneck/README.md for the cause and a
+# standalone reproducer.
 suite: bottleneck-clustering
 about: Bottleneck runs more jobs at once than a cluster may, if one with an expiration is retried
 
@@ -15,7 +16,7 @@ defaults:
         - redis-server --version > /dev/null &&
           node -p "'Bottleneck ' + require('$(npm root -g)/bottleneck/package.json').version"
       install: npm install -g bottleneck@2.19.5 ioredis@6.2.0 && apt-get install redis-server
-      # The last word is the `expiration` of a job in milliseconds.
+      # The last argument is the `expiration` of a job in milliseconds.
       command: [node, node.js, "{{node.addr}}", "1000"]
       files:
         node.js: |
@@ -61,7 +62,7 @@ defaults:
       client:
         http:
           operations:
-            # The limiter ends the second attempt after a second, so a client that is late has lost its lock.
+            # The limiter stops the second attempt after a second, so a late client has lost its lock.
             try-acquire: { method: POST, path: "/{{key}}/{{process}}", answer: { lease_ms: 1850 }, fail: [409] }
             release: { method: DELETE, path: "/{{key}}/{{process}}" }
   workload: { type: mutex, locks: 5, hold: 1600ms..1800ms, abandon_share: 0 }

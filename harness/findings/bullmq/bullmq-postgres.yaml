@@ -1,6 +1,6 @@
-# BullMQ runs background jobs for Node.js. Its documentation promises that every job is delivered at least once, also
-# if a worker crashes (https://docs.bullmq.io). Its queue in PostgreSQL is new, and shall promise the same. Nothing was
-# found that contradicts this. harness/findings/bullmq/README.md says what that proves.
+# BullMQ runs background jobs for Node.js. It promises at-least-once delivery, even if a worker crashes
+# (https://docs.bullmq.io). Its new PostgreSQL queue is meant to guarantee the same. No violation was found.
+# See harness/findings/bullmq/README.md for what that proves.
 suite: bullmq-postgres
 about: BullMQ does every job from a queue in PostgreSQL, although PostgreSQL or its workers are killed or stand still
 

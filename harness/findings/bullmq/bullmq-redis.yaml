@@ -1,6 +1,6 @@
-# BullMQ runs background jobs for Node.js. Its documentation promises that every job is delivered at least once, also
-# if a worker crashes (https://docs.bullmq.io). Nothing was found that contradicts this, though the first fault is the
-# same as in dramatiq-lost-messages. harness/findings/bullmq/README.md says what that proves.
+# BullMQ runs background jobs for Node.js. It promises at-least-once delivery, even if a worker crashes
+# (https://docs.bullmq.io). No violation was found, although the first fault is the same as in
+# dramatiq-lost-messages. See harness/findings/bullmq/README.md for what that proves.
 suite: bullmq-redis
 about: BullMQ does every job from a queue in Redis, although Redis or its workers are killed or stand still
 

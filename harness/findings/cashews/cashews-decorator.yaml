@@ -1,6 +1,7 @@
-# Cashews is a cache for asyncio with transactions (https://github.com/Krukov/cashews#transactional). All calls of a
-# function with `@cache.transaction()` share one object, so a call can return without an error although its writes are
-# lost. harness/findings/cashews/README.md has the cause in its source, and a script that shows it without Tribunal.
+# Cashews is a cache for asyncio with transactions (https://github.com/Krukov/cashews#transactional). All
+# calls of a function with `@cache.transaction()` share one object, so a call can return without an error
+# although its writes are lost. See harness/findings/cashews/README.md for the cause and a standalone
+# reproducer.
 suite: cashews-decorator
 about: Cashews loses writes if calls of a function with a transaction decorator overlap
 
@@ -14,7 +15,7 @@ defaults:
         - redis-server --version > /dev/null &&
           exec python3 -c "from importlib.metadata import version; print('Cashews', version('cashews'))"
       install: pip install 'cashews[redis]==7.6.0' && apt-get install redis-server
-      # The last word is how the function begins its transaction.
+      # The last argument selects how the function begins its transaction.
       command: [python3, node.py, "{{node.host}}", "{{node.port}}", decorator]
       files:
         node.py: |

@@ -1,7 +1,7 @@
-# Cashews is a cache for asyncio with transactions. In the mode `SERIALIZABLE`, there is "one transaction per time"
-# (https://github.com/Krukov/cashews#transactional). But a transaction waits for the others only when it writes, and
-# what it has read may be old by then. harness/findings/cashews/README.md has the cause in its source, and a script that shows it
-# without Tribunal.
+# Cashews is a cache for asyncio with transactions. In the mode `SERIALIZABLE`, there is "one transaction per
+# time" (https://github.com/Krukov/cashews#transactional). But a transaction waits for the others only when it
+# writes, and its reads may be stale by then. See harness/findings/cashews/README.md for the cause and a
+# standalone reproducer.
 suite: cashews-transactions
 about: Cashews leaves reads out of its transactions, as documented, so updates can be lost
 
@@ -15,7 +15,7 @@ defaults:
         - redis-server --version > /dev/null &&
           exec python3 -c "from importlib.metadata import version; print('Cashews', version('cashews'))"
       install: pip install 'cashews[redis]==7.6.0' && apt-get install redis-server
-      # The last word is what a transaction does first.
+      # The last argument is the first step of a transaction.
       command: [python3, node.py, "{{node.host}}", "{{node.port}}", read]
       files:
         node.py: |

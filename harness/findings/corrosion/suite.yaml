@@ -1,4 +1,4 @@
-# corrosion, with the assertions that its authors wrote. ../corrosion.md says how to build it.
+# corrosion, with its authors' assertions. README.md explains how to build it.
 suite: corrosion
 
 defaults:

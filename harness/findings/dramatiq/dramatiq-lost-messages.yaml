@@ -1,7 +1,7 @@
-# Dramatiq runs Python functions as background jobs. Its documentation promises reliable delivery: a message is
-# only acknowledged when its job is done (https://dramatiq.io/motivation.html). With Redis, this holds if a worker
-# dies. If Redis is away for some seconds while the worker lives on, some messages wait until the worker is restarted.
-# harness/findings/dramatiq/README.md has the causes in its source, and a script that shows them without Tribunal.
+# Dramatiq runs Python functions as background jobs. It promises reliable delivery: a message is acknowledged
+# only when its job is done (https://dramatiq.io/motivation.html). With Redis, this holds if a worker dies. If
+# Redis is down for some seconds while the worker keeps running, some messages wait until the worker is
+# restarted. See harness/findings/dramatiq/README.md for the cause and a standalone reproducer.
 suite: dramatiq-lost-messages
 about: Dramatiq delivers some delayed messages only once its worker is restarted, after Redis was away
 
@@ -70,7 +70,7 @@ defaults:
             add: { method: POST, path: "/{{key}}", body: "{{json:value}}" }
             members: { method: GET, path: "/{{key}}", value: "" }
   fabric: switch
-  # There is enough time after the last fault to deliver everything again.
+  # Leaves enough time after the last fault to redeliver everything.
   workload: { type: set, operations_per_key: 200, settle_ms: 24000 }
   nodes: 2
   clients: 10
@@ -81,8 +81,8 @@ defaults:
   recovery: 20s
 
 runs:
-  # Redis is killed and restarted, and has lost nothing. The worker has forgotten the messages that it had
-  # fetched, or its thread for delayed messages has died. It is not restarted, which would deliver them.
+  # Redis is killed and restarted without data loss. The worker has discarded its fetched messages, or its
+  # thread for delayed messages has died. The worker is not restarted, as that would deliver them.
   - name: redis-restarts
     nemesis:
       schedule: [{ at: 3s, hold: 12s, type: kill, nodes: [n1] }]

@@ -1,11 +1,10 @@
-# etcd's Lock RPC says "acquired" on a lease that has run out while its client waited, and gives the
-# lock to the next client as well. No fault is needed: only somebody who waits longer than a lease.
+# etcd's Lock RPC grants a lock under a lease that expired while the client waited, and grants it to the next
+# client too. No fault is needed, only a client that waits for longer than its lease.
 #
-# Found by Jepsen in etcd 3.4.3 (2020), reported as etcd-io/etcd#11456; Debian 12 still has it.
-# The clients do what the documentation of the Lock RPC says: a lease of 2 s, a Lock request under
-# it, and when that is answered they have the lock. A hold is only believed in where the store's own
-# history shows that the lock's key did not exist at the revision at which it was granted, or the
-# lease could be prolonged after the answer: what is found here is etcd's, not a slow client's.
+# Found by Jepsen in etcd 3.4.3 (2020) and reported as etcd-io/etcd#11456; Debian 12 still has it. Clients
+# follow the documentation: they create a lease of 2 s, call Lock under it, and hold the lock once the call
+# returns. A hold counts only if etcd's own history shows that the lock's key did not exist at the revision of
+# the grant, or if the lease could be renewed after the answer. So a slow client cannot cause this finding.
 suite: etcd-lock-expired
 about: etcd's Lock RPC grants a lock under a lease that has expired, without any fault
 
@@ -15,9 +14,9 @@ defaults:
   time: 12s
   timeout: 12s
   nemesis: none
-  # Long holds make few operations, and there is nothing to read in the end.
+  # Long holds mean few operations, and there are no final reads.
   evidence: { ok_operations: 25, final_reads: 0 }
-  # One lock that is held for longer than half a lease: the third in the queue waits too long.
+  # One lock, held for more than half a lease: the third client in the queue waits too long.
   workload:
     { type: mutex, locks: 1, hold: 1200ms..1500ms, renew_share: 0, reenter_share: 0, try_share: 0,
       stranger_share: 0, long_share: 0, abandon_share: 0 }
@@ -33,8 +32,7 @@ runs:
         client waited, and grants it to the next client too: two clients hold it at once, in a healthy
         cluster (clients that take the answer for the lock, leases of 2 s).
 
-  # Control: clients that prolong the lease once more after the answer, and take the lock for theirs
-  # only if that succeeds.
+  # Control: clients renew the lease after the answer, and hold the lock only if that succeeds.
   - name: control-lease-looked-at
     target: { type: etcd, options: { lease_ttl: 2, trust: lease } }
     expect: valid

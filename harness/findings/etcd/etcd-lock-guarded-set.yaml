@@ -1,11 +1,10 @@
-# A lock of etcd does not protect what it guards. Each client adds to a set in the manner of a
-# textbook: lock, read, write back, unlock. A server stands still for 3.5 s in the middle of that,
-# leases last 2 s: the write goes through when the lock has long been another's, and what others
-# added meanwhile, and were told was added, is gone.
+# An etcd lock does not protect the data it guards. Each client adds to a set: lock, read, write, unlock. A
+# server is paused for 3.5 s in between, and leases last 2 s. The write takes effect after the lock has passed
+# to another client, and overwrites acknowledged additions.
 #
-# Jepsen, etcd 3.4.3 (2020); M. Kleppmann, "How to do distributed locking" (2016). It is no defect of
-# the store but of what locks can do; etcd's documentation says since 3.4 that whatever is guarded
-# must look at the lock's key or revision itself.
+# Jepsen, etcd 3.4.3 (2020); M. Kleppmann, "How to do distributed locking" (2016). This is a limit of locks,
+# not a defect of etcd. Since 3.4, its documentation says that the guarded resource must check the lock's key
+# or revision.
 suite: etcd-lock-guarded-set
 about: a set that is guarded by etcd's locks loses acknowledged additions when a server stands still
 
@@ -32,7 +31,7 @@ runs:
         acknowledged additions when servers stand still for 3.5 s: the lock has been granted to others
         before the write under it takes effect.
 
-  # The same without any fault, by clients that stand still themselves, for longer than their lease.
+  # The same without faults: the clients themselves pause for longer than their lease.
   - name: lost-additions-of-slow-clients
     target: { type: etcd, options: { lease_ttl: 2, think: 2500ms } }
     nemesis: none
@@ -43,14 +42,14 @@ runs:
         {version}: a set guarded by etcd's locks (lock, read, write, unlock; leases of 2 s) loses
         acknowledged additions when clients stand still between read and write for 2.5 s.
 
-  # Control: nobody stands still, nothing is lost.
+  # Control: without pauses, nothing is lost.
   - name: control-no-fault
     target: { type: etcd, options: { lease_ttl: 2, think: 20ms } }
     nemesis: none
     expect: valid
 
-  # Control: the same pauses, but what is written is written in a transaction that compares whether
-  # the lock's key still exists. Locks are still held twice; nothing is lost.
+  # Control: the same pauses, but each write is a transaction that checks that the lock's key still exists.
+  # Locks are still held twice, but nothing is lost.
   - name: control-fenced
     target: { type: etcd, options: { lease_ttl: 2, think: 20ms, guard: fenced } }
     expect: valid

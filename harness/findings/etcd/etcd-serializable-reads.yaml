@@ -1,6 +1,6 @@
-# Serializable reads of etcd are answered from a node's own data: a node that is cut off goes on
-# answering what was true when it was cut off. That is documented ("may be stale"), and what is shown
-# here is how soon; linearizable reads, the default, wait for a quorum instead.
+# etcd answers serializable reads from the node's own data, so a partitioned node keeps returning old values.
+# This is documented ("may be stale"); the suite shows how soon it happens. Linearizable reads, the default,
+# wait for a quorum.
 suite: etcd-serializable-reads
 about: serializable reads of etcd are stale on a node that is cut off, linearizable ones never
 
@@ -11,7 +11,7 @@ defaults:
   timeout: 2s
   workload: register
   nemesis:
-    # Clients still reach the node that is cut off from the others.
+    # Clients still reach the partitioned node.
     faults: [{ type: partition, shape: one }]
     quiet: 300ms..600ms
     hold: 1500ms..2s
@@ -26,7 +26,7 @@ runs:
         {version}: serializable reads return values that were overwritten before they were asked for,
         as long as a node is cut off from the leader.
 
-  # Control: the same partitions, and reads as they are by default.
+  # Control: the same partitions, with default reads.
   - name: control-linearizable-reads
     target: { type: etcd, options: { reads: linearizable } }
     expect: valid

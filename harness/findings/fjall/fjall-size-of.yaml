@@ -1,7 +1,7 @@
-# fjall is a key-value store that Rust applications embed. Its optimistic transactions are "serializable"
-# (https://docs.rs/fjall/3.1.13/fjall/). But if a transaction asks only for the size of a record, fjall does not notice
-# that another one changes the record. harness/findings/fjall/README.md has the cause in its source, and a program that shows it
-# without Tribunal.
+# fjall is an embedded key-value store for Rust. Its optimistic transactions are "serializable"
+# (https://docs.rs/fjall/3.1.13/fjall/). But if a transaction reads only the size of a record, fjall misses
+# conflicting writes to that record. See harness/findings/fjall/README.md for the cause and a standalone
+# reproducer.
 suite: fjall-size-of
 about: fjall's transactions are not serializable if they ask for the size of a record
 
@@ -11,7 +11,7 @@ defaults:
     options: &options
       version: [fjall-locks]
       install: "cargo install --path harness/findings/fjall/app # in a clone of the source code of Tribunal"
-      # Locks in a database of fjall. A client takes a lock if its record has no size.
+      # Locks in a fjall database. A client takes a lock if its record has no size.
       command: [fjall-locks, "{{node.addr}}", size]
       client:
         http:

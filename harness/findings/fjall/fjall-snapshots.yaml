@@ -1,7 +1,7 @@
-# fjall is a key-value store that Rust applications embed. "Snapshots keep a consistent view of the database at the
-# time" (https://docs.rs/fjall/3.1.13/fjall/struct.Snapshot.html). But if fjall flushes or compacts a table while a
-# transaction commits, a snapshot may show a part of this transaction. harness/findings/fjall/README.md has the cause in its
-# source, and a program that shows it without Tribunal.
+# fjall is an embedded key-value store for Rust. "Snapshots keep a consistent view of the database at the
+# time" (https://docs.rs/fjall/3.1.13/fjall/struct.Snapshot.html). But if fjall flushes or compacts a table
+# during a commit, a snapshot may show a part of that transaction. See harness/findings/fjall/README.md for
+# the cause and a standalone reproducer.
 suite: fjall-snapshots
 about: fjall's snapshots show parts of transactions
 
@@ -11,7 +11,7 @@ defaults:
     options: &options
       version: [fjall-bank]
       install: "cargo install --path harness/findings/fjall/app # in a clone of the source code of Tribunal"
-      # A bank in a database of fjall. Its balances are read from a snapshot.
+      # A bank in a fjall database. Its balances are read from a snapshot.
       command: [fjall-bank, "{{node.addr}}", snapshot]
       client:
         http:
@@ -32,7 +32,8 @@ runs:
       source: found by Tribunal, not yet confirmed by its authors
       says: "{version}: a snapshot shows a part of a transaction that is being committed."
 
-  # Control: the balances are read in a transaction that writes nothing. These begin only between two commits.
+  # Control: the balances are read in a write transaction that writes nothing. These begin only between
+  # commits.
   - name: control-transactions
     target:
       type: command

@@ -1,7 +1,7 @@
-# hiqlite is a replicated SQLite database that Rust applications embed. As long as a client has one of its
-# locks, "other locks will have to wait" (https://docs.rs/hiqlite/0.15.3/hiqlite/struct.Client.html). But a node
-# that is cut off grants locks on its own. Found by Tribunal and not yet confirmed by its authors:
-# harness/findings/hiqlite/README.md has the cause in its source, and a script that shows it without Tribunal.
+# hiqlite is an embedded, replicated SQLite database for Rust. While a client holds one of its locks, "other
+# locks will have to wait" (https://docs.rs/hiqlite/0.15.3/hiqlite/struct.Client.html). But a partitioned node
+# grants locks on its own. Found by Tribunal and not yet confirmed by its authors. See
+# harness/findings/hiqlite/README.md for the cause and a standalone reproducer.
 suite: hiqlite-locks
 about: hiqlite gives one lock to two clients
 
@@ -11,7 +11,7 @@ defaults:
     options:
       version: [hiqlite-app, --version]
       install: "cargo install --path harness/findings/hiqlite/app # in a clone of the source code of Tribunal"
-      # Our small application, which has these locks behind an HTTP interface.
+      # A small application that exposes these locks over HTTP.
       command: [hiqlite-app, "{{node.index}}", "{{node.addr}}", immediate, "10000", "{{cluster:$host}}"]
       ready: { http: "http://{{node.addr}}/ready" }
       client:
@@ -26,8 +26,8 @@ defaults:
   recovery: 30s
 
 runs:
-  # A client at n1 has the lock for longer than one lease of 10 s, as hiqlite renews it. Another waits at n2.
-  # Then n2 is cut off.
+  # A client at n1 holds the lock for longer than one lease of 10 s, as hiqlite renews it. Another client
+  # waits at n2. Then n2 is partitioned.
   - name: cut-off
     workload: { type: mutex, locks: 1, hold: 14s..15s, stranger_share: 0, abandon_share: 0 }
     clients: 2

@@ -1,7 +1,8 @@
-# Huey runs Python functions as background tasks. `lock_task` "prevents multiple invocations of a task from running
-# concurrently", and its `ttl` frees the lock if a worker is killed (https://huey.readthedocs.io/en/latest/guide.html).
-# A task that takes longer than `ttl` loses its lock, and then releases that of the next task. harness/findings/huey/README.md has
-# the cause in its source, and a script that shows it without Tribunal.
+# Huey runs Python functions as background tasks. `lock_task` "prevents multiple invocations of a task from
+# running concurrently", and its `ttl` frees the lock if a worker is killed
+# (https://huey.readthedocs.io/en/latest/guide.html). A task that takes longer than `ttl` loses its lock, and
+# then releases the lock of the next task. See harness/findings/huey/README.md for the cause and a standalone
+# reproducer.
 suite: huey-locks
 about: Huey runs two tasks with one lock at once, after another one took longer than its time to live
 
@@ -15,7 +16,7 @@ defaults:
         - redis-server --version > /dev/null &&
           exec python3 -c "from importlib.metadata import version; print('Huey', version('huey'))"
       install: pip install huey==3.5.5 redis && apt-get install redis-server
-      # The last word is the `ttl` in seconds.
+      # The last argument is the `ttl` in seconds.
       command: [python3, node.py, "{{node.host}}", "{{node.port}}", "1"]
       files:
         node.py: |
@@ -65,7 +66,7 @@ defaults:
       client:
         http:
           operations:
-            # Nobody relies on a lock for longer than its time to live.
+            # No client relies on a lock for longer than its `ttl`.
             try-acquire: { method: POST, path: "/{{key}}/{{process}}", answer: { lease_ms: 950 }, fail: [409] }
             release: { method: DELETE, path: "/{{key}}/{{process}}" }
   workload: { type: mutex, hold: 300ms..700ms, abandon_share: 0 }

@@ -1,7 +1,8 @@
-# Huey runs Python functions as background tasks. Its rate limits have a `limit`, "Maximum invocations in the given
-# window", and a window of `per` seconds (https://huey.readthedocs.io/en/latest/api.html#Huey.rate_limit). Workers that
-# begin a window at the same time forget each other's tasks. harness/findings/huey/README.md has the cause in its source, and a
-# script that shows it without Tribunal.
+# Huey runs Python functions as background tasks. Its rate limits have a `limit`, "Maximum invocations in the
+# given window", and a window of `per` seconds
+# (https://huey.readthedocs.io/en/latest/api.html#Huey.rate_limit). Workers that start a window at the same
+# time reset each other's counts. See harness/findings/huey/README.md for the cause and a standalone
+# reproducer.
 suite: huey-rate-limit
 about: Huey runs more tasks than a rate limit allows, without any fault
 
@@ -15,7 +16,7 @@ defaults:
         - redis-server --version > /dev/null &&
           exec python3 -c "from importlib.metadata import version; print('Huey', version('huey'))"
       install: pip install huey==3.5.5 redis && apt-get install redis-server
-      # The last word is the number of workers.
+      # The last argument is the number of workers.
       command: [python3, node.py, "{{node.host}}", "{{node.port}}", "8"]
       files:
         node.py: |

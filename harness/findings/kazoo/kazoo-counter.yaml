@@ -1,7 +1,7 @@
-# kazoo is the ZooKeeper client for Python. Its counter is changed atomically, says its documentation
-# (https://kazoo.readthedocs.io/en/latest/api/recipe/counter.html). But if the connection breaks after ZooKeeper has
-# written a change, and before kazoo knows, kazoo adds it again. harness/findings/kazoo/README.md has the cause in its source,
-# and a script that shows it without Tribunal.
+# kazoo is the ZooKeeper client for Python. Its documentation says that counter changes are atomic
+# (https://kazoo.readthedocs.io/en/latest/api/recipe/counter.html). But if the connection breaks after
+# ZooKeeper has written a change and before kazoo gets the answer, kazoo adds it again. See
+# harness/findings/kazoo/README.md for the cause and a standalone reproducer.
 suite: kazoo-counter
 about: kazoo's counter counts twice if a connection breaks
 
@@ -84,7 +84,7 @@ runs:
       source: found by Tribunal, not yet confirmed by its authors
       says: "{version}: a counter counts twice what was added once, if the connection breaks before the answer."
 
-  # Control: kazoo tries again after conflicts only. After a lost connection, it raises an error.
+  # Control: kazoo retries after conflicts only. After a lost connection, it raises an error.
   - name: control-no-retry
     target:
       type: command

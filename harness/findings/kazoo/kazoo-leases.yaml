@@ -1,8 +1,9 @@
-# kazoo is the ZooKeeper client for Python. Its leases are locks for a fixed time. Only one client at a time has a
-# lease, and may renew it without losing it, says their documentation
-# (https://github.com/python-zk/kazoo/blob/master/kazoo/recipe/lease.py). But a renewal deletes the lease before it
-# creates the new one: if the connection breaks in between, another client gets the lease. And a lease ends up to a
-# second too early. harness/findings/kazoo/README.md has the causes in its source, and a script that shows them without Tribunal.
+# kazoo is the ZooKeeper client for Python. Its leases are locks for a fixed time. Its documentation says that
+# only one client at a time owns a lease, and may renew it without losing it
+# (https://github.com/python-zk/kazoo/blob/master/kazoo/recipe/lease.py). But a renewal deletes the lease
+# before it creates the new one. If the connection breaks in between, another client gets the lease. A lease
+# also ends up to a second too early. See harness/findings/kazoo/README.md for the cause and a standalone
+# reproducer.
 suite: kazoo-leases
 about: kazoo gives one lease to two clients if the connection breaks during a renewal
 
@@ -16,7 +17,7 @@ defaults:
         - ls /usr/share/java/zookeeper.jar > /dev/null &&
           exec python3 -c "from kazoo.version import __version__; print('kazoo', __version__)"
       install: pip install kazoo==2.11.0 && apt-get install zookeeper
-      # The last word is the duration of a lease, in seconds.
+      # The last argument is the duration of a lease, in seconds.
       command: [python3, node.py, "{{node.id}}", "{{node.addr}}", "{{cluster:$host}}", "6"]
       files:
         node.py: |

@@ -1,8 +1,7 @@
-# Galera certifies what transactions write, not what they read, and each node's InnoDB reads from a
-# snapshot but writes what is there now. So in a healthy cluster a transaction reads a register,
-# another one changes it and commits, at the same node or at another one, and the first overwrites
-# that change without ever having seen it: the update is lost, which snapshot isolation forbids. The
-# server can refuse such a write (`innodb_snapshot_isolation`), which is off in MariaDB 10.11.
+# Galera certifies only the writes of a transaction, and InnoDB reads from a snapshot but writes to the
+# current row. So in a healthy cluster, a transaction can overwrite a change that another one committed after
+# its read, on the same node or another. Snapshot isolation forbids this lost update.
+# `innodb_snapshot_isolation` rejects such a write, but is off in MariaDB 10.11.
 #
 # Published: Kingsbury, "MariaDB Galera Cluster 12.1.2", Jepsen.
 suite: galera-lost-update
@@ -11,7 +10,7 @@ about: "MariaDB Galera Cluster: repeatable read loses updates in a healthy clust
 defaults:
   # Half of the writes follow a read of the same register.
   workload: { type: rw-register, level: snapshot-isolation }
-  # The nodes join one after the other, and each is sent a copy of all data.
+  # Nodes join one by one, and each receives a copy of all data.
   ready: 90s
   nodes: 3
   clients: 12

@@ -1,19 +1,18 @@
-# A node of a Galera cluster acknowledges a commit when all nodes have certified it in one order; the
-# others apply it a moment later. A transaction that begins at one of them after the acknowledgement
-# may still see what was there before: "virtually synchronous" replication is not synchronous. A node
-# can wait before a statement until it has what was committed (`wsrep_sync_wait`), which is off by
-# default.
+# A Galera node acknowledges a commit once all nodes have certified it in the same order. The others apply it
+# a moment later, so a transaction that begins there after the acknowledgement may read stale data: "virtually
+# synchronous" replication is not synchronous. `wsrep_sync_wait` makes a node apply earlier commits before a
+# statement, but is off by default.
 #
 # Published: Kingsbury, "MariaDB Galera Cluster 12.1.2", Jepsen.
 suite: galera-stale-reads
 about: "MariaDB Galera Cluster: a read at another node misses what was committed before it began"
 
 defaults:
-  # Each snapshot must hold all that had been committed when its transaction began. That updates are
-  # lost besides is another finding: here the servers refuse it. Stale reads are rare on a busy machine, so
-  # half of the clients only read.
+  # Each snapshot must contain everything committed before its transaction began. Lost updates are a separate
+  # finding, so the servers reject them here. Stale reads are rare on a busy machine, so half of the clients
+  # only read.
   workload: { type: list-append, level: strong-snapshot-isolation, keys: 6, readers_share: 0.5 }
-  # The nodes join one after the other, and each is sent a copy of all data.
+  # Nodes join one by one, and each receives a copy of all data.
   ready: 90s
   nodes: 3
   clients: 12

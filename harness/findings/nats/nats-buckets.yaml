@@ -15,8 +15,8 @@ defaults:
   recovery: 40s
 
 runs:
-  # Until 2.9.20, only the stream's leader compared revisions, and before the messages that were on their
-  # way had arrived. So a compare-and-set could replace a value that it never saw.
+  # Until 2.9.20, only the stream's leader compared revisions, and did so before messages in flight had
+  # arrived. So a compare-and-set could replace a value that it never saw.
   - name: compare-and-set
     workload: { type: register, read_share: 0.6, cas_share: 0.2 }
     expect: [not-linearizable, stale-read]
@@ -26,7 +26,7 @@ runs:
         {version}: a compare-and-set of a key replaces a newer value than the one that it expects, in a
         healthy cluster.
 
-  # Clients of buckets usually read from any replica ("direct get"). One that is cut off knows nothing new.
+  # Bucket clients usually read from any replica ("direct get"). A partitioned replica is stale.
   - name: any-replica
     target: { type: nats, options: { reads: direct } }
     nemesis:
@@ -36,6 +36,6 @@ runs:
       source: NATS documentation, direct get
       says: "{version}: reads of a key-value bucket miss acknowledged writes, as any replica may answer."
 
-  # Control: no compare-and-set, the leader answers reads, and nothing is cut off.
+  # Control: no compare-and-set, no partition, and the leader answers reads.
   - name: control-leader
     expect: valid

@@ -1,9 +1,9 @@
-# NATS moves streams while clients use them: a server takes over a replica, leaves, and comes back. A
-# removed server goes on running, and clients still ask it. Nothing was found in 2.15.1. In 2.9, streams may
-# stop for good (harness/findings/nats/README.md); it is left out, as it has no `sync_interval`.
+# NATS moves streams while clients use them: a server takes over a replica, leaves, and returns. A removed
+# server keeps running, and clients still contact it. Nothing was found in 2.15.1. In 2.9, streams may stop
+# permanently (harness/findings/nats/README.md); that version is excluded, as it has no `sync_interval`.
 #
-# Servers are chosen by NATS, so that a server can join only where it is the only one without a replica,
-# and leave where all have one. `objects: 1` gives all elements one stream.
+# NATS chooses the servers. So a server can join only if it is the only one without a replica, and leave only
+# if all have one. `objects: 1` puts all elements in one stream.
 suite: nats-members
 about: "NATS: what streams keep while the servers that hold them change"
 

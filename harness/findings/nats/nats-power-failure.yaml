@@ -1,11 +1,11 @@
-# NATS JetStream acknowledges a message once a majority of a stream's nodes have it, and leaves it to
-# the kernel to write it: by default files are synced every two minutes. What was acknowledged in
-# between is gone if the power fails at all nodes at once, such as those of one rack.
+# NATS JetStream acknowledges a message once a majority of the stream's nodes have it, but by default syncs
+# files only every two minutes. Messages acknowledged since the last sync are lost if the power fails at all
+# nodes at once, for example in one rack.
 #
-# Jepsen, "NATS 2.12.1" (2025); nats-server#7564. The power failure is SIGKILL and the loss of every
-# change of content since a file's last fsync. As the stream is some seconds old, what says that there
-# is such a stream is lost too, and clients create it anew when they come back; a kernel writes by
-# itself what is older than about half a minute, and real machines lose only what is younger.
+# Jepsen, "NATS 2.12.1" (2025); nats-server#7564. The power failure is SIGKILL plus the loss of all file
+# content since the last fsync. The stream is only seconds old, so its metadata is lost too, and clients
+# recreate it. On real machines, the kernel flushes data after about half a minute, so only newer data is
+# lost.
 suite: nats-power-failure
 about: NATS JetStream loses acknowledged messages when the power fails at all nodes
 
@@ -34,7 +34,7 @@ runs:
         three nodes of a stream with three replicas, as they were not synced; and the stream with
         them, if it is as young.
 
-  # One node forgets while the only other one that has the newest messages sleeps, and the third has slept
+  # One node loses its data while the only other node with the newest messages is paused. The third was paused
   # while they were acknowledged. So a single power failure is enough.
   - name: power-failure-of-one
     time: 40s
@@ -53,7 +53,7 @@ runs:
         {version} JetStream loses messages that it has acknowledged when the power fails at one of three
         nodes, while another one stands still that was behind.
 
-  # Control: the processes are killed instead. What they have written the kernel still has.
+  # Control: the processes are killed instead. The kernel keeps their writes.
   - name: control-kill-of-all
     nemesis:
       schedule:

@@ -1,7 +1,7 @@
-# Oxigraph is a graph database with the query language SPARQL. It "ensures the 'repeatable read' isolation level"
-# (https://docs.rs/oxigraph/0.5.13/oxigraph/store/struct.Store.html). But since 0.5.0, updates of a database on disk
-# lose each other's changes, and a counter then has several values at once. harness/findings/oxigraph/README.md has the cause in
-# its source, and a script that shows it without Tribunal.
+# Oxigraph is a graph database with the query language SPARQL. It "ensures the 'repeatable read' isolation
+# level" (https://docs.rs/oxigraph/0.5.13/oxigraph/store/struct.Store.html). But since 0.5.0, concurrent
+# updates of a database on disk can be lost, and a counter then has several values at once. See
+# harness/findings/oxigraph/README.md for the cause and a standalone reproducer.
 suite: oxigraph-lost-updates
 about: Oxigraph loses updates of a database on disk
 

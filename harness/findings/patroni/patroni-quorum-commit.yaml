@@ -1,9 +1,10 @@
-# Patroni manages PostgreSQL servers. By default, its elections ignore timelines; its documentation says so, and names
-# the option `check_timeline`. By the same page, the servers that elect a new primary in quorum commit mode always
-# include one that has the latest successful commit (https://patroni.readthedocs.io/en/latest/replication_modes.html).
-# But this mode does not imply the option: an old primary that was cut off can win with what only it wrote, and all
-# others drop what was committed since. Found by Tribunal and not yet confirmed by its authors: harness/findings/patroni/README.md
-# has the cause in its source, and a script that shows it without Tribunal.
+# Patroni manages PostgreSQL servers. By default, its elections ignore timelines; its documentation says so,
+# and names the option `check_timeline`. The same page says that with quorum commit, the voters always include
+# a server with the latest successful commit
+# (https://patroni.readthedocs.io/en/latest/replication_modes.html). But this mode does not imply the option.
+# An old primary that was partitioned can win with log entries that only it has, and all others then drop the
+# later commits. Found by Tribunal and not yet confirmed by its authors. See
+# harness/findings/patroni/README.md for the cause and a standalone reproducer.
 suite: patroni-quorum-commit
 about: Patroni's quorum commit loses acknowledged commits without check_timeline, if an old primary wins an election
 
@@ -13,7 +14,7 @@ defaults:
     options: &options
       version: [python3, -c, "import patroni.version as v; print('Patroni', v.__version__)"]
       install: apt-get install curl etcd-server postgresql; pip install 'patroni[etcd3,psycopg3]==4.1.5'
-      # PostgreSQL refuses to run as root. The last words are the synchronous mode, and whether timelines are checked.
+      # PostgreSQL refuses to run as root. The last arguments are the synchronous mode and `check_timeline`.
       command: [unshare, --user, --map-user=1000, --map-group=1000, sh, node.sh, quorum, "false"]
       files:
         node.sh: |
@@ -58,7 +59,7 @@ defaults:
             authentication: { superuser: { username: postgres }, replication: { username: replicator } }
       ready:
         command: [sh, -c, "curl -sf {{node.host}}:8008/health || curl -sf {{node.host}}:2379/health"]
-      crash: { harmless: ["FATAL:"] }    # so PostgreSQL calls each connection that it refuses
+      crash: { harmless: ["FATAL:"] }    # PostgreSQL logs each refused connection as FATAL
       leader:
         - sh
         - -c
@@ -118,8 +119,8 @@ defaults:
   timeout: 5s
   ready: 60s
   recovery: 60s
-  # n1 is the first primary. It is cut off, and n3 replaces it after 20 s. Then n3 is killed, and n1 is back.
-  # n2 has all commits, but is slower to take the lock, as it is far from etcd.
+  # n1 is the first primary. It is partitioned, and n3 replaces it after 20 s. Then n3 is killed, and n1
+  # returns. n2 has all commits, but is slower to take the lock, as it is far from etcd.
   nemesis:
     schedule:
       - { at: 2s, hold: 34s, type: partition, shape: [[n1], [n2, n3, n4]] }

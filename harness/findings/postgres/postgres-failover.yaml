@@ -1,15 +1,13 @@
-# A primary acknowledges a commit as soon as it is on its own disk, unless it is told to wait for a
-# standby. When the network parts the two, the primary goes on until whoever manages the failover has
-# stopped it, here after 2 s of silence; then the standby is promoted, which never had what was
-# committed meanwhile. When the network is whole again, the old primary becomes a standby of the new
-# one, and drops it.
+# By default, a primary acknowledges a commit once it is on its own disk. During a partition, it keeps
+# committing until the failover manager stops it, here after 2 s of silence. The standby is then promoted
+# without those commits. When the partition heals, the old primary becomes a standby and discards them.
 #
 # Published: Patroni documentation, "Replication modes": in asynchronous mode the cluster is allowed
 # to lose some committed transactions.
 #
-# At no time do both take writes: a primary that was stopped comes back only as a standby of the other.
-# None is sent to the old primary after the new one was promoted: clients stay with the primary that
-# they know until it ends their connections, then ask both nodes.
+# The two never accept writes at the same time: a stopped primary returns only as a standby. No write reaches
+# the old primary after the promotion: clients stay with their primary until it closes their connections, and
+# then query both nodes.
 suite: postgres-failover
 about: PostgreSQL loses acknowledged commits when an asynchronous standby is promoted
 
@@ -36,8 +34,7 @@ runs:
         {version} with asynchronous replication: commits that a primary acknowledged while it was cut
         off from its standby, before it was stopped, are lost once that standby is promoted.
 
-  # Control: a commit waits until the standby has it. What was committed on one side only was never
-  # acknowledged.
+  # Control: a commit waits for the standby, so commits on only one side are never acknowledged.
   - name: control-synchronous
     target:
       type: postgres

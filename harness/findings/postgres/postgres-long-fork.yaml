@@ -1,20 +1,19 @@
-# A primary and its hot standby make commits visible in different orders: the primary as each
-# transaction leaves its list of those under way, the standby as commits stand in the log. So a
-# snapshot on the primary can have a first transaction without a second, and one on the standby the
-# second without the first: a long fork. Each node alone has snapshot isolation; the two together
-# don't (parallel snapshot isolation at most).
+# A primary and its hot standby make commits visible in different orders. The primary does so as each
+# transaction leaves its list of active transactions, and the standby in log order. So a snapshot on the
+# primary can contain one transaction without another, and a snapshot on the standby the reverse: a long fork.
+# Each node alone provides snapshot isolation; together they provide at most parallel snapshot isolation.
 #
 # Published: Kingsbury, "Amazon RDS for PostgreSQL 17.4", Jepsen 2025.
 #
-# There all commits wait for the same, and rarely leave the list in another order than they came. Here
-# every other client does not wait for the standby (`synchronous_commit = local`, which is meant to be
-# chosen transaction by transaction), so what it commits is seen before what others wait for.
+# In that report, all commits wait in the same way, and are rarely reordered. Here, every second client does
+# not wait for the standby (`synchronous_commit = local`, which is meant to be set per transaction), so its
+# commits become visible before those that wait.
 suite: postgres-long-fork
 about: "PostgreSQL: snapshots on a primary and on its standby contradict each other (long fork)"
 
 defaults:
-  # Half of the clients write, the others only read, several lists at once, at their own nodes; all
-  # as fast as they can. Judged by snapshot isolation, which lets a standby be as old as it likes.
+  # Half of the clients write. The others read several lists at once at their own nodes. All run as fast as
+  # they can. Checked at snapshot isolation, which allows a standby to be arbitrarily stale.
   workload:
     type: list-append
     level: snapshot-isolation
@@ -29,7 +28,7 @@ defaults:
   rate: 20000
   timeout: 5s
   time: 12s
-  # The standby's answers take as long as from another region.
+  # The standby has the latency of another region.
   nemesis:
     schedule:
       - { at: 1s, hold: 10s, type: delay, links: [[n2, n1]], by: 15ms }
@@ -51,7 +50,7 @@ runs:
         one on the hot standby only the second (long fork): together they don't provide snapshot
         isolation (clients of which every other one does not wait for the standby).
 
-  # Control: the same load, where all snapshots are the primary's.
+  # Control: the same load, with all snapshots on the primary.
   - name: control-primary-only
     target:
       type: postgres

@@ -1,7 +1,7 @@
-# PostgreSQL's `repeatable read` is snapshot isolation. Adya's repeatable read (PL-2.99), by which the
-# standard's was made precise, forbids cycles of item anti-dependencies; snapshot isolation permits
-# them: two transactions each read what the other overwrites, and both commit (write skew, G2-item).
-# Neither level is above the other, and the name misleads.
+# PostgreSQL's `repeatable read` is snapshot isolation. Adya's repeatable read (PL-2.99), which formalizes the
+# standard's, forbids cycles of item anti-dependencies. Snapshot isolation permits them: two transactions each
+# read what the other overwrites, and both commit (write skew, G2-item). Neither level is stronger than the
+# other, so the name is misleading.
 #
 # Published: Kingsbury, "PostgreSQL 12.3", Jepsen 2020; Berenson et al., "A Critique of ANSI SQL
 # Isolation Levels", SIGMOD 1995.

@@ -1,7 +1,7 @@
-# Procrastinate runs Python functions as background jobs, from a queue in PostgreSQL. A worker "will work until it is
-# stopped by a signal" (https://procrastinate.readthedocs.io/en/stable/reference.html). But it ends with an error if it
-# takes a job just when another worker takes one with the same lock. harness/findings/procrastinate/README.md has the cause in its
-# source, and a script that shows it without Tribunal.
+# Procrastinate runs Python functions as background jobs, from a queue in PostgreSQL. A worker "will work
+# until it is stopped by a signal" (https://procrastinate.readthedocs.io/en/stable/reference.html). But it
+# exits with an error if it and another worker take jobs with the same lock at the same time. See
+# harness/findings/procrastinate/README.md for the cause and a standalone reproducer.
 suite: procrastinate-locks
 about: Procrastinate's workers end with an error if jobs share a lock, without any fault
 
@@ -14,7 +14,7 @@ defaults:
         - -c
         - from importlib.metadata import version; print('Procrastinate', version('procrastinate'))
       install: pip install procrastinate==3.10.0 'psycopg[binary]' && apt-get install postgresql
-      # The last word says whether jobs share a lock.
+      # The last argument selects whether jobs share a lock.
       command: [python3, node.py, "{{node.host}}", "{{node.port}}", shared]
       files:
         node.py: |
@@ -92,7 +92,7 @@ runs:
       source: found by Tribunal, not yet confirmed by its authors
       says: "{version}: a worker ends with an error if it takes a job when another one takes one with the same lock."
 
-  # Control: each job has a lock of its own.
+  # Control: each job has its own lock.
   - name: control-own-locks
     target:
       type: command

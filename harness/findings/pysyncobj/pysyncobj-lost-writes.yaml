@@ -1,6 +1,6 @@
-# PySyncObj replicates Python objects by Raft; Patroni can use it. Two ways in which it loses writes that
-# it has acknowledged, both found by Tribunal and not yet confirmed by its authors. harness/findings/pysyncobj/README.md
-# has the causes in its source, and scripts that show them without Tribunal.
+# PySyncObj replicates Python objects by Raft; Patroni can use it. It loses acknowledged writes in two ways,
+# both found by Tribunal and not yet confirmed by its authors. See harness/findings/pysyncobj/README.md for
+# the cause and a standalone reproducer.
 suite: pysyncobj-lost-writes
 about: PySyncObj loses acknowledged writes once it has compacted its log
 
@@ -10,7 +10,7 @@ defaults:
     options: &options
       version: &version [python3, -c, "import pysyncobj.version as v; print('PySyncObj', v.VERSION)"]
       install: &install pip install pysyncobj==0.3.17
-      # The last word is after how many entries a node compacts its log.
+      # The last argument is the number of entries after which a node compacts its log.
       command: [python3, node.py, "{{node.host}}:4321", "{{node.addr}}", "{{peers:$host:4321}}", "20"]
       files: &files
         node.py: |
@@ -85,8 +85,8 @@ defaults:
   recovery: 30s
 
 runs:
-  # A leader sleeps while the others elect another one and compact their logs. When it wakes up, it takes
-  # its own entries, which nobody else has, for committed as soon as a part of a snapshot arrives.
+  # A leader is paused while the others elect a new one and compact their logs. After it resumes, the first
+  # part of a snapshot makes it commit entries that no other node has.
   - name: deposed-leader
     nemesis: &sleep
       faults: [pause]
@@ -98,8 +98,8 @@ runs:
       says: >-
         {version}: a leader that was away acknowledges writes that no node has, when it gets a snapshot.
 
-  # All nodes are killed while they compact their logs. One that finds a dump and a journal that begins
-  # earlier drops the journal, with all that was acknowledged since the dump.
+  # All nodes are killed during log compaction. A node whose journal begins before its dump ends drops the
+  # journal, with everything acknowledged since the dump.
   - name: killed-while-compacting
     nemesis: &kill
       faults: [{ type: kill, nodes: all }]

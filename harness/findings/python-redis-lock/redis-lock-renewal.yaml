@@ -1,7 +1,8 @@
-# python-redis-lock has locks in Redis for Python. With `auto_renewal`, it renews a lock "so that it doesn't expire for
-# as long as the lock is held" (https://github.com/ionelmc/python-redis-lock/blob/master/src/redis_lock/__init__.py).
-# But if Redis is away for a moment when it tries, it never tries again. harness/findings/python-redis-lock/README.md has the cause
-# in its source, and a script that shows it without Tribunal.
+# python-redis-lock provides Redis locks for Python. With `auto_renewal`, it renews a lock "so that it doesn't
+# expire for as long as the lock is held"
+# (https://github.com/ionelmc/python-redis-lock/blob/master/src/redis_lock/__init__.py). But if Redis is
+# briefly down at a renewal, it never retries. See harness/findings/python-redis-lock/README.md for the cause
+# and a standalone reproducer.
 suite: redis-lock-renewal
 about: python-redis-lock no longer renews a lock after Redis was away for a moment
 
@@ -80,7 +81,7 @@ runs:
       source: found by Tribunal, not yet confirmed by its authors
       says: "{version} no longer renews a lock if Redis is down at one renewal, and two clients hold it."
 
-  # Control: Redis is away for as long, but back before the locks are renewed.
+  # Control: Redis is down for as long, but back before the locks are renewed.
   - name: control-away-before
     nemesis:
       schedule: [{ at: 5s, hold: 5500ms, type: kill, nodes: redis }]

@@ -1,10 +1,10 @@
-# RabbitMQ confirms a message to a mirrored queue once all mirrors that it sees have it. When the
-# network parts, each side soon sees none but its own: both have a queue of the same name, and both
-# confirm what they are sent. When the network is whole again, `autoheal` lets one side win, and the
-# nodes of the other start anew with what the winner has. What they confirmed meanwhile is gone.
+# RabbitMQ confirms a message to a mirrored queue once all reachable mirrors have it. During a partition, both
+# sides have a queue of the same name, and both confirm messages. When the partition heals, `autoheal` picks a
+# winner, and the other side restarts with the winner's data. The messages that it confirmed meanwhile are
+# lost.
 #
-# K. Kingsbury, "Call me maybe: RabbitMQ" (2014). Clients stay with their own node, on whichever side
-# it is. How much is lost depends on how many of them are on the side that loses.
+# K. Kingsbury, "Call me maybe: RabbitMQ" (2014). Clients stay with their own node, so the loss depends on how
+# many of them are on the losing side.
 suite: rabbitmq-autoheal
 about: RabbitMQ's mirrored queues lose confirmed messages after a partition
 
@@ -17,7 +17,7 @@ defaults:
   timeout: 3s
   # Three servers start, and form a cluster one after the other.
   ready: 120s
-  # The nodes that lose are stopped and started, and then sent all queues.
+  # The losing nodes restart, and then receive all queues.
   recovery: 120s
   nemesis:
     schedule:

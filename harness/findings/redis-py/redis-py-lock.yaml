@@ -1,7 +1,7 @@
-# redis-py, the Redis client for Python, has a lock. Threads may share a lock object: one that takes longer than
-# its lock lasts cannot release the lock of the next. The lock for asyncio has the same documentation
-# (https://github.com/redis/redis-py/blob/master/redis/asyncio/lock.py, `thread_local`), but tasks are no threads.
-# harness/findings/redis-py/README.md has the cause in its source, and a script that shows it without Tribunal.
+# redis-py, the Redis client for Python, has a lock. Threads may share a lock object: a thread whose lock has
+# expired cannot release the lock of the next. The asyncio lock has the same documentation
+# (https://github.com/redis/redis-py/blob/master/redis/asyncio/lock.py, `thread_local`), but does not protect
+# tasks. See harness/findings/redis-py/README.md for the cause and a standalone reproducer.
 suite: redis-py-lock
 about: redis-py's lock for asyncio is held twice if tasks share a lock object
 
@@ -56,7 +56,7 @@ defaults:
   workload: mutex
   nodes: 1
   time: 10s
-  # A client stands still until its lock has expired.
+  # A client is paused until its lock has expired.
   nemesis: { faults: [hold], hold: 600ms..1s }
 
 runs:
@@ -68,7 +68,7 @@ runs:
         {version}: a task whose lock has expired releases the lock of the next task, if they share a lock
         object of `redis.asyncio`, and a third one gets it.
 
-  # Control: each task has a lock object of its own.
+  # Control: each task has its own lock object.
   - name: control-own-objects
     target:
       type: command

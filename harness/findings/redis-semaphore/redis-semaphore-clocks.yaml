@@ -1,9 +1,9 @@
-# redis-semaphore has locks and semaphores in Redis for Node.js. Its semaphores compare times that servers have from
-# their own clocks. Its documentation recommends a `lockTimeout`, for which a permit is valid, greater than the
-# differences of the clocks, and a `refreshInterval` that is "less enough" than `lockTimeout`, such as the default of
-# 80 % (https://github.com/swarthy/redis-semaphore#semaphore). Here, `lockTimeout` is twice as great as the difference,
-# and the default is not short enough. harness/findings/redis-semaphore/README.md has the cause in its source, and a script that
-# shows it without Tribunal.
+# redis-semaphore provides Redis locks and semaphores for Node.js. Its semaphores compare timestamps from the
+# clocks of different servers. Its documentation recommends a `lockTimeout` (the lifetime of a permit) greater
+# than the clock skew, and a `refreshInterval` that is "less enough" than `lockTimeout`, such as the default
+# of 80 % (https://github.com/swarthy/redis-semaphore#semaphore). Here, `lockTimeout` is twice the skew, and
+# the default is not short enough. See harness/findings/redis-semaphore/README.md for the cause and a
+# standalone reproducer.
 suite: redis-semaphore-clocks
 about: redis-semaphore grants a permit twice by default if clocks differ by half of its timeout
 
@@ -17,7 +17,7 @@ defaults:
         - redis-server --version > /dev/null &&
           node -p "'redis-semaphore ' + require('$(npm root -g)/redis-semaphore/package.json').version"
       install: npm install -g redis-semaphore@5.8.0 ioredis@6.2.0 && apt-get install redis-server
-      # The last word is the `refreshInterval`: 80 % of `lockTimeout` by default.
+      # The last argument is the `refreshInterval`: 80 % of `lockTimeout` by default.
       command: [node, node.js, "{{node.id}}", "{{node.host}}", "{{node.port}}", "{{cluster:$host}}", "800"]
       files:
         node.js: |
@@ -50,7 +50,7 @@ defaults:
       client:
         http:
           operations:
-            # After 800 ms, the library would notice the loss of a permit. So it is believed in for no longer.
+            # The library would notice a lost permit after 800 ms, so clients rely on it for no longer.
             try-acquire: { method: POST, path: "/{{key}}/{{process}}", answer: { lease_ms: 800 }, fail: [409] }
             release: { method: DELETE, path: "/{{key}}/{{process}}" }
   fabric: switch

@@ -1,9 +1,9 @@
-# What a power failure takes from one Redis depends on when its log is synced, which is a setting:
-# everything since the last second by default (`appendfsync everysec`), whatever the kernel had not
-# written yet with `no`, nothing with `always`. All three acknowledge writes alike.
+# What a single Redis loses in a power failure depends on `appendfsync`: up to a second of writes with
+# `everysec` (the default), everything the kernel has not flushed with `no`, and nothing with `always`. All
+# three acknowledge writes in the same way.
 #
-# As the documentation of Redis says; what is shown is that it is so, and how much it is. The power
-# failure is SIGKILL and the loss of every change of content since a file's last fsync.
+# This is documented; the suite confirms and measures it. The power failure is SIGKILL plus the loss of all
+# file content since the last fsync.
 suite: redis-persistence
 about: Redis loses acknowledged writes in a power failure unless each is synced
 
@@ -13,10 +13,10 @@ defaults:
   time: 8s
   timeout: 2s
   rate: 200
-  # Several registers, and many reads: a loss is seen if a register is read before it is written anew.
+  # Several registers and many reads: a loss is seen only if a register is read before it is overwritten.
   workload: { type: register, group: 2, read_share: 0.6, operations_per_key: 2000 }
   nemesis:
-    # Three times, as the last sync may be a second ago or none.
+    # Three times, as the last sync may have been a second ago or just now.
     schedule:
       - { at: 2s, hold: 200ms, type: lose-unsynced, nodes: [n1] }
       - { at: 3700ms, hold: 200ms, type: lose-unsynced, nodes: [n1] }
@@ -41,7 +41,7 @@ runs:
         {version} with `appendfsync no` loses all acknowledged writes that the kernel had not written
         by itself in a power failure.
 
-  # Control: synced before each answer, nothing is lost.
+  # Control: with a sync before each answer, nothing is lost.
   - name: control-always
     target: { type: redis, options: { mode: single, appendonly: true, fsync: always } }
     expect: valid

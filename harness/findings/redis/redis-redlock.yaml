@@ -1,10 +1,9 @@
-# Redlock on five independent Redis grants a lock to two clients at once when the clocks of three of
-# them jump, or when three are restarted empty: the keys that stand for a lock are gone, by the time
-# of day or with the memory, while their owner has every right to believe in them.
+# Redlock on five independent Redis servers grants a lock to two clients at once if the clocks of three jump,
+# or if three restart empty. The lock's keys then expire or vanish while their owner's lease is still valid.
 #
-# M. Kleppmann, "How to do distributed locking" (2016), against S. Sanfilippo, "Is Redlock safe?". Locks
-# last 3 s; what is reported are holds that overlap within the time that Redlock's own rule gives
-# them (their time, less what it took to get them, less drift), so no client was slow.
+# M. Kleppmann, "How to do distributed locking" (2016), against S. Sanfilippo, "Is Redlock safe?". Locks last
+# 3 s. Only holds that overlap within Redlock's own validity time (the duration minus the acquisition time and
+# drift) are reported, so a slow client cannot cause this finding.
 suite: redis-redlock
 about: Redlock grants a lock twice when clocks jump or instances forget
 
@@ -32,7 +31,7 @@ runs:
         instances jump ahead by 10 s: there the keys run out, and the next client finds a majority.
 
   - name: three-restart-empty
-    # Held for so long that the instances are back before the lock is released.
+    # Held long enough for the instances to restart before the lock is released.
     workload:
       { type: mutex, locks: 1, hold: 1900ms..2300ms, renew_share: 0, reenter_share: 0, try_share: 0,
         stranger_share: 0, long_share: 0, abandon_share: 0 }

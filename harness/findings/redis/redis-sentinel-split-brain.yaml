@@ -1,11 +1,10 @@
-# Redis with Sentinel loses what it has acknowledged when the network parts. The master, n1, is left
-# with one replica; the three others choose a new master, as they are the majority, while n1 goes on
-# taking writes from clients whose Sentinel is on its side. When the network is whole again n1
-# becomes a replica and throws away what it took meanwhile.
+# Redis with Sentinel loses acknowledged writes in a partition. The master, n1, is left with one replica. The
+# other three nodes, a majority, elect a new master, while n1 keeps accepting writes from clients whose
+# Sentinel is on its side. When the partition heals, n1 becomes a replica and discards those writes.
 #
-# K. Kingsbury, "Call me maybe: Redis" (2013). How much is lost depends on the clients: here each asks
-# the Sentinel beside its own node before every operation (`resolve`), as well-behaved clients do, or
-# stays with the master that it found until the connection breaks (`sticky`).
+# K. Kingsbury, "Call me maybe: Redis" (2013). The loss depends on the clients. Here, each either asks the
+# Sentinel of its own node before every operation (`resolve`), as well-behaved clients do, or stays with its
+# master until the connection breaks (`sticky`).
 suite: redis-sentinel-split-brain
 about: Redis with Sentinel discards acknowledged writes after a partition
 
@@ -43,16 +42,16 @@ runs:
         discarded when it becomes a replica of the new one (clients that stay with the master they know
         while their connection lasts: nearly all that is written).
 
-  # Control: `WAIT 3` after each write, and after each read too, which is then of what three replicas
-  # have. The side that has too few of them confirms nothing, and nothing confirmed is lost.
+  # Control: `WAIT 3` after each write and each read, so reads return only data that three replicas have. The
+  # side with too few replicas confirms nothing, and no confirmed write is lost.
   - name: control-wait-3
     target: { type: redis, options: { mode: sentinel, client: resolve, wait: 3 } }
     expect: valid
 
-  # Control: the master is killed instead, with nobody left to take writes beside the new one. It
-  # keeps a log, so that it comes back with what it had, and takes writes only with three replicas
-  # (min-replicas-to-write), which two masters can't both have: without that, a master that comes
-  # back before Sentinel has noticed loses writes in the same way.
+  # Control: the master is killed instead, so only the new master accepts writes. The old one keeps a log, and
+  # restarts with its data. It accepts writes only with three replicas (min-replicas-to-write), which two
+  # masters cannot both have. Without that, a master that returns before Sentinel notices loses writes in the
+  # same way.
   - name: control-master-killed
     target:
       type: redis

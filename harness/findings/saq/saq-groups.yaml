@@ -1,7 +1,7 @@
-# SAQ runs Python functions as background jobs, from a queue in PostgreSQL or Redis. In PostgreSQL, jobs can have a
-# group, and only one job of a group is active at any time, says the documentation of `group_key`
-# (https://github.com/tobymao/saq/blob/master/saq/job.py). So a group is a lock: a client has it while its job runs.
-# harness/findings/saq/README.md has the causes in its source, and a script that shows them without Tribunal.
+# SAQ runs Python functions as background jobs, from a queue in PostgreSQL or Redis. In PostgreSQL, jobs can
+# have a group. The documentation of `group_key` says that only one job per group is active at any time
+# (https://github.com/tobymao/saq/blob/master/saq/job.py). So a group is a lock: a client holds it while its
+# job runs. See harness/findings/saq/README.md for the cause and a standalone reproducer.
 suite: saq-groups
 about: SAQ runs several jobs of a group at once, without any fault
 
@@ -11,7 +11,7 @@ defaults:
     options: &options
       version: [python3, -c, "from importlib.metadata import version; print('SAQ', version('saq'))"]
       install: pip install 'saq[postgres]==0.26.4' 'psycopg[binary]' && apt-get install postgresql
-      # How many workers there are, and how many jobs each runs at once.
+      # The number of workers, and the number of jobs that each runs at once.
       command: [python3, node.py, "{{node.addr}}", "2", "1"]
       files:
         node.py: |

@@ -1,7 +1,7 @@
-# Stoolap is an SQL database that applications embed. With `sync_mode=full`, the "max data loss" is 0
-# (https://github.com/stoolap/stoolap/blob/main/docs/_docs/architecture/persistence.md). But if the process is killed
-# during a checkpoint, rows since the last one can be lost. harness/findings/stoolap/README.md has the cause in its source, and a
-# script that shows it without Tribunal.
+# Stoolap is an embedded SQL database. With `sync_mode=full`, the "max data loss" is 0
+# (https://github.com/stoolap/stoolap/blob/main/docs/_docs/architecture/persistence.md). But if the process is
+# killed during a checkpoint, rows committed since the previous one can be lost. See
+# harness/findings/stoolap/README.md for the cause and a standalone reproducer.
 suite: stoolap-lost-rows
 about: Stoolap can lose committed rows if it is killed during a checkpoint
 
@@ -11,12 +11,12 @@ defaults:
     options: &options
       version: [python3, -c, "from importlib.metadata import version; print('Stoolap', version('stoolap-python'))"]
       install: pip install stoolap-python==0.4.2
-      # The server is killed once, and started again.
+      # The server is killed once, and restarted.
       command:
         - sh
         - -c
         - &server "python3 node.py {{node.addr}} & eval \"$0\"; kill -9 $!; exec python3 node.py {{node.addr}}"
-        # During its first checkpoint. Without a pause in the loop, as a checkpoint takes only some milliseconds.
+        # Kills it during its first checkpoint. The loop spins, as a checkpoint takes only milliseconds.
         - sleep 3; until [ -e sets/wal/checkpoint.meta ]; do :; done
       files:
         node.py: |
@@ -61,7 +61,7 @@ defaults:
   workload: { type: set, objects: 20 }
   nodes: 1
   clients: 4
-  rate: 40     # a checkpoint is put off while there are many new rows
+  rate: 40     # a checkpoint is postponed while there are many new rows
   time: 20s
   timeout: 3s
   ready: 30s

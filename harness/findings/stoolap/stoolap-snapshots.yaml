@@ -1,8 +1,8 @@
-# Stoolap is an SQL database that applications embed. With the isolation level SNAPSHOT, "the entire transaction sees a
+# Stoolap is an embedded SQL database. With the isolation level SNAPSHOT, "the entire transaction sees a
 # consistent snapshot from when it began"
-# (https://github.com/stoolap/stoolap/blob/main/docs/_docs/sql-features/transactions.md). But a transaction that begins
-# while another one commits first sees the old rows, and then the new ones. harness/findings/stoolap/README.md has the cause in its
-# source, and a script that shows it without Tribunal.
+# (https://github.com/stoolap/stoolap/blob/main/docs/_docs/sql-features/transactions.md). But a transaction
+# that begins while another one commits first sees the old rows, and then the new ones. See
+# harness/findings/stoolap/README.md for the cause and a standalone reproducer.
 suite: stoolap-snapshots
 about: Stoolap's snapshots change while they are read, and updates are lost
 

@@ -1,8 +1,7 @@
-# A `sync` before a read is to make the read recent: it "waits until the server has caught up with
-# the leader" (ZooKeeper programmer's guide). But no quorum stands behind it: a leader asks nobody
-# whether it still leads. A leader that was stopped, and replaced meanwhile, answers `sync` and read
-# from what it knows as soon as it goes on, until it notices, within a tick. What it knows is older
-# than what the new leader has acknowledged.
+# A `sync` before a read should make the read fresh: it "waits until the server has caught up with the leader"
+# (ZooKeeper programmer's guide). But the leader does not confirm its leadership with a quorum. A leader that
+# was paused and replaced answers `sync` and reads from its own data when it resumes, until it notices within
+# a tick. That data is older than writes that the new leader has acknowledged.
 #
 # Published: ZOOKEEPER-1675 ("Make sync a quorum operation"), and 2136, 3600.
 suite: zookeeper-deposed-leader
@@ -14,15 +13,15 @@ defaults:
   ready: 40s
   nodes: 3
   clients: 15
-  # Whoever asks the stopped leader waits for it, and asks again as soon as it goes on.
+  # Clients of the paused leader wait for it, and send their next request as soon as it resumes.
   timeout: 9s
   rate: 300
   time: 24s
   recovery: 20s
 
 runs:
-  # The leader is stopped until a new one serves: two seconds until the others miss it, and about
-  # one more until the new one has writes acknowledged.
+  # The leader is paused until a new one serves: two seconds until the others time out, and about one more
+  # until the new leader acknowledges writes.
   - name: deposed-leader
     nemesis:
       schedule:
@@ -36,8 +35,8 @@ runs:
         {version}: after a sync, a read can still return a value that was overwritten seconds ago, if
         it is sent to a leader that was stopped and replaced meanwhile.
 
-  # Control: a follower that is cut off has no leader to ask, so its sync is not answered. (The
-  # first node never leads here: among equals the one of the highest number is elected.)
+  # Control: a partitioned follower cannot reach a leader, so its sync gets no answer. (The first node never
+  # leads here: ties go to the highest number.)
   - name: control-partitioned-follower
     nemesis:
       schedule:

@@ -1,8 +1,8 @@
-# Plain reads are answered by the server at hand from what it has, which may be old: "ZooKeeper does
-# not guarantee that at every instance in time, two different clients will have identical views of
-# ZooKeeper data" (programmer's guide, consistency guarantees). What it does promise is a single
-# system image: what a client has seen never goes backwards. So the same reads that contradict
-# linearizability must satisfy causal consistency and all guarantees of sessions.
+# The client's own server answers plain reads from local data, which may be stale: "ZooKeeper does not
+# guarantee that at every instance in time, two different clients will have identical views of ZooKeeper data"
+# (programmer's guide, consistency guarantees). It does promise a single system image: a client's view never
+# goes backwards. So the same reads that violate linearizability must satisfy causal consistency and all
+# session guarantees.
 suite: zookeeper-stale-reads
 about: "ZooKeeper: plain reads are stale, but never go backwards in a session"
 
@@ -21,7 +21,7 @@ defaults:
       - { at: 2s, hold: 4s, type: partition, shape: [[n1], [n2, n3]] }
 
 runs:
-  # A follower that is cut off goes on answering for two seconds, until it misses its leader.
+  # A partitioned follower keeps answering for two seconds, until its leader times out.
   - name: follower-cut-off
     expect: [stale-read, not-linearizable]
     finding:
@@ -39,7 +39,7 @@ runs:
         {version}: a read returns a value that was overwritten before the read began, in a healthy
         cluster.
 
-  # Control: what a session sees never goes backwards, also while a follower is cut off.
+  # Control: reads in a session are monotonic, even while a follower is partitioned.
   - name: control-sessions
     workload: { type: causal, moves_after: 0 }
 

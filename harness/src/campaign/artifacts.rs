@@ -1,4 +1,5 @@
-//! Selects what a CI pipeline keeps of its runs: all summaries, and failed runs up to a size limit.
+//! Selects which files of its runs a CI pipeline keeps as artifacts: the summary files of all runs,
+//! and the directories of failed runs up to a size limit.
 
 use std::path::{Path, PathBuf};
 
@@ -9,132 +10,143 @@ use walkdir::WalkDir;
 use crate::campaign::recorded::RecordedRun;
 use crate::record;
 
-const SMALL: [&str; 5] = [
+const SUMMARY_FILES: [&str; 5] = [
     "run.json",
     "verdict.json",
     "plan.yaml",
     "junit.xml",
     "summary.md",
 ];
-/// Kept of runs that did not pass, and of others while there is room.
+/// The file name of a run's HTML report. Reports are kept as long as their total size fits into
+/// `REPORTS_BYTES_MAX`, starting with the runs that have the most severe results.
 const REPORT: &str = "report.html";
-/// In bytes.
+/// Maximum total size of all reports that are kept, in bytes.
 const REPORTS_BYTES_MAX: u64 = 100_000_000;
-/// The file that lists incomplete runs.
+/// The name of the file that lists the runs which were not copied completely.
 pub const LEFT_OUT: &str = "left-out.txt";
-/// Extensions of the files that commands wrote beside the runs.
-const BESIDE: [&str; 4] = ["xml", "md", "json", "yaml"];
+/// Extensions of the files that commands write next to the run directories.
+const TOP_LEVEL_EXTENSIONS: [&str; 4] = ["xml", "md", "json", "yaml"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArtifactSummary {
-    /// Size of the complete runs, in bytes.
+    /// Total size of the files that were copied from the directories of failed runs, in bytes.
     pub full: u64,
-    /// Number of complete runs.
+    /// Number of runs whose directory was copied completely.
     pub whole: usize,
-    /// Runs that did not pass and are incomplete, with the reason.
+    /// Runs that did not pass and were not copied completely, with the reason.
     pub left_out: Vec<String>,
 }
 
-/// Copies the small files of all runs, and the files at the top of `from`.
+/// Copies the summary files of all runs, and the top-level files of `from`. Returns the bytes copied.
 pub fn small(from: &Path, to: &Path, runs: &[RecordedRun]) -> anyhow::Result<u64> {
     let mut bytes = 0;
     std::fs::create_dir_all(to).with_context(|| format!("cannot write {}", to.display()))?;
-    for file in files(from, 0)? {
-        let ending = file.path.extension().unwrap_or_default().to_string_lossy();
-        if BESIDE.contains(&ending.as_ref()) {
-            bytes += copy(from, to, &file)?;
+    for file in list_files(from, 0)? {
+        let extension = file.path.extension().unwrap_or_default().to_string_lossy();
+        if TOP_LEVEL_EXTENSIONS.contains(&extension.as_ref()) {
+            bytes += copy_artifact(from, to, &file)?;
         }
     }
-    let mut room = REPORTS_BYTES_MAX;
-    for run in by_weight(runs) {
+    let mut report_budget = REPORTS_BYTES_MAX;
+    // The runs with the most severe results come first, so that their reports are copied before the
+    // size limit is reached.
+    for run in sorted_by_severity(runs) {
         for (_, path) in record::assertion_files(&run.dir) {
-            bytes += copy(from, to, &ArtifactFile::of(path)?)?;
+            bytes += copy_artifact(from, to, &ArtifactFile::from_path(path)?)?;
         }
-        for file in files(run.dir.path(), 0)? {
+        for file in list_files(run.dir.path(), 0)? {
             let name = file.path.file_name().unwrap_or_default().to_string_lossy();
-            let report = name == REPORT && file.bytes <= room;
-            if report || SMALL.contains(&name.as_ref()) {
-                room -= if report { file.bytes } else { 0 };
-                bytes += copy(from, to, &file)?;
+            let report = name == REPORT && file.bytes <= report_budget;
+            if report || SUMMARY_FILES.contains(&name.as_ref()) {
+                report_budget -= if report { file.bytes } else { 0 };
+                bytes += copy_artifact(from, to, &file)?;
             }
         }
     }
     Ok(bytes)
 }
 
-/// Copies complete directories of runs that did not pass, the most severe first, up to the budget
-/// in bytes; of the first that does not fit, the smallest files.
+/// Copies the directories of runs that did not pass, the most severe first, up to a total of
+/// `budget` bytes. The first run that does not fit is copied in part, starting with its smallest
+/// files.
 pub fn full(
     from: &Path,
     to: &Path,
     runs: &[RecordedRun],
     budget: u64,
 ) -> anyhow::Result<ArtifactSummary> {
-    let mut kept = ArtifactSummary::default();
-    let mut cut = false;
-    for run in by_weight(runs).filter(|run| run.class() != ResultClass::Pass) {
-        let mut all = files(run.dir.path(), usize::MAX)?;
-        let bytes: u64 = all.iter().map(|file| file.bytes).sum();
-        let fits = kept.full + bytes <= budget;
-        let shown = relative(from, run.dir.path());
-        let why = format!(
+    let mut summary = ArtifactSummary::default();
+    let mut truncated = false;
+    for run in sorted_by_severity(runs).filter(|run| run.class() != ResultClass::Pass) {
+        let mut files = list_files(run.dir.path(), usize::MAX)?;
+        let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+        let fits = summary.full + bytes <= budget;
+        let shown = relative_path(from, run.dir.path());
+        let label = format!(
             "{} ({bytes} bytes, {})",
             shown.display(),
             run.class().name()
         );
         if fits {
-            kept.whole += 1;
-        } else if cut {
-            kept.left_out.push(format!("{why}: left out"));
+            summary.whole += 1;
+        } else if truncated {
+            // Only one run is copied in part. Later runs are copied completely or not at all.
+            summary.left_out.push(format!("{label}: left out"));
             continue;
         } else {
-            cut = true;
-            all.sort_by_key(|file| file.bytes);
+            // Smallest first, so that the remaining budget holds as many files as possible.
+            truncated = true;
+            files.sort_by_key(|file| file.bytes);
         }
         let mut missing = Vec::new();
-        for file in &all {
-            match kept.full + file.bytes <= budget {
-                true => kept.full += copy(from, to, file)?,
-                false => missing.push(relative(run.dir.path(), &file.path).display().to_string()),
+        for file in &files {
+            match summary.full + file.bytes <= budget {
+                true => summary.full += copy_artifact(from, to, file)?,
+                false => missing.push(
+                    relative_path(run.dir.path(), &file.path)
+                        .display()
+                        .to_string(),
+                ),
             }
         }
         if !missing.is_empty() {
             let missing = missing.join(", ");
-            kept.left_out.push(format!("{why}: without {missing}"));
+            summary.left_out.push(format!("{label}: without {missing}"));
         }
     }
-    if !kept.left_out.is_empty() {
+    if !summary.left_out.is_empty() {
         std::fs::create_dir_all(to).with_context(|| format!("cannot write {}", to.display()))?;
-        let lines = kept.left_out.join("\n");
-        let text = format!("Not whole, as more than {budget} bytes are not kept:\n{lines}\n");
+        let lines = summary.left_out.join("\n");
+        let text =
+            format!("These runs are incomplete because of the limit of {budget} bytes:\n{lines}\n");
         let file = to.join(LEFT_OUT);
         std::fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
     }
-    Ok(kept)
+    Ok(summary)
 }
 
-/// Checks that the target is outside of the source: the copies would be found as further runs.
+/// Checks that `to` is outside of `from`. Otherwise the copies would be found as further runs.
 pub fn apart(from: &Path, to: &Path) -> anyhow::Result<()> {
     let absolute =
-        std::path::absolute(to).with_context(|| format!("where is {}?", to.display()))?;
-    // Without links, as far as the path exists.
-    let real = absolute.ancestors().find_map(|above| {
-        let rest = absolute.strip_prefix(above).ok()?;
-        Some(above.canonicalize().ok()?.join(rest))
+        std::path::absolute(to).with_context(|| format!("cannot resolve {}", to.display()))?;
+    // `to` may not exist yet, so resolve the symbolic links of its longest existing prefix.
+    let real = absolute.ancestors().find_map(|ancestor| {
+        let rest = absolute.strip_prefix(ancestor).ok()?;
+        Some(ancestor.canonicalize().ok()?.join(rest))
     });
     ensure!(
         !real.unwrap_or(absolute).starts_with(from),
-        "{} lies within {}; choose a directory outside",
+        "{} is inside {}; choose a directory outside of it",
         to.display(),
         from.display()
     );
     Ok(())
 }
 
-/// The most severe first.
-fn by_weight(runs: &[RecordedRun]) -> impl Iterator<Item = &RecordedRun> {
-    let of = |class| runs.iter().filter(move |run| run.class() == class);
-    ResultClass::BY_WEIGHT.into_iter().flat_map(of)
+/// Orders runs by their result class, the most severe first.
+fn sorted_by_severity(runs: &[RecordedRun]) -> impl Iterator<Item = &RecordedRun> {
+    let of_class = |class| runs.iter().filter(move |run| run.class() == class);
+    ResultClass::BY_WEIGHT.into_iter().flat_map(of_class)
 }
 
 struct ArtifactFile {
@@ -143,41 +155,43 @@ struct ArtifactFile {
 }
 
 impl ArtifactFile {
-    fn of(path: PathBuf) -> anyhow::Result<Self> {
-        let about = path.metadata();
-        let about = about.with_context(|| format!("cannot read {}", path.display()))?;
+    fn from_path(path: PathBuf) -> anyhow::Result<Self> {
+        let metadata = path.metadata();
+        let metadata = metadata.with_context(|| format!("cannot read {}", path.display()))?;
         Ok(Self {
             path,
-            bytes: about.len(),
+            bytes: metadata.len(),
         })
     }
 }
 
-/// The files of a directory, up to `depth`, in order. Links and special files are skipped.
-fn files(folder: &Path, depth: usize) -> anyhow::Result<Vec<ArtifactFile>> {
+/// Lists the files of a directory in sorted order, up to `depth`. Skips links and special files.
+fn list_files(folder: &Path, depth: usize) -> anyhow::Result<Vec<ArtifactFile>> {
     let walk = WalkDir::new(folder)
         .min_depth(1)
         .max_depth(depth.saturating_add(1))
         .sort_by_key(|entry| (entry.file_type().is_dir(), entry.file_name().to_owned()));
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for entry in walk {
         let entry = entry.with_context(|| format!("cannot read {}", folder.display()))?;
         if entry.file_type().is_file() {
-            found.push(ArtifactFile::of(entry.into_path())?);
+            files.push(ArtifactFile::from_path(entry.into_path())?);
         }
     }
-    Ok(found)
+    Ok(files)
 }
 
-fn relative<'a>(from: &Path, path: &'a Path) -> &'a Path {
+/// Returns `path` relative to `from`, or unchanged if it is not below `from`.
+fn relative_path<'a>(from: &Path, path: &'a Path) -> &'a Path {
     path.strip_prefix(from).unwrap_or(path)
 }
 
-fn copy(from: &Path, to: &Path, file: &ArtifactFile) -> anyhow::Result<u64> {
-    let target = to.join(relative(from, &file.path));
-    let advice = || format!("cannot write {}", target.display());
+/// Copies a file below `from` to the same relative path below `to`. Returns the bytes copied.
+fn copy_artifact(from: &Path, to: &Path, file: &ArtifactFile) -> anyhow::Result<u64> {
+    let target = to.join(relative_path(from, &file.path));
+    let context = || format!("cannot write {}", target.display());
     if let Some(folder) = target.parent() {
-        std::fs::create_dir_all(folder).with_context(advice)?;
+        std::fs::create_dir_all(folder).with_context(context)?;
     }
-    std::fs::copy(&file.path, &target).with_context(advice)
+    std::fs::copy(&file.path, &target).with_context(context)
 }

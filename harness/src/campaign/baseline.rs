@@ -6,23 +6,26 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
-use tribunal_results::gates::{FIGURES, GateMetric, MetricUnit};
+use tribunal_results::ResultClass;
 use tribunal_results::report::text::listed;
 use tribunal_results::run::RunInfo;
-use tribunal_results::{ResultClass, shift};
+use tribunal_results::statistics;
+use tribunal_results::verdict::gates::{FIGURES, GateMetric, MetricUnit};
 
 use crate::campaign::recorded::RecordedRun;
-use crate::judge::show;
+use crate::record;
 
 const FORMAT: &str = "tribunal-baseline";
 const VERSION: u32 = 1;
-/// Values that are kept of each metric: those of the latest runs.
+/// Maximum number of values that a baseline keeps per metric. The values of the latest runs are kept.
 const VALUES_MAX: usize = 200;
-/// Smaller differences between shares count as equal, unless the metric has its own tolerance.
-const SHARE_FLOOR: f64 = 0.005;
-/// Metrics of the load. They are shown, and compared only if they have their own tolerance.
-const TOLD_ONLY: [&str; 6] = [
-    // Operations that are not ok count in `fail_rate` and `info_rate`.
+/// Minimum absolute tolerance for metrics that are fractions, such as `fail_rate`. It does not
+/// apply to a metric for which the user set a tolerance.
+const SHARE_TOLERANCE_MIN: f64 = 0.005;
+/// Metrics that describe the load rather than the system's performance. They are compared with the
+/// baseline only if the user sets a tolerance for them by name.
+const INFORMATIONAL_METRICS: [&str; 6] = [
+    // A drop in `ok_rate` already shows as an increase in `fail_rate` or `info_rate`.
     "ok_rate",
     "faults",
     "overlap",
@@ -35,7 +38,7 @@ const TOLD_ONLY: [&str; 6] = [
 pub struct Baseline {
     format: String,
     version: u32,
-    /// The version of Tribunal that did the runs.
+    /// The version of Tribunal that recorded the runs.
     pub tribunal: String,
     pub machine: BTreeMap<String, String>,
     pub plans: Vec<PlanMetrics>,
@@ -43,10 +46,10 @@ pub struct Baseline {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PlanMetrics {
-    /// Metrics are only comparable under the same conditions.
+    /// The conditions under which the plan ran. Metrics are only comparable if these are equal.
     pub what: PlanConditions,
     pub runs: u64,
-    /// One value for each run that measured the metric.
+    /// The values of each metric, by its name: one value for each run that measured the metric.
     pub figures: BTreeMap<String, Vec<f64>>,
 }
 
@@ -63,13 +66,13 @@ pub struct PlanConditions {
     /// The duration of the workload. Unknown in runs of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<u64>,
-    /// Operations per second that were asked for. Unknown in runs of older versions.
+    /// Requested operations per second. Unknown in runs of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<f64>,
 }
 
 impl PlanConditions {
-    fn of(info: &RunInfo) -> Self {
+    fn from_run(info: &RunInfo) -> Self {
         Self {
             suite: info.suite.clone(),
             plan: info.plan.clone(),
@@ -84,21 +87,36 @@ impl PlanConditions {
         }
     }
 
-    /// Lists the differences: `time 5 s then, 10 s now`. Unknown values are no difference.
+    /// Describes each condition that differs between `self` (the baseline) and `now`, such as `time
+    /// 5 s then, 10 s now`. Conditions that either side did not record are ignored.
     pub fn changes(&self, now: &Self) -> Vec<String> {
         let none = || "none".to_owned();
-        let bug = |what: &Self| what.bug.clone().unwrap_or_else(none);
-        let time = |what: &Self| what.time_ms.map(|ms| format!("{} s", ms as f64 / 1_000.0));
-        let rate = |what: &Self| what.rate.map(|rate| format!("{rate}/s"));
+        let bug = |conditions: &Self| conditions.bug.clone().unwrap_or_else(none);
+        let time = |conditions: &Self| {
+            conditions
+                .time_ms
+                .map(|ms| format!("{} s", ms as f64 / 1_000.0))
+        };
+        let rate = |conditions: &Self| conditions.rate.map(|rate| format!("{rate}/s"));
         let count = |count: usize| Some(count.to_string());
-        let both = |of: &dyn Fn(&Self) -> Option<String>| Some((of(self)?, of(now)?));
+        // A field is compared only if both sides know it; older baselines lack some.
+        let both = |field: &dyn Fn(&Self) -> Option<String>| Some((field(self)?, field(now)?));
         let fields = [
-            ("target", both(&|what| Some(what.target.clone()))),
-            ("bug", both(&|what| Some(bug(what)))),
-            ("workload", both(&|what| Some(what.workload.clone()))),
-            ("nodes", both(&|what| count(what.nodes))),
-            ("clients", both(&|what| count(what.clients))),
-            ("faults", both(&|what| Some(listed(&what.faults, "+")))),
+            (
+                "target",
+                both(&|conditions| Some(conditions.target.clone())),
+            ),
+            ("bug", both(&|conditions| Some(bug(conditions)))),
+            (
+                "workload",
+                both(&|conditions| Some(conditions.workload.clone())),
+            ),
+            ("nodes", both(&|conditions| count(conditions.nodes))),
+            ("clients", both(&|conditions| count(conditions.clients))),
+            (
+                "faults",
+                both(&|conditions| Some(listed(&conditions.faults, "+"))),
+            ),
             ("time", both(&time)),
             ("rate", both(&rate)),
         ];
@@ -114,7 +132,7 @@ impl PlanConditions {
     }
 }
 
-/// Whether metrics can be compared: the run finished, and neither found nor expected anything.
+/// Whether a run's metrics are comparable: it finished, and neither found nor expected anomalies.
 pub fn counts(run: &RecordedRun) -> bool {
     let ended = matches!(run.class(), ResultClass::Pass | ResultClass::Regression);
     ended && run.verdict.as_ref().is_some_and(|v| v.expected.is_empty())
@@ -124,14 +142,15 @@ impl Baseline {
     /// Collects the metrics of all runs that [count](counts).
     pub fn of(runs: &[RecordedRun]) -> Self {
         let mut counted: Vec<&RecordedRun> = runs.iter().filter(|run| counts(run)).collect();
+        // Latest first, because `PlanMetrics::add_run` drops values beyond `VALUES_MAX`.
         counted.sort_by(|a, b| b.info.started.cmp(&a.info.started));
         let latest = counted.first().map(|run| &run.info);
         let mut plans: Vec<PlanMetrics> = Vec::new();
         for run in &counted {
-            let what = PlanConditions::of(&run.info);
-            match plans.iter_mut().find(|plan| plan.what == what) {
-                Some(plan) => plan.add(run),
-                None => plans.push(PlanMetrics::first(what, run)),
+            let conditions = PlanConditions::from_run(&run.info);
+            match plans.iter_mut().find(|plan| plan.what == conditions) {
+                Some(plan) => plan.add_run(run),
+                None => plans.push(PlanMetrics::new(conditions, run)),
             }
         }
         plans.sort_by(|a, b| a.what.partial_cmp(&b.what).unwrap_or(Ordering::Equal));
@@ -144,19 +163,19 @@ impl Baseline {
         }
     }
 
-    /// Fails if the file is no baseline, or of another version.
+    /// Reads a baseline. Fails if the file is not one, or has another format version.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display();
-        let read: Self = show::read_json(path).with_context(|| {
+        let baseline: Self = record::read_json(path).with_context(|| {
             format!("{shown} is not a baseline; `tribunal compare --save {shown} RUN…` writes one")
         })?;
-        ensure!(read.format == FORMAT, "{shown} is not a baseline");
+        ensure!(baseline.format == FORMAT, "{shown} is not a baseline");
         ensure!(
-            read.version == VERSION,
-            "{shown} is of version {}, and this Tribunal reads {VERSION}; save it anew",
-            read.version
+            baseline.version == VERSION,
+            "{shown} has format version {}, but this Tribunal reads {VERSION}; save it again",
+            baseline.version
         );
-        Ok(read)
+        Ok(baseline)
     }
 
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
@@ -170,18 +189,18 @@ impl Baseline {
 }
 
 impl PlanMetrics {
-    fn first(what: PlanConditions, run: &RecordedRun) -> Self {
+    fn new(conditions: PlanConditions, run: &RecordedRun) -> Self {
         let (runs, figures) = (0, BTreeMap::new());
         let mut plan = Self {
-            what,
+            what: conditions,
             runs,
             figures,
         };
-        plan.add(run);
+        plan.add_run(run);
         plan
     }
 
-    fn add(&mut self, run: &RecordedRun) {
+    fn add_run(&mut self, run: &RecordedRun) {
         let Some(verdict) = &run.verdict else { return };
         self.runs += 1;
         for figure in &FIGURES {
@@ -192,7 +211,7 @@ impl PlanMetrics {
         }
     }
 
-    fn values(&self, figure: &GateMetric) -> &[f64] {
+    fn metric_values(&self, figure: &GateMetric) -> &[f64] {
         self.figures.get(figure.name).map_or(&[], Vec::as_slice)
     }
 }
@@ -200,60 +219,77 @@ impl PlanMetrics {
 /// How much metrics may get worse, relative to the baseline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NoiseTolerance {
-    /// For metrics without an entry in `of`.
+    /// The default tolerance, as a fraction of the baseline. It applies to metrics without an entry
+    /// in `of`.
     pub all: f64,
     pub of: BTreeMap<String, f64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ComparisonOutcome {
-    /// It is not worse, or within the tolerance.
+    /// The metric is not worse, or is within the tolerance.
     Held,
-    /// It is worse by more than the tolerance.
+    /// The metric is worse by more than the tolerance.
     Worse,
-    /// It was measured in the baseline, but not now.
+    /// The metric was measured in the baseline, but not now.
     Lost,
-    /// It is shown only, since it measures the load.
+    /// The metric describes the load, so it is shown but not compared.
     Told,
 }
 
 #[derive(Clone, Debug)]
 pub struct MetricComparison {
     pub figure: &'static GateMetric,
-    /// Its median in the baseline.
+    /// The median in the baseline.
     pub then: f64,
     pub now: Option<f64>,
-    /// The 95 % confidence interval of the increase, in the metric's unit; `None` with few runs.
+    /// The 95 % confidence interval of the increase over the baseline, in the metric's unit; `None`
+    /// if there are too few runs to compute one.
     pub interval: Option<(f64, f64)>,
     pub fate: ComparisonOutcome,
 }
 
-/// Compares all metrics of the baseline. A metric is worse if its median is, by more than the
-/// tolerance, and if the confidence interval, where there is one, shows a change for the worse.
+/// Compares all metrics of the baseline. A metric is worse if its median worsened by more than the
+/// tolerance and the confidence interval, if there is one, confirms the direction.
 pub fn compare(
-    then: &PlanMetrics,
-    now: &PlanMetrics,
+    baseline: &PlanMetrics,
+    current: &PlanMetrics,
     noise: &NoiseTolerance,
 ) -> Vec<MetricComparison> {
-    let one = |figure: &'static GateMetric| {
-        let (old, new) = (then.values(figure), now.values(figure));
-        let (was, is) = (shift::median(old)?, shift::median(new));
-        let interval = shift::interval(old, new);
-        let own = noise.of.get(figure.name).copied();
-        let fate = match is {
+    let compare_metric = |figure: &'static GateMetric| {
+        let (old, new) = (
+            baseline.metric_values(figure),
+            current.metric_values(figure),
+        );
+        let (old_median, new_median) = (statistics::median(old)?, statistics::median(new));
+        let interval = statistics::interval(old, new);
+        let own_tolerance = noise.of.get(figure.name).copied();
+        let outcome = match new_median {
             None => ComparisonOutcome::Lost,
-            Some(_) if own.is_none() && TOLD_ONLY.contains(&figure.name) => ComparisonOutcome::Told,
-            Some(is) => {
-                let floor = match (own, figure.unit) {
-                    (None, MetricUnit::Share) => SHARE_FLOOR,
+            Some(_) if own_tolerance.is_none() && INFORMATIONAL_METRICS.contains(&figure.name) => {
+                ComparisonOutcome::Told
+            }
+            Some(new_median) => {
+                // A relative tolerance would be zero at a baseline of 0 %, so metrics that are
+                // fractions also get an absolute minimum tolerance.
+                let min_tolerance = match (own_tolerance, figure.unit) {
+                    (None, MetricUnit::Share) => SHARE_TOLERANCE_MIN,
                     _ => 0.0,
                 };
-                let may = (own.unwrap_or(noise.all) * was.abs()).max(floor);
-                let (worse, surely) = match (figure.more_is_better, interval) {
-                    (true, interval) => (was - is, interval.is_none_or(|(_, high)| high < 0.0)),
-                    (false, interval) => (is - was, interval.is_none_or(|(low, _)| low > 0.0)),
+                let tolerance =
+                    (own_tolerance.unwrap_or(noise.all) * old_median.abs()).max(min_tolerance);
+                // With too few runs for an interval, the medians alone decide.
+                let (worsening, is_significant) = match (figure.more_is_better, interval) {
+                    (true, interval) => (
+                        old_median - new_median,
+                        interval.is_none_or(|(_, high)| high < 0.0),
+                    ),
+                    (false, interval) => (
+                        new_median - old_median,
+                        interval.is_none_or(|(low, _)| low > 0.0),
+                    ),
                 };
-                match worse > may && surely {
+                match worsening > tolerance && is_significant {
                     true => ComparisonOutcome::Worse,
                     false => ComparisonOutcome::Held,
                 }
@@ -261,16 +297,17 @@ pub fn compare(
         };
         Some(MetricComparison {
             figure,
-            then: was,
-            now: is,
+            then: old_median,
+            now: new_median,
             interval,
-            fate,
+            fate: outcome,
         })
     };
-    FIGURES.iter().filter_map(one).collect()
+    FIGURES.iter().filter_map(compare_metric).collect()
 }
 
 impl MetricComparison {
+    /// The symbol that marks the outcome in tables.
     pub const fn sign(&self) -> &'static str {
         match self.fate {
             ComparisonOutcome::Held => "✓",
@@ -280,12 +317,14 @@ impl MetricComparison {
         }
     }
 
+    /// Formats the current median with its unit, or `not measured`.
     pub fn now(&self) -> String {
         self.now
             .map_or("not measured".into(), |now| self.figure.unit.show(now))
     }
 
-    /// Formats the change: `+12 % (+8 % to +15 %)`.
+    /// Formats the change from the baseline with its confidence interval, such as `+12 % (+8 % to
+    /// +15 %)`.
     pub fn words(&self) -> String {
         let Some(now) = self.now else {
             return String::new();
@@ -328,10 +367,10 @@ mod tests {
     }
 
     fn fate(figure: &str, then: &[f64], now: &[f64]) -> ComparisonOutcome {
-        fate_with(figure, then, now, &[])
+        outcome_with(figure, then, now, &[])
     }
 
-    fn fate_with(
+    fn outcome_with(
         figure: &str,
         then: &[f64],
         now: &[f64],
@@ -350,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gets_worse_by_more_than_noise_is_worse_in_its_own_direction() {
+    fn a_metric_is_worse_only_beyond_the_tolerance_in_its_bad_direction() {
         assert_eq!(fate("latency_p99", &[1.0], &[1.09]), Held);
         assert_eq!(fate("latency_p99", &[1.0], &[1.2]), Worse);
         assert_eq!(fate("latency_p99", &[1.0], &[0.2]), Held);
@@ -360,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_it_was_is_told_and_what_is_not_known_is_no_difference() {
+    fn changed_conditions_are_listed_and_unknown_ones_ignored() {
         let then = measured("latency_p99", &[1.0]).what;
         assert!(then.changes(&then).is_empty());
         let now = PlanConditions {
@@ -370,16 +409,16 @@ mod tests {
             faults: vec!["kill".into(), "pause".into()],
             ..then.clone()
         };
-        let told = [
+        let expected = [
             "nodes 3 then, 5 now",
             "faults none then, kill+pause now",
             "time 5 s then, 10 s now",
         ];
-        assert_eq!(then.changes(&now), told);
+        assert_eq!(then.changes(&now), expected);
     }
 
     #[test]
-    fn a_median_that_may_be_chance_is_not_worse() {
+    fn an_insignificant_change_is_not_worse() {
         let then = [1.0, 1.1, 1.2, 1.3, 3.0];
         assert_eq!(fate("latency_p99", &then, &[1.0, 1.1, 1.5, 1.6, 3.0]), Held);
         assert_eq!(
@@ -393,18 +432,18 @@ mod tests {
     }
 
     #[test]
-    fn small_shares_of_nothing_are_noise_unless_it_is_said_otherwise() {
+    fn small_shares_are_noise_unless_a_tolerance_is_given() {
         assert_eq!(fate("fail_rate", &[0.0], &[0.004]), Held);
         assert_eq!(fate("fail_rate", &[0.0], &[0.006]), Worse);
         let own = [("fail_rate", 0.1)];
-        assert_eq!(fate_with("fail_rate", &[0.0], &[0.004], &own), Worse);
+        assert_eq!(outcome_with("fail_rate", &[0.0], &[0.004], &own), Worse);
     }
 
     #[test]
-    fn what_says_how_much_was_done_is_told_and_what_is_missing_is_lost() {
+    fn load_metrics_are_informational_and_missing_metrics_are_lost() {
         assert_eq!(fate("faults", &[9.0], &[1.0]), Told);
         assert_eq!(
-            fate_with("faults", &[9.0], &[1.0], &[("faults", 0.1)]),
+            outcome_with("faults", &[9.0], &[1.0], &[("faults", 0.1)]),
             Worse
         );
         assert_eq!(fate("recovery_p99", &[9.0], &[]), Lost);

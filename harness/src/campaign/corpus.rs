@@ -1,4 +1,4 @@
-//! Keeps failing runs, as suites of one run each, so that they run first next time.
+//! Stores failing runs as single-run suites, so that the next campaign runs them first.
 
 use std::path::{Path, PathBuf};
 
@@ -14,47 +14,52 @@ pub struct Corpus {
 }
 
 impl Corpus {
-    /// Creates the folder if it is missing.
+    /// Opens the corpus, and creates its folder if it is missing.
     pub fn at(folder: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(Self {
             folder: folder.to_owned(),
         })
     }
 
-    /// The recorded runs with the suite and name of one of these plans, in the order of their files.
+    /// Loads the stored plans whose suite and run name equal those of one of `plans`. The result is
+    /// ordered by file name.
     pub fn like(&self, plans: &[Plan]) -> anyhow::Result<Vec<Plan>> {
         let entries = std::fs::read_dir(&self.folder);
         let files = entries.and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
         let mut files: Vec<PathBuf> =
             files.with_context(|| format!("cannot read {}", self.folder.display()))?;
-        files.retain(|path| path.extension().is_some_and(|ending| ending == "yaml"));
+        files.retain(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "yaml")
+        });
         files.sort();
-        let mut kept = Vec::new();
+        let mut stored = Vec::new();
         for file in files {
             let loaded = suite::load(
                 &SuiteSource::File(file.clone()),
                 &Catalogue::built_in(),
                 &Overrides::default(),
             );
-            let advice = || format!("remove {} or mend it", file.display());
-            kept.extend(loaded.map_err(anyhow::Error::from).with_context(advice)?);
+            let advice = || format!("remove {} or fix it", file.display());
+            stored.extend(loaded.map_err(anyhow::Error::from).with_context(advice)?);
         }
-        kept.retain(|one: &Plan| {
+        stored.retain(|candidate: &Plan| {
             let mut plans = plans.iter();
-            plans.any(|plan| plan.suite == one.suite && plan.name == one.name)
+            plans.any(|plan| plan.suite == candidate.suite && plan.name == candidate.name)
         });
-        Ok(kept)
+        Ok(stored)
     }
 
-    /// Records a failing run, in place of an earlier one with the same suite, name and seed.
+    /// Stores a failing run. Replaces an earlier one with the same suite, name and seed.
     pub fn keep(&self, plan: &Plan, verdict: &RunVerdict) -> anyhow::Result<PathBuf> {
         let name = format!("{}.{}.{}.yaml", plan.suite, plan.name, plan.seed);
         let file = self.folder.join(name);
-        let yaml = suite::plan_to_yaml(plan).context("cannot put the plan into YAML")?;
+        let yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
+        // A line break would end the YAML comment.
         let claim = verdict.claim.replace(['\n', '\r'], " ");
-        let text = format!("# It failed: {claim}\n{yaml}");
+        let text = format!("# This run failed: {claim}\n{yaml}");
         std::fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
         Ok(file)
     }

@@ -1,13 +1,13 @@
 //! Matches violations with known issues, and finds issues that expired or became more frequent.
 
 use jiff::civil::Date;
-use tribunal_results::rate::MeasuredRate;
 use tribunal_results::run::RunInfo;
+use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::{ResultClass, RunVerdict, Signature};
 
 use crate::suite::known::KnownIssue;
 
-/// `None` if the result does not say whether the run failed.
+/// Whether a result class counts as a failure; `None` if it is neither a pass nor a failure.
 pub const fn failed(class: ResultClass) -> Option<bool> {
     match class {
         ResultClass::Pass => Some(false),
@@ -22,34 +22,37 @@ pub const fn failed(class: ResultClass) -> Option<bool> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KnownIssueStatus {
     Unseen,
-    /// It was seen, and does not fail the command.
+    /// The issue occurred, and does not fail the command.
     Known,
-    /// It was seen after its last day, so it fails the command.
+    /// The issue occurred after its expiry date, so it fails the command.
     Expired,
-    /// It was seen more often than allowed, so it fails the command.
+    /// The issue occurred more often than allowed, so it fails the command.
     Risen,
 }
 
 #[derive(Clone, Debug)]
 pub struct KnownIssueSummary<'a> {
     pub issue: &'a KnownIssue,
-    /// How many of the runs that could have shown it did. Runs without a verdict do not count.
+    /// The fraction of runs that showed the issue, among those that could have shown it. Runs
+    /// without a verdict do not count.
     pub rate: MeasuredRate,
     pub state: KnownIssueStatus,
 }
 
-/// The state of each issue. It has risen if the whole 95 % interval is above the allowed rate.
+/// Counts how often each issue occurred in `runs`, and determines its status. An issue gets the
+/// status `Risen` if the whole 95 % confidence interval of its failure rate is above its
+/// `max_rate`.
 pub fn standings<'a>(
     issues: &'a [KnownIssue],
     runs: &[(&RunInfo, &RunVerdict)],
     today: Date,
 ) -> Vec<KnownIssueSummary<'a>> {
-    let of = |issue: &'a KnownIssue| {
-        let could = runs.iter().filter(|(info, verdict)| {
+    let summarize = |issue: &'a KnownIssue| {
+        let eligible = runs.iter().filter(|(info, verdict)| {
             issue.signature.concerns(info) && failed(verdict.class).is_some()
         });
         let (mut hits, mut trials) = (0, 0);
-        for (info, verdict) in could {
+        for (info, verdict) in eligible {
             trials += 1;
             hits += u64::from(Signature::of_run(info, verdict).contains(&issue.signature));
         }
@@ -57,40 +60,51 @@ pub fn standings<'a>(
         let state = match issue.max_rate {
             _ if hits == 0 => KnownIssueStatus::Unseen,
             _ if today > issue.expires => KnownIssueStatus::Expired,
-            Some(most) if rate.low > most => KnownIssueStatus::Risen,
+            // Comparing the lower bound of the confidence interval, not the rate itself, keeps a
+            // few unlucky runs from failing the command.
+            Some(max_rate) if rate.low > max_rate => KnownIssueStatus::Risen,
             _ => KnownIssueStatus::Known,
         };
         KnownIssueSummary { issue, rate, state }
     };
-    issues.iter().map(of).collect()
+    issues.iter().map(summarize).collect()
 }
 
-/// The tickets that explain a violation. Empty if an anomaly is, or could be, new.
+/// Returns the tickets of the known issues that explain a violation. Returns an empty list if any
+/// anomaly is new, or could be new.
 pub fn tickets(
-    standings: &[KnownIssueSummary<'_>],
+    summaries: &[KnownIssueSummary<'_>],
     info: &RunInfo,
     verdict: &RunVerdict,
 ) -> Vec<String> {
     let known = |signature: &Signature| {
-        let mut such = standings
+        let mut accepted = summaries
             .iter()
-            .filter(|one| one.state == KnownIssueStatus::Known);
-        such.find(|one| one.issue.signature == *signature)
+            .filter(|summary| summary.state == KnownIssueStatus::Known);
+        accepted.find(|summary| summary.issue.signature == *signature)
     };
-    let found = Signature::of_run(info, verdict);
+    let signatures = Signature::of_run(info, verdict);
+    // A checker lists only a limited number of anomalies. The unlisted ones could be of any kind
+    // that this checker can report, so each of those kinds must be a known issue.
     let unlisted = verdict.verdicts.iter().filter(|v| !v.names_are_complete());
     let mut possible = unlisted.map(|v| (v, tribunal_checkers::find(&v.checker)));
     let nothing_hidden = possible.all(|(v, checker)| {
-        let one = |anomaly: &&str| Signature {
+        let signature_for = |anomaly: &&str| Signature {
             checker: v.checker.clone(),
             anomaly: (*anomaly).to_owned(),
             workload: info.workload.clone(),
             target: info.target.clone(),
             bug: info.bug.clone(),
         };
-        checker.is_some_and(|checker| checker.anomalies().iter().all(|a| known(&one(a)).is_some()))
+        checker.is_some_and(|checker| {
+            checker
+                .anomalies()
+                .iter()
+                .all(|a| known(&signature_for(a)).is_some())
+        })
     });
-    let tickets: Option<Vec<String>> = found
+    // Collecting into an `Option` gives `None` if any signature has no known issue.
+    let tickets: Option<Vec<String>> = signatures
         .iter()
         .map(|signature| Some(known(signature)?.issue.ticket.clone()))
         .collect();
@@ -100,27 +114,29 @@ pub fn tickets(
     tickets
 }
 
+/// Returns the issues whose expiry date is `today` or later.
 pub fn unexpired(issues: &[KnownIssue], today: Date) -> Vec<KnownIssue> {
     let live = issues.iter().filter(|issue| today <= issue.expires);
     live.cloned().collect()
 }
 
-/// The tickets that explain a violation, whether or not an issue shows up too often.
+/// Like [`tickets`], for a single run: ignores the allowed rates of the issues.
 pub fn tickets_alone(
     unexpired: &[KnownIssue],
     info: &RunInfo,
     verdict: &RunVerdict,
 ) -> Vec<String> {
-    let of = |issue| KnownIssueSummary {
+    let summarize = |issue| KnownIssueSummary {
         issue,
         rate: MeasuredRate::of(0, 0),
         state: KnownIssueStatus::Known,
     };
-    let standings: Vec<KnownIssueSummary<'_>> = unexpired.iter().map(of).collect();
+    let standings: Vec<KnownIssueSummary<'_>> = unexpired.iter().map(summarize).collect();
     tickets(&standings, info, verdict)
 }
 
-/// What a run counts as: known violations count as a pass.
+/// Returns the result class that a run contributes to the exit code. A violation that known issues
+/// explain counts as a pass.
 pub fn counted(verdict: &RunVerdict) -> ResultClass {
     match verdict.known.is_empty() {
         true => verdict.class,
@@ -199,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn alone_a_run_goes_by_what_it_found_and_not_by_how_often() {
+    fn a_single_run_ignores_the_allowed_rate() {
         let (info, issues) = (info(), [issue("stale-read", Some(0.01))]);
         let live = unexpired(&issues, day("2026-06-30"));
         let alone =
@@ -210,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn an_issue_has_risen_only_if_that_is_sure() {
+    fn an_issue_has_risen_only_if_the_rise_is_significant() {
         let (info, issues) = (info(), [issue("stale-read", Some(0.1))]);
         let known = verdict("violation", &["stale-read"], 1);
         let (passed, nothing) = (verdict("pass", &[], 0), verdict("inconclusive", &[], 0));

@@ -1,4 +1,4 @@
-//! Many runs: repeated, proved, replayed, shrunk and compared.
+//! Commands that execute or evaluate many runs: repeat, prove, search, replay, shrink and compare.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -7,12 +7,14 @@
 //! | [`prove`] | runs every planted bug with several seeds |
 //! | [`search`] | varies faults until a run fails |
 //! | [`replay`], [`shrink`] | repeats a recorded run; reduces a failing one |
+//! | [`futures`] | finds when a deterministic failure became inevitable |
 //! | [`recorded`], [`corpus`] | finds recorded runs; keeps failing ones, to run them first |
 //! | [`known`], [`triage`] | matches violations with known issues; groups them |
 //! | [`baseline`] | saves and compares the metrics of runs |
 //! | [`artifacts`] | selects what a CI pipeline keeps |
 
-// Parts of the command line: tests in Rust use `tribunal::Test`.
+// Hidden from the documentation, since only the command line uses this module. Tests written in
+// Rust use `tribunal::Test`.
 #![doc(hidden)]
 
 pub mod artifacts;

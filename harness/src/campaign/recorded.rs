@@ -9,21 +9,21 @@ use tribunal_results::{ResultClass, RunVerdict};
 use walkdir::WalkDir;
 
 use crate::campaign::shard::ShardManifest;
-use crate::judge::show;
+use crate::record;
 
-/// Subdirectories that are searched, at most.
+/// Maximum number of directory levels that are searched for runs.
 const DEPTH_MAX: usize = 6;
 
 #[derive(Clone, Debug)]
 pub struct RecordedRun {
     pub dir: RunDir,
     pub info: RunInfo,
-    /// `None` if the run was cut off.
+    /// `None` if the run ended before it was judged.
     pub verdict: Option<RunVerdict>,
 }
 
 impl RecordedRun {
-    /// A run without a verdict was interrupted.
+    /// The result class. A run without a verdict counts as interrupted.
     pub fn class(&self) -> ResultClass {
         let verdict = self.verdict.as_ref();
         verdict.map_or(ResultClass::Interrupted, |verdict| verdict.class)
@@ -40,27 +40,27 @@ pub struct RecordedRuns {
 /// Searches directories for runs. Links are not followed, and each run counts once.
 pub fn find(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
     let mut seen = BTreeSet::new();
-    let mut found = RecordedRuns::default();
+    let mut recorded = RecordedRuns::default();
     for folder in folders {
         let folder = folder
             .canonicalize()
             .with_context(|| format!("cannot read {}", folder.display()))?;
-        search_folder(&folder, &mut seen, &mut found)?;
+        collect_runs_in(&folder, &mut seen, &mut recorded)?;
     }
-    Ok(found)
+    Ok(recorded)
 }
 
-fn search_folder(
+fn collect_runs_in(
     folder: &Path,
     seen: &mut BTreeSet<PathBuf>,
-    found: &mut RecordedRuns,
+    recorded: &mut RecordedRuns,
 ) -> anyhow::Result<()> {
     ensure!(
         folder.is_dir(),
         "cannot read {}: not a directory",
         folder.display()
     );
-    // The manifests in the deepest directories are one level further down.
+    // Shard manifests are files inside the deepest directories, so the walk goes one level further.
     let mut walk = WalkDir::new(folder)
         .max_depth(DEPTH_MAX + 1)
         .sort_by_key(|entry| (entry.file_type().is_dir(), entry.file_name().to_owned()))
@@ -69,22 +69,24 @@ fn search_folder(
         let entry = entry.with_context(|| format!("cannot read {}", folder.display()))?;
         let path = entry.path();
         if entry.file_type().is_file() && ShardManifest::is_file(path) {
-            found.parts.push(show::read_json(path)?);
+            recorded.parts.push(record::read_json(path)?);
         }
         if !entry.file_type().is_dir() || entry.depth() > DEPTH_MAX {
             continue;
         }
         let dir = RunDir::at(path);
         if !seen.insert(path.to_owned()) {
+            // This directory was already visited, because the given folders overlap.
             walk.skip_current_dir();
         } else if dir.info().is_file() {
-            let info = show::read_json(&dir.info())?;
+            let info = record::read_json(&dir.info())?;
             let verdict = if dir.verdict().is_file() {
-                Some(show::read_json(&dir.verdict())?)
+                Some(record::read_json(&dir.verdict())?)
             } else {
                 None
             };
-            found.runs.push(RecordedRun { dir, info, verdict });
+            // Do not descend into a run, so that the replays inside it are not counted.
+            recorded.runs.push(RecordedRun { dir, info, verdict });
             walk.skip_current_dir();
         }
     }

@@ -1,4 +1,4 @@
-//! Runs a recorded run again with the executed faults, and counts how often it fails likewise.
+//! Replays a recorded run with the same faults, and counts how often it fails in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,18 +14,20 @@ use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Anomaly, FaultPhase, History, Nanos, ResultClass, RunVerdict};
 
 use super::pool::{self, PoolControl, RunOutput, run_tribunal};
-use crate::judge::{child, show};
+use crate::record;
 use crate::suite::plan::Plan;
 
-/// If a fault was still in force at the end of the record, it is held this much longer.
-const BEYOND_THE_END: Duration = Duration::from_millis(500);
+/// A fault that was still active when the recorded history ended lasts this much longer in the
+/// replay.
+const UNHEALED_EXTRA_HOLD: Duration = Duration::from_millis(500);
 
 /// If a replay shows one of these anomalies, it has reproduced the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SoughtAnomalies(BTreeSet<String>);
 
 impl SoughtAnomalies {
-    /// The anomalies of a verdict. All that the plan expects count as the same finding.
+    /// Returns the names of the anomalies in `verdict`. If the plan's `expect` list contains one of
+    /// these names, returns that list instead.
     pub fn of(plan: &Plan, verdict: &RunVerdict) -> Self {
         let mut names: BTreeSet<String> = verdict.anomalies().map(|a| a.name.clone()).collect();
         if plan.expect.iter().any(|name| names.contains(name)) {
@@ -34,7 +36,7 @@ impl SoughtAnomalies {
         Self(names)
     }
 
-    /// The earliest anomaly with one of these names, or of any name if there are none.
+    /// Finds the earliest matching anomaly. An empty set matches every anomaly.
     pub fn find<'a>(&self, verdict: &'a RunVerdict) -> Option<&'a Anomaly> {
         verdict
             .anomalies()
@@ -50,7 +52,7 @@ impl SoughtAnomalies {
 impl std::fmt::Display for SoughtAnomalies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.0.is_empty() {
-            return f.write_str("anything");
+            return f.write_str("any anomaly");
         }
         let names: Vec<&str> = self.0.iter().map(String::as_str).collect();
         f.write_str(&names.join(" or "))
@@ -65,21 +67,21 @@ pub struct ReplayCase {
     pub sought: SoughtAnomalies,
     /// The injected faults, as steps that repeat them.
     pub executed: Vec<ScheduleStep>,
-    /// When the anomaly was complete, since the first operation.
+    /// The end time of the anomaly, measured from the first operation.
     pub found_at: Option<Duration>,
 }
 
 impl ReplayCase {
-    /// `plan` is that of the run directory.
+    /// Reads a recorded run. `plan` must be the plan stored in `dir`.
     pub fn read(dir: RunDir, plan: Plan) -> anyhow::Result<Self> {
-        let (info, verdict) = show::read(&dir).context("this run has no verdict")?;
-        let journal = child::history(&dir.history())?;
+        let (info, verdict) = record::read(&dir).context("this run has no verdict")?;
+        let journal = record::history(&dir.history())?;
         let sought = SoughtAnomalies::of(&plan, &verdict);
-        let begun = workload_start(&journal.history);
-        let found = sought.find(&verdict);
+        let load_start = workload_start(&journal.history);
+        let anomaly = sought.find(&verdict);
         Ok(Self {
-            executed: executed(&journal.history, &plan.nemesis),
-            found_at: found.map(|a| Duration::from_nanos(a.span.1.saturating_sub(begun))),
+            executed: executed_steps(&journal.history, &plan.nemesis),
+            found_at: anomaly.map(|a| Duration::from_nanos(a.span.1.saturating_sub(load_start))),
             dir,
             plan,
             info,
@@ -87,27 +89,32 @@ impl ReplayCase {
         })
     }
 
-    /// The seeds of trials: different ones in the deterministic machine, which repeats each exactly.
-    pub(crate) fn seeds(plan: &Plan, trials: u64) -> impl Iterator<Item = Option<u64>> + use<> {
+    /// Returns the seed for each trial; `None` keeps the plan's seed. Trials of a deterministic
+    /// plan get distinct seeds, since they would otherwise all be identical.
+    pub(crate) fn trial_seeds(
+        plan: &Plan,
+        trials: u64,
+    ) -> impl Iterator<Item = Option<u64>> + use<> {
         let first = plan.deterministic.is_some().then_some(plan.seed);
         (0..trials).map(move |trial| Some(first?.wrapping_add(trial)))
     }
 
-    /// The first anomaly of the verdict on disk that is sought.
+    /// Reads the verdict from disk, and returns its first matching anomaly.
     pub(crate) fn first_anomaly(&self) -> anyhow::Result<Option<Anomaly>> {
-        let (_, verdict) = show::read(&self.dir)?;
-        let found = self.sought.find(&verdict);
-        Ok(found.cloned())
+        let (_, verdict) = record::read(&self.dir)?;
+        let anomaly = self.sought.find(&verdict);
+        Ok(anomaly.cloned())
     }
 
-    /// The plan with the recorded faults as its schedule, so that none is drawn.
+    /// The plan with the recorded faults as its schedule, instead of random faults.
     pub fn again(&self) -> Plan {
         let mut plan = self.plan.clone();
         plan.nemesis = NemesisPlan {
             schedule: self.executed.clone(),
             ..NemesisPlan::default()
         };
-        // Forks are instants of the recorded history, and mean nothing in another one.
+        // The plan's forks refer to instants of the recorded history, which are meaningless in the
+        // new history of a replay.
         if let Some(machine) = &mut plan.deterministic {
             machine.forks.clear();
         }
@@ -115,7 +122,7 @@ impl ReplayCase {
     }
 }
 
-/// When the first operation was invoked. The nemesis starts then, too.
+/// Returns when the first operation was invoked, which is also when the nemesis starts.
 fn workload_start(history: &History) -> Nanos {
     let calls = history.calls().iter();
     calls.map(|call| call.invoked.time).min().unwrap_or(0)
@@ -128,42 +135,44 @@ struct RecordedFault {
     heal: Option<Nanos>,
 }
 
-/// The injected faults as steps. Steps that waited for an event wait for it again.
-fn executed(history: &History, plan: &NemesisPlan) -> Vec<ScheduleStep> {
+/// Converts the injected faults to schedule steps. Triggered steps keep their trigger.
+fn executed_steps(history: &History, plan: &NemesisPlan) -> Vec<ScheduleStep> {
     let mut faults: BTreeMap<u64, RecordedFault> = BTreeMap::new();
     for (time, event) in history.fault_events() {
-        let moments = faults.entry(event.id).or_default();
+        let fault = faults.entry(event.id).or_default();
         match event.phase {
-            FaultPhase::Inject => moments.inject = Some(time),
+            FaultPhase::Inject => fault.inject = Some(time),
             FaultPhase::Injected if event.skipped.is_none() => {
                 let injection = serde_json::from_value(event.injection.clone());
-                moments.injected = injection.ok().map(|i| (time, without_pids(i)));
+                fault.injected = injection.ok().map(|i| (time, without_pids(i)));
             }
-            FaultPhase::Heal => moments.heal = Some(time),
+            FaultPhase::Heal => fault.heal = Some(time),
             FaultPhase::Injected | FaultPhase::Healed => {}
         }
     }
-    let begun = workload_start(history);
-    let end = history.end().map_or(0, |end| end.time) + BEYOND_THE_END.as_nanos() as Nanos;
-    let step = |(id, moments): (u64, RecordedFault)| {
-        let (injected, injection) = moments.injected?;
-        let at = moments.inject?.saturating_sub(begun);
-        let hold = moments.heal.unwrap_or(end).saturating_sub(injected);
-        let written = usize::try_from(id)
+    let load_start = workload_start(history);
+    let end = history.end().map_or(0, |end| end.time) + UNHEALED_EXTRA_HOLD.as_nanos() as Nanos;
+    let step = |(id, fault): (u64, RecordedFault)| {
+        // Skipped faults have no injection, and yield no step.
+        let (injected, injection) = fault.injected?;
+        // Times are relative to the first operation, since startup takes longer in some runs.
+        let at = fault.inject?.saturating_sub(load_start);
+        let hold = fault.heal.unwrap_or(end).saturating_sub(injected);
+        let planned = usize::try_from(id)
             .ok()
             .and_then(|id| plan.schedule.get(id));
-        let start = match written.map(|step| &step.start) {
-            Some(StepStart::When(cue)) => StepStart::When(cue.clone()),
-            _ => StepStart::At(micros(at)),
+        let start = match planned.map(|step| &step.start) {
+            Some(StepStart::When(trigger)) => StepStart::When(trigger.clone()),
+            _ => StepStart::At(truncate_to_micros(at)),
         };
         Some(ScheduleStep {
             start,
-            hold: micros(hold.max(1000)),
+            hold: truncate_to_micros(hold.max(1000)),
             act: StepAction::Given { injection },
         })
     };
     let mut steps: Vec<(u64, RecordedFault)> = faults.into_iter().collect();
-    steps.sort_by_key(|(_, moments)| moments.inject);
+    steps.sort_by_key(|(_, fault)| fault.inject);
     steps.into_iter().filter_map(step).collect()
 }
 
@@ -175,16 +184,17 @@ fn without_pids(mut injection: Injection) -> Injection {
     injection
 }
 
-/// Plans have a resolution of microseconds.
-fn micros(nanos: Nanos) -> HumanDuration {
+/// Rounds a time down to microseconds, the resolution of plans.
+fn truncate_to_micros(nanos: Nanos) -> HumanDuration {
     HumanDuration(Duration::from_micros(nanos / 1000))
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplayOutcome {
-    /// The anomaly that is sought, and when it was complete, since the run began.
+    /// The recorded anomaly occurred again. Holds its name, and its end time since the start of the
+    /// run.
     Same(String, Duration),
-    /// The name of another anomaly.
+    /// A different anomaly occurred. Holds its name.
     Other(String),
     Nothing,
     /// There is no verdict, for this reason.
@@ -193,7 +203,7 @@ pub enum ReplayOutcome {
 
 #[derive(Clone, Debug)]
 pub struct ReplayBatch {
-    /// A suite with this run only.
+    /// The path of a suite file that contains only the run to replay.
     pub file: PathBuf,
     pub out: PathBuf,
     pub sought: SoughtAnomalies,
@@ -205,41 +215,43 @@ pub struct ReplayBatch {
 #[derive(Clone, Debug)]
 pub struct ReplayTrial {
     pub shown: ReplayOutcome,
-    /// `None` if there is none, or it was removed.
+    /// `None` if the run left no directory, or it was removed.
     pub directory: Option<PathBuf>,
 }
 
 impl ReplayBatch {
-    /// Runs up to `most` trials, until `tell` returns false or `stop` turns true; kills the others.
+    /// Runs up to `max_trials` trials, until `on_trial` returns false or `stop` turns true. Kills
+    /// the trials that are still running then.
     pub async fn run(
         &self,
-        most: u64,
+        max_trials: u64,
         stop: &mut watch::Receiver<bool>,
-        mut tell: impl FnMut(ReplayTrial) -> bool,
+        mut on_trial: impl FnMut(ReplayTrial) -> bool,
     ) {
-        let seeds = (0..most).map(|_| None);
-        self.with_seeds(seeds, stop, |_, tried| tell(tried)).await;
+        let seeds = (0..max_trials).map(|_| None);
+        self.run_with_seeds(seeds, stop, |_, result| on_trial(result))
+            .await;
     }
 
     /// Like [`run`](Self::run), with these seeds; `None` is the seed of the plan.
-    pub(crate) async fn with_seeds(
+    pub(crate) async fn run_with_seeds(
         &self,
         seeds: impl Iterator<Item = Option<u64>>,
         stop: &mut watch::Receiver<bool>,
-        mut tell: impl FnMut(Option<u64>, ReplayTrial) -> bool,
+        mut on_trial: impl FnMut(Option<u64>, ReplayTrial) -> bool,
     ) {
         let trials = seeds.map(|seed| {
             let trial = self.clone().run_once(seed);
             async move { (seed, trial.await) }
         });
         let mut stopped = stop.clone();
-        let told = |tried: Result<(Option<u64>, ReplayTrial), String>| {
-            let broken = |why| ReplayTrial {
-                shown: ReplayOutcome::Broken(why),
+        let on_result = |result: Result<(Option<u64>, ReplayTrial), String>| {
+            let broken = |reason| ReplayTrial {
+                shown: ReplayOutcome::Broken(reason),
                 directory: None,
             };
-            let (seed, tried) = tried.unwrap_or_else(|why| (None, broken(why)));
-            match tell(seed, tried) {
+            let (seed, result) = result.unwrap_or_else(|reason| (None, broken(reason)));
+            match on_trial(seed, result) {
                 true => PoolControl::Begin,
                 false => PoolControl::End,
             }
@@ -248,7 +260,7 @@ impl ReplayBatch {
         tokio::select! {
             biased;
             Ok(_) = stopped.wait_for(|stopped| *stopped) => {}
-            () = pool::run(trials, self.jobs, stop, told) => {}
+            () = pool::run(trials, self.jobs, stop, on_result) => {}
         }
     }
 
@@ -259,21 +271,26 @@ impl ReplayBatch {
             "--fail-fast".into(),
         ];
         args.extend(seed.map(|seed| format!("--seed={seed}").into()));
-        let told = run_tribunal(args, &self.out, None).await;
-        let shown = match &told {
-            Ok(told) => self.replay_outcome(told),
-            Err(why) => ReplayOutcome::Broken(why.clone()),
+        let output = run_tribunal(args, &self.out, None).await;
+        let outcome = match &output {
+            Ok(output) => self.classify_replay(output),
+            Err(reason) => ReplayOutcome::Broken(reason.clone()),
         };
-        let mut directory = told.ok().map(|told| told.directory);
+        let mut directory = output.ok().map(|output| output.directory);
         if self.forget {
-            // `shrink` removes the whole folder at its end.
-            let _left = directory.take().map(std::fs::remove_dir_all);
+            // A failure is harmless: `shrink` removes the whole folder when it finishes.
+            let _ignored = directory.take().map(std::fs::remove_dir_all);
         }
-        ReplayTrial { shown, directory }
+        ReplayTrial {
+            shown: outcome,
+            directory,
+        }
     }
 
-    fn replay_outcome(&self, told: &RunOutput) -> ReplayOutcome {
-        let verdict = &told.verdict;
+    fn classify_replay(&self, output: &RunOutput) -> ReplayOutcome {
+        let verdict = &output.verdict;
+        // Check the anomalies rather than the result class, because a run that finds an expected
+        // anomaly has the class `Pass`.
         if let Some(anomaly) = self.sought.find(verdict) {
             let at = Duration::from_nanos(anomaly.span.1);
             return ReplayOutcome::Same(anomaly.name.clone(), at);
@@ -290,7 +307,7 @@ impl ReplayBatch {
     }
 }
 
-/// Paths in earlier releases.
+/// Re-exports that keep the import paths of earlier releases working.
 pub mod batch {
     pub use super::{ReplayBatch, ReplayOutcome, ReplayTrial};
 }
@@ -304,14 +321,14 @@ pub mod case {
 mod tests {
     use super::*;
     use serde_json::json;
-    use tribunal_results::journal;
+    use tribunal_results::history::journal;
 
     const HISTORY: &str = r#"{"format":"tribunal-history","version":1,"nodes":["n1","n2"]}
 {"index":0,"time":100000000,"process":0,"node":"n1","type":"invoke","f":"read","key":1}
 {"index":1,"time":600000000,"process":"nemesis","type":"invoke","f":"kill","value":{"id":1,"phase":"inject"}}
 {"index":2,"time":610000000,"process":"nemesis","type":"info","f":"kill","value":{"id":1,"phase":"injected","injection":{"fault":"kill","nodes":["n1"],"links":[],"what":"kill n1","detail":{"pids":{"n1":7}}}}}
 {"index":3,"time":700000000,"process":"nemesis","type":"invoke","f":"delay","value":{"id":0,"phase":"inject"}}
-{"index":4,"time":700000000,"process":"nemesis","type":"info","f":"delay","value":{"id":0,"phase":"injected","skipped":"nobody"}}
+{"index":4,"time":700000000,"process":"nemesis","type":"info","f":"delay","value":{"id":0,"phase":"injected","skipped":"no node"}}
 {"index":5,"time":910000000,"process":"nemesis","type":"invoke","f":"kill","value":{"id":1,"phase":"heal"}}
 {"index":6,"time":950000000,"process":"nemesis","type":"invoke","f":"pause","value":{"id":2,"phase":"inject"}}
 {"index":7,"time":960000000,"process":"nemesis","type":"info","f":"pause","value":{"id":2,"phase":"injected","injection":{"fault":"pause","nodes":["n2"],"links":[],"what":"pause n2","detail":{}}}}
@@ -323,8 +340,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_executed_counts_from_the_first_operation_without_what_was_skipped() {
-        let steps = json!(executed(&history(), &NemesisPlan::default()));
+    fn executed_steps_are_relative_to_the_first_operation_and_omit_skipped_faults() {
+        let steps = json!(executed_steps(&history(), &NemesisPlan::default()));
         assert_eq!(steps.as_array().unwrap().len(), 2, "{steps}");
         assert_eq!(
             (&steps[0]["at"], &steps[0]["hold"]),
@@ -339,14 +356,14 @@ mod tests {
     }
 
     #[test]
-    fn what_waited_for_something_waits_for_it_again() {
+    fn triggered_steps_keep_their_trigger() {
         let delay = json!({"at": "1s", "hold": "1s", "type": "delay"});
         let kill = json!({"when": {"ok": "read", "count": 9}, "hold": "1s", "type": "kill"});
         let plan = NemesisPlan {
             schedule: serde_json::from_value(json!([delay, kill])).unwrap(),
             ..NemesisPlan::default()
         };
-        let steps = json!(executed(&history(), &plan));
+        let steps = json!(executed_steps(&history(), &plan));
         assert_eq!(steps[0]["when"], json!({"ok": "read", "count": 9}));
         assert_eq!(steps[0]["injection"]["nodes"], json!(["n1"]));
     }
@@ -357,7 +374,7 @@ mod tests {
             seed: 7,
             ..Plan::default()
         };
-        let seeds = |plan: &Plan| ReplayCase::seeds(plan, 2).collect::<Vec<_>>();
+        let seeds = |plan: &Plan| ReplayCase::trial_seeds(plan, 2).collect::<Vec<_>>();
         assert_eq!(seeds(&plan), [None, None]);
         plan.deterministic.get_or_insert_default();
         assert_eq!(seeds(&plan), [Some(7), Some(8)]);

@@ -1,4 +1,4 @@
-//! The share of a campaign that one of several machines runs.
+//! Splits a campaign into shards, one for each machine.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -6,8 +6,9 @@ use std::str::FromStr;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-/// Every `of`th run, beginning with the `index`th, counted from 1; written `2/4`. For the same
-/// suite and options, a shard always has the same runs, and no run is in two shards.
+/// The part of a campaign that one machine runs. For example, shard `2/4` (`index` 2, `of` 4) has
+/// every fourth run, starting with the second. The split is deterministic, and no run is in two
+/// shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shard {
     index: u64,
@@ -18,19 +19,22 @@ impl Shard {
     /// The only shard of a campaign on one machine.
     pub const WHOLE: Self = Self { index: 1, of: 1 };
 
-    pub fn of<T>(self, all: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    /// Selects the runs that belong to this shard.
+    pub fn of<T>(self, runs: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
         let (first, step) = (self.index - 1, self.of);
         let first = usize::try_from(first).unwrap_or(usize::MAX);
-        all.skip(first)
+        runs.skip(first)
             .step_by(usize::try_from(step).unwrap_or(usize::MAX))
     }
 
+    /// Returns how many of `total` runs belong to this shard.
     pub const fn share_of(self, total: u64) -> u64 {
+        // The number of positions `index`, `index + of`, … that do not exceed `total`.
         (total + self.of - self.index) / self.of
     }
 }
 
-/// Lies beside the runs of a shard, so that `report merge` notices if one is missing.
+/// Stored next to the runs of a shard, so that `report merge` notices a missing shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardManifest {
     pub suite: String,
@@ -42,7 +46,7 @@ pub struct ShardManifest {
 impl ShardManifest {
     const STEM: &'static str = "tribunal-shard-";
 
-    /// `None` if the campaign is not sharded.
+    /// Creates the manifest of a shard that is starting; `None` if the campaign is not sharded.
     pub fn begin(shard: Shard, suite: &str) -> Option<Self> {
         (shard != Shard::WHOLE).then(|| Self {
             suite: suite.to_owned(),
@@ -59,18 +63,19 @@ impl ShardManifest {
         std::fs::write(&path, json).with_context(|| format!("cannot write {}", path.display()))
     }
 
+    /// Whether the path has the file name of a manifest.
     pub fn is_file(path: &Path) -> bool {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with(Self::STEM) && name.ends_with(".json")
     }
 
     /// Describes which shards are missing or incomplete.
-    pub fn missing(parts: &[Self]) -> Vec<String> {
-        let of = parts.iter().map(|part| part.of).max().unwrap_or(0);
+    pub fn missing(manifests: &[Self]) -> Vec<String> {
+        let of = manifests.iter().map(|part| part.of).max().unwrap_or(0);
         let state = |index| {
-            let mut these = parts.iter().filter(|part| part.index == index);
-            match (these.next(), these.all(|part| part.ended)) {
-                (None, _) => Some(format!("shard {index}/{of} left nothing")),
+            let mut matching = manifests.iter().filter(|part| part.index == index);
+            match (matching.next(), matching.all(|part| part.ended)) {
+                (None, _) => Some(format!("shard {index}/{of} is missing")),
                 (Some(first), rest) if !(first.ended && rest) => {
                     Some(format!("shard {index}/{of} did not finish"))
                 }
@@ -78,8 +83,9 @@ impl ShardManifest {
             }
         };
         let mut missing: Vec<String> = (1..=of).filter_map(state).collect();
-        if parts.iter().any(|part| part.of != of) {
-            missing.push("the shards are not of the same campaign: their numbers differ".into());
+        if manifests.iter().any(|part| part.of != of) {
+            missing
+                .push("the shards belong to different campaigns: their shard counts differ".into());
         }
         missing
     }
@@ -95,15 +101,15 @@ impl FromStr for Shard {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a shard; write 1/4 to 4/4 for the four quarters");
-        let (index, of) = text.split_once('/').ok_or_else(wrong)?;
+        let error = || format!("{text:?} is not a valid shard; write INDEX/COUNT, such as 2/4");
+        let (index, of) = text.split_once('/').ok_or_else(error)?;
         let number = |part: &str| part.trim().parse::<u32>().map(u64::from);
         let shard = Self {
-            index: number(index).map_err(|_| wrong())?,
-            of: number(of).map_err(|_| wrong())?,
+            index: number(index).map_err(|_| error())?,
+            of: number(of).map_err(|_| error())?,
         };
         let valid = shard.index >= 1 && shard.index <= shard.of;
-        valid.then_some(shard).ok_or_else(wrong)
+        valid.then_some(shard).ok_or_else(error)
     }
 }
 
@@ -141,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_is_missing_or_was_cut_off_is_told() {
+    fn missing_and_unfinished_shards_are_reported() {
         let part = |index, of, ended| ShardManifest {
             suite: "s".into(),
             index,
@@ -150,8 +156,11 @@ mod tests {
         };
         assert!(ShardManifest::missing(&[]).is_empty());
         assert!(ShardManifest::missing(&[part(2, 2, true), part(1, 2, true)]).is_empty());
-        let told = ShardManifest::missing(&[part(1, 3, true), part(3, 3, false)]);
-        assert_eq!(told, ["shard 2/3 left nothing", "shard 3/3 did not finish"]);
+        let missing = ShardManifest::missing(&[part(1, 3, true), part(3, 3, false)]);
+        assert_eq!(
+            missing,
+            ["shard 2/3 is missing", "shard 3/3 did not finish"]
+        );
         assert_eq!(
             ShardManifest::missing(&[part(1, 2, true), part(1, 1, true)]).len(),
             2
@@ -159,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_shard_is_refused() {
+    fn invalid_shards_are_rejected() {
         for text in ["", "1", "0/4", "5/4", "1/0", "a/b", "1/2/3", "-1/2"] {
             assert!(text.parse::<Shard>().is_err(), "{text}");
         }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::rate::MeasuredRate;
 use tribunal_results::report::markdown::{cell, code};
+use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::{Anomaly, Nanos, Signature};
 
 use crate::campaign::failed;
 use crate::campaign::recorded::RecordedRun;
 
-/// In bytes. Issue trackers accept 65,536 characters.
+/// Maximum size of an issue's text, in bytes. Issue trackers accept 65,536 characters.
 const ISSUE_BYTES_MAX: usize = 60_000;
 const FACTS_MAX: usize = 12;
 const RUNS_MAX: usize = 20;
@@ -17,13 +17,15 @@ const RUNS_MAX: usize = 20;
 #[derive(Clone, Debug)]
 pub struct ViolationGroup<'a> {
     pub signature: Signature,
-    /// How many of the runs that could have shown it did. Runs without a verdict do not count.
+    /// The fraction of runs that showed this violation, among those that could have shown it. Runs
+    /// without a verdict do not count.
     pub rate: MeasuredRate,
-    /// By start time; never empty.
+    /// The runs that showed this violation, sorted by start time; never empty.
     runs: Vec<&'a RecordedRun>,
-    /// The run in which the anomaly was complete earliest.
+    /// The run in which the anomaly occurred earliest.
     pub fastest: &'a RecordedRun,
-    /// When that was, since the run began; `None` if the anomaly has no operations.
+    /// When the anomaly ended in `fastest`, measured from the start of that run; `None` if the
+    /// anomaly involves no operations.
     pub after: Option<Nanos>,
 }
 
@@ -31,42 +33,42 @@ pub struct ViolationGroup<'a> {
 pub fn groups(runs: &[RecordedRun]) -> Vec<ViolationGroup<'_>> {
     let mut by_signature: BTreeMap<Signature, Vec<&RecordedRun>> = BTreeMap::new();
     for run in runs {
-        let found = run.verdict.as_ref();
-        let found = found.map(|verdict| Signature::of_run(&run.info, verdict));
-        for signature in found.unwrap_or_default() {
+        let signatures = run.verdict.as_ref();
+        let signatures = signatures.map(|verdict| Signature::of_run(&run.info, verdict));
+        for signature in signatures.unwrap_or_default() {
             by_signature.entry(signature).or_default().push(run);
         }
     }
-    let each = by_signature.into_iter();
-    let mut groups: Vec<ViolationGroup<'_>> = each
-        .filter_map(|(signature, these)| group(runs, signature, these))
+    let entries = by_signature.into_iter();
+    let mut groups: Vec<ViolationGroup<'_>> = entries
+        .filter_map(|(signature, matching)| build_group(runs, signature, matching))
         .collect();
     groups.sort_by_key(|group| std::cmp::Reverse(group.runs.len()));
     groups
 }
 
-fn group<'a>(
+fn build_group<'a>(
     runs: &'a [RecordedRun],
     signature: Signature,
-    mut these: Vec<&'a RecordedRun>,
+    mut matching: Vec<&'a RecordedRun>,
 ) -> Option<ViolationGroup<'a>> {
-    these.sort_by(|a, b| a.info.started.cmp(&b.info.started));
+    matching.sort_by(|a, b| a.info.started.cmp(&b.info.started));
     let after = |run: &RecordedRun| {
         matching_anomalies(run, &signature)
             .map(|anomaly| anomaly.span.1)
             .min()
     };
-    let fastest = these
+    let fastest = matching
         .iter()
         .min_by_key(|run| after(run).unwrap_or(Nanos::MAX))
         .copied()?;
-    let could = runs
+    let eligible = runs
         .iter()
         .filter(|run| signature.concerns(&run.info) && failed(run.class()).is_some());
     Some(ViolationGroup {
-        rate: MeasuredRate::of(these.len() as u64, could.count() as u64),
+        rate: MeasuredRate::of(matching.len() as u64, eligible.count() as u64),
         after: after(fastest),
-        runs: these,
+        runs: matching,
         fastest,
         signature,
     })
@@ -77,8 +79,9 @@ fn matching_anomalies<'a>(
     signature: &'a Signature,
 ) -> impl Iterator<Item = &'a Anomaly> + use<'a> {
     let verdicts = run.verdict.iter().flat_map(|verdict| &verdict.verdicts);
-    let of = verdicts.filter(|verdict| verdict.checker == signature.checker);
-    of.flat_map(|verdict| &verdict.anomalies)
+    let of_checker = verdicts.filter(|verdict| verdict.checker == signature.checker);
+    of_checker
+        .flat_map(|verdict| &verdict.anomalies)
         .filter(|anomaly| signature.is_of(anomaly))
 }
 
@@ -142,13 +145,13 @@ impl ViolationGroup<'_> {
         format!("{hits} of {trials} runs ({share}, 95 % interval {low} to {high})")
     }
 
-    /// Formats the time until the fastest run found it: `2.31 s`.
+    /// Formats how long the fastest run took to show the violation, such as `2.31 s`.
     pub fn how_fast(&self) -> String {
         let seconds = |after| format!("{:.2} s", after as f64 / 1e9);
         self.after.map_or("the end of the run".into(), seconds)
     }
 
-    fn issue(&self) -> String {
+    fn render_markdown(&self) -> String {
         let anomaly = matching_anomalies(self.fastest, &self.signature).next();
         let (name, sentence) = (cell(&self.signature.anomaly), cell(self.sentence()));
         let mut out = format!("## {name}: {sentence}\n\n");
@@ -173,8 +176,8 @@ impl ViolationGroup<'_> {
             cell(&info.version),
         ));
         out.push_str(&format!(
-            "Fastest reproducer (found after {}):\n\n- the same choices again: {}\n- the faults that \
-             were executed again: {}\n\nRuns:\n\n",
+            "Fastest reproducer (found after {}):\n\n- rerun with the same seed: {}\n- replay the \
+             recorded faults: {}\n\nRuns:\n\n",
             self.how_fast(),
             code(&info.reproduce),
             code(&self.replay()),
@@ -192,12 +195,14 @@ impl ViolationGroup<'_> {
     }
 }
 
-/// Renders the groups as Markdown for an issue. Beyond 60 kB, further ones are only counted.
+/// Renders the groups as Markdown for an issue tracker. Groups that do not fit into 60 kB are
+/// omitted, and a closing line gives their number.
 pub fn issue(groups: &[ViolationGroup<'_>]) -> String {
+    // Bytes reserved for the closing line, which says how many groups were omitted.
     const RESERVE: usize = 200;
     let mut out = String::new();
     for (at, group) in groups.iter().enumerate() {
-        let text = group.issue();
+        let text = group.render_markdown();
         if out.len() + text.len() + RESERVE > ISSUE_BYTES_MAX {
             out.push_str(&format!("… and {} more groups\n", groups.len() - at));
             break;

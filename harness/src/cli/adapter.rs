@@ -8,15 +8,17 @@ use clap::{Args, Subcommand};
 use tribunal_results::OperationKind;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
-use tribunal_targets::adapter::exam::{AdapterCheck, AdapterCheckOutcome, AdapterTestOptions};
-use tribunal_targets::program;
+use tribunal_targets::custom::adapter::exam::{
+    AdapterCheck, AdapterCheckOutcome, AdapterTestOptions,
+};
+use tribunal_targets::target::program;
 
 use super::stop::{self, SignalStreams};
 use super::{CliError, CliResult, exit, output};
-use crate::run::cluster::CleanupGuard;
+use crate::cluster::CleanupGuard;
 
 const AFTER_HELP: &str = "\
-An adapter reads requests from standard input, and writes one answer per request to standard output:
+An adapter reads requests from standard input, and writes one response per request to standard output:
 
   {\"id\":1,\"type\":\"open\",\"process\":3,\"node\":\"n1\",\"addr\":\"127.64.0.1:21001\",\"host\":…,\"port\":…,\"timeout_ms\":640}
   {\"id\":2,\"type\":\"invoke\",\"f\":\"write\",\"key\":\"k1\",\"value\":5}
@@ -40,7 +42,7 @@ pub(super) struct AdapterArgs {
 
 #[derive(Debug, Subcommand)]
 enum AdapterCommand {
-    /// Test an adapter against servers that hang, disconnect and send invalid answers
+    /// Test an adapter against servers that hang, disconnect and send invalid responses
     #[command(after_help = AFTER_HELP)]
     Test(AdapterTestArgs),
 }
@@ -50,75 +52,77 @@ struct AdapterTestArgs {
     /// Time limit for each operation, like `timeout` in a suite
     #[arg(long, value_name = "TIME", default_value = "800ms", value_parser = HumanDuration::parse)]
     timeout: HumanDuration,
-    /// Address of your running server: also send it every operation that the adapter supports, on
-    /// the key `k1`
+    /// Address of your running server. The test also sends it every supported operation, on the key
+    /// `k1`
     #[arg(long, value_name = "IP:PORT")]
     server: Option<SocketAddr>,
     /// The operations that the adapter must support, as in `operations` of the suite [default: try all]
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = operation)]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_operation)]
     operations: Vec<OperationKind>,
     /// Program of the adapter, and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     program: Vec<String>,
 }
 
-fn operation(name: &str) -> Result<OperationKind, String> {
+fn parse_operation(name: &str) -> Result<OperationKind, String> {
     OperationKind::from_name(name.trim()).ok_or_else(|| {
         let names = OperationKind::ALL.map(OperationKind::name);
         format!(
-            "the operations are {}; `custom` includes send, poll, delete and echo",
+            "unknown operation; available: {}; `custom` includes send, poll, delete and echo",
             names.join(", ")
         )
     })
 }
 
-pub(super) fn adapter(args: &AdapterArgs) -> CliResult {
+pub(super) fn run_adapter_test(args: &AdapterArgs) -> CliResult {
     let AdapterCommand::Test(test) = &args.command;
     if let Some(first) = test.program.first() {
-        program::find(first).map_err(|why| usage!(why))?;
+        program::find(first).map_err(|reason| usage!(reason))?;
     }
-    let exam = AdapterTestOptions {
+    let options = AdapterTestOptions {
         command: test.program.clone(),
         patience: test.timeout.0.max(Duration::from_millis(50)),
         server: test.server,
     };
-    let runtime = stop::runtime()?;
-    let Some(checks) = runtime.block_on(run_checks(&exam, &test.operations))? else {
+    let runtime = stop::new_runtime()?;
+    let Some(checks) = runtime.block_on(run_checks(&options, &test.operations))? else {
         return Ok(exit::INTERRUPTED);
     };
-    let count = |is: fn(&AdapterCheckOutcome) -> bool| {
-        checks.iter().filter(|check| is(&check.mark)).count()
+    let count = |predicate: fn(&AdapterCheckOutcome) -> bool| {
+        checks.iter().filter(|check| predicate(&check.mark)).count()
     };
-    let faults = count(|mark| matches!(mark, AdapterCheckOutcome::Fault(_)));
+    let failures = count(|mark| matches!(mark, AdapterCheckOutcome::Fault(_)));
     let warnings = count(|mark| matches!(mark, AdapterCheckOutcome::Warn(_)));
     say!(
-        "{} checks: {faults} failed, {}",
+        "{} checks: {failures} failed, {}",
         checks.len(),
         counted(warnings as u64, "warning")
     );
-    Ok(match faults {
+    Ok(match failures {
         0 => exit::PASS,
         _ => exit::VIOLATION,
     })
 }
 
-/// Runs the checks, and kills all processes of the adapter. `None` if a signal ended it.
+/// Runs the checks, then kills all processes of the adapter. `None` if a signal interrupted them.
 async fn run_checks(
-    exam: &AdapterTestOptions,
+    options: &AdapterTestOptions,
     declared: &[OperationKind],
 ) -> Result<Option<Vec<AdapterCheck>>, CliError> {
     let mut signals = SignalStreams::new().context("cannot listen for signals")?;
-    let ward = CleanupGuard::start().await.map_err(anyhow::Error::new)?;
-    let mark = [ward.mark()];
-    let held = tokio::select! {
-        held = exam.hold_declared(&mark, declared, print_check) => Some(held),
+    let guard = CleanupGuard::start().await.map_err(anyhow::Error::new)?;
+    let mark = [guard.mark()];
+    let result = tokio::select! {
+        result = options.run_with_operations(&mark, declared, print_check) => Some(result),
         _ = signals.next() => None,
     };
-    if let Some(problem) = ward.end().await {
+    // The cleanup guard finds and kills the adapter's processes by a marker variable in their
+    // environment.
+    if let Some(problem) = guard.end().await {
         note!("{problem}");
     }
-    let held = held.transpose();
-    held.map_err(|e| CliError::usage(anyhow::Error::new(e)))
+    let result = result.transpose();
+    result.map_err(|e| CliError::usage(anyhow::Error::new(e)))
 }
 
 fn print_check(check: &AdapterCheck) {

@@ -1,6 +1,7 @@
-//! `tribunal check`: checks recorded runs and histories; and the internal command that judges.
+//! `tribunal check`, which checks recorded runs and histories, and the internal `tribunal judge`.
 
 mod file;
+mod follow;
 mod limits;
 mod long;
 pub(super) mod options;
@@ -19,10 +20,11 @@ use tribunal_results::{
     import,
 };
 
-use super::outside::{self, CheckProgress};
-use super::{CliError, CliResult, exit, follow, output, stop};
-use crate::judge::{self, child, show};
+use super::history_input::{self, CheckProgress};
+use super::{CliError, CliResult, exit, output, stop};
+use crate::judge::{self, child};
 use crate::program::{abort, pages, terminal};
+use crate::record;
 use crate::run::ExecutionOutcome;
 use crate::suite;
 use crate::suite::plan::Plan;
@@ -44,7 +46,7 @@ Examples:
   tribunal check adds.edn --object counter          read :add and :read as operations of counters
   tribunal check history.jsonl --messages messages.jsonl --model vector-clocks
                                                     check the clocks in messages between nodes
-  tribunal check etcd.txt --format porcupine        name a format that is not detected
+  tribunal check etcd.txt --format porcupine        specify a format that is not detected
   cat history.jsonl | tribunal check -              read standard input
 
 The format is detected from the content or the name of a file. docs/histories.md shows the command
@@ -60,7 +62,7 @@ pub(super) struct CheckArgs {
     #[arg(long = "model", visible_alias = "checker", value_name = "CHECKER")]
     pub(super) models: Vec<String>,
     /// Format of the history files [default: detected]
-    #[arg(long, value_parser = formats())]
+    #[arg(long, value_parser = format_parser())]
     format: Option<String>,
     /// Check transactions at this isolation level. Anomalies that it allows do not count
     #[arg(long, value_name = "LEVEL", conflicts_with = "models")]
@@ -71,14 +73,16 @@ pub(super) struct CheckArgs {
     /// Set a checker's assumption, such as `permits=3`; may be repeated
     #[arg(long = "assume", value_name = "FIELD=VALUE")]
     pub(super) assume: Vec<String>,
-    /// Type of the objects in the history, if its operations are ambiguous
-    #[arg(long, value_parser = objects())]
+    /// Data type of the objects in the history. Needed if the type cannot be inferred from the
+    /// operations
+    #[arg(long, value_parser = object_parser())]
     object: Option<String>,
     /// Journal of the messages between nodes, with their clocks. In run directories it is found
     /// automatically
     #[arg(long, value_name = "FILE", conflicts_with_all = ["isolation", "strongest"])]
     pub(super) messages: Option<PathBuf>,
-    /// Check even if unknown operations were skipped, assuming that they changed nothing
+    /// Give a verdict even if operations of an unknown type were skipped, assuming that they
+    /// changed nothing
     #[arg(long)]
     ignore_unknown: bool,
     /// Print one JSON object per verdict; with several records, each has the field `record`
@@ -94,20 +98,21 @@ pub(super) struct CheckArgs {
     pub(super) fail_fast: bool,
 }
 
-fn formats() -> PossibleValuesParser {
+fn format_parser() -> PossibleValuesParser {
     import::FORMATS
         .map(|format| PossibleValue::new(format.name).help(format.about))
         .into()
 }
 
-fn objects() -> PossibleValuesParser {
+fn object_parser() -> PossibleValuesParser {
     import::ImportedObjectKind::ALL
         .map(|object| object.name())
         .into()
 }
 
-/// Exit codes of records, the most severe first. A violation counts whatever happens to others.
-const BY_WEIGHT: [u8; 7] = [
+/// Exit codes, the most severe first. If several records are checked, a violation in one takes
+/// precedence over an error in another.
+const CODES_BY_SEVERITY: [u8; 7] = [
     1,
     exit::HARNESS_ERROR,
     exit::USAGE,
@@ -117,7 +122,7 @@ const BY_WEIGHT: [u8; 7] = [
     exit::PASS,
 ];
 
-pub(super) fn check(args: &CheckArgs) -> CliResult {
+pub(super) fn run_check(args: &CheckArgs) -> CliResult {
     if args.follow && args.records.len() > 1 {
         let error = anyhow::anyhow!("--follow works with one record only");
         return Err(CliError::usage(error));
@@ -127,52 +132,61 @@ pub(super) fn check(args: &CheckArgs) -> CliResult {
         return Err(CliError::usage(error));
     }
     args.limits.limit_memory()?;
-    if args.records.iter().any(|record| is_large(record)) {
-        pages::use_large();
+    if args.records.iter().any(|record| is_large_record(record)) {
+        pages::use_huge_pages();
     }
-    // If memory runs out, the program aborts. So set the exit code now: inconclusive.
-    abort::set_abort_code(ResultClass::Inconclusive.exit_code());
+    // The program aborts if memory runs out, so set the exit code for that case now.
+    abort::set_abort_exit_code(ResultClass::Inconclusive.exit_code());
     if let [record] = args.records.as_slice() {
         if args.follow {
-            return follow::follow(args, record);
+            return follow::check_while_following(args, record);
         }
         return check_record(args, record);
     }
     let mut codes = Vec::new();
     for record in &args.records {
         // A record that cannot be read does not prevent the check of the others.
-        codes.push(check_record(args, record).unwrap_or_else(|failure| failure.say()));
+        codes.push(
+            check_record(args, record).unwrap_or_else(|failure| failure.print_and_exit_code()),
+        );
+        // If the process aborts while checking the next record, its exit code must still report a
+        // violation found in this one.
         let unknown = ResultClass::Inconclusive.exit_code();
-        abort::set_abort_code(most_severe_code(&[&codes[..], &[unknown]].concat()));
+        abort::set_abort_exit_code(most_severe_code(&[&codes[..], &[unknown]].concat()));
     }
     Ok(most_severe_code(&codes))
 }
 
-/// Whether a file, or the history of a run, is large enough for large pages to pay off.
-fn is_large(record: &Path) -> bool {
+/// Whether the history at `record` (a file or a run directory) is large enough that huge memory
+/// pages speed up the check.
+fn is_large_record(record: &Path) -> bool {
     const BYTES: u64 = 8 << 20;
     let files = [record.to_owned(), record.join("history.jsonl")];
     let sizes = files.iter().filter_map(|file| file.metadata().ok());
-    sizes.map(|it| it.len()).any(|length| length >= BYTES)
+    sizes
+        .map(|metadata| metadata.len())
+        .any(|length| length >= BYTES)
 }
 
 fn most_severe_code(codes: &[u8]) -> u8 {
-    let code = BY_WEIGHT.into_iter().find(|code| codes.contains(code));
+    let code = CODES_BY_SEVERITY
+        .into_iter()
+        .find(|code| codes.contains(code));
     code.unwrap_or(exit::INSUFFICIENT)
 }
 
 fn check_record(args: &CheckArgs, record: &Path) -> CliResult {
-    let within = match record.is_dir() {
-        true => outside::history_in(record).map_err(CliError::usage)?,
+    let history_file = match record.is_dir() {
+        true => history_input::find_history_in(record).map_err(CliError::usage)?,
         false => Some(record.to_owned()),
     };
-    match within {
+    match history_file {
         Some(file) => file::check_file(args, record, file),
         None => check_run(args, record),
     }
 }
 
-fn class_of(validity: Validity) -> ResultClass {
+fn result_class_for(validity: Validity) -> ResultClass {
     match validity {
         Validity::Valid => ResultClass::Pass,
         Validity::Unknown => ResultClass::Inconclusive,
@@ -180,11 +194,14 @@ fn class_of(validity: Validity) -> ResultClass {
     }
 }
 
-/// The messages of the given file, or else of the run.
-pub(super) fn messages(args: &CheckArgs, run: Option<&RunDir>) -> Result<MessageJournal, CliError> {
+/// Reads the messages from the file given by --messages, or else from the run.
+pub(super) fn read_messages(
+    args: &CheckArgs,
+    run: Option<&RunDir>,
+) -> Result<MessageJournal, CliError> {
     let read = match (&args.messages, run) {
-        (Some(path), _) => child::messages(path),
-        (None, Some(dir)) => child::messages_of(dir),
+        (Some(path), _) => record::messages(path),
+        (None, Some(dir)) => record::messages_of(dir),
         (None, None) => return Ok(MessageJournal::default()),
     };
     read.map_err(CliError::usage)
@@ -193,50 +210,51 @@ pub(super) fn messages(args: &CheckArgs, run: Option<&RunDir>) -> Result<Message
 pub(super) enum CheckMethod {
     Applicable,
     Models(Vec<&'static dyn Checker>),
-    /// As transactions, at this isolation level.
+    /// Checks transactions at this isolation level.
     Isolation(String),
-    /// By every consistency model.
+    /// Checks every consistency model.
     Strongest,
 }
 
 impl CheckMethod {
-    /// Without times, only an isolation level that needs none can be checked.
-    pub(super) fn of(args: &CheckArgs, timed: bool) -> Result<Self, CliError> {
+    /// Chooses how to check the history from the arguments. If the history has no timestamps, the
+    /// default is to check serializability.
+    pub(super) fn from_args(args: &CheckArgs, has_timestamps: bool) -> Result<Self, CliError> {
         if args.strongest {
             return Ok(Self::Strongest);
         }
         if let Some(level) = &args.isolation {
-            return options::level(level).map(Self::Isolation);
+            return options::resolve_level(level).map(Self::Isolation);
         }
         if !args.models.is_empty() {
-            let checkers = args.models.iter().map(|name| checker(name));
+            let checkers = args.models.iter().map(|name| find_checker(name));
             return Ok(Self::Models(checkers.collect::<Result<_, _>>()?));
         }
-        match timed {
+        match has_timestamps {
             true => Ok(Self::Applicable),
             false => Ok(Self::Isolation("serializable".to_owned())),
         }
     }
 
-    /// The assumptions of the record, with those of the command line, which has precedence.
-    pub(super) fn assume(
+    /// The recorded assumptions, overridden by those of the command line.
+    pub(super) fn merged_assumptions(
         &self,
-        of: Assumptions,
+        recorded: Assumptions,
         args: &CheckArgs,
     ) -> Result<Assumptions, CliError> {
-        let mut assume = options::assume(of, &args.assume)?;
+        let mut assume = options::apply_assume_options(recorded, &args.assume)?;
         if matches!(self, Self::Isolation(_)) {
             assume.isolation = None;
         }
         Ok(assume)
     }
 
-    pub(super) const fn are_usual(&self) -> bool {
+    pub(super) const fn is_default(&self) -> bool {
         matches!(self, Self::Applicable)
     }
 }
 
-fn name_of(record: &Path) -> String {
+fn record_display_name(record: &Path) -> String {
     if record == Path::new("-") {
         "standard input".into()
     } else {
@@ -244,75 +262,83 @@ fn name_of(record: &Path) -> String {
     }
 }
 
+/// Checks a history by `method`, prints the verdicts, and returns the exit code. `has_skipped` is
+/// whether the importer skipped unknown operations.
 pub(super) fn judge_history(
     args: &CheckArgs,
-    of: &Path,
-    ways: &CheckMethod,
+    path: &Path,
+    method: &CheckMethod,
     record: &RunRecord,
-    doubt: bool,
+    has_skipped: bool,
     progress: &CheckProgress,
 ) -> CliResult {
-    let _deadline = args.limits.start_time()?;
-    let budget = args.limits.budget();
-    // Print each verdict at once: the next checker may run out of memory.
-    let told = RefCell::new(Vec::new());
-    let tell = |verdict: Verdict| {
-        let verdict = child::with_options(verdict, "--time and --memory");
-        let verdict = if doubt { doubted(verdict) } else { verdict };
+    let _deadline = args.limits.start_deadline()?;
+    let budget = args.limits.search_budget();
+    // Print each verdict immediately, since the next checker may run out of memory.
+    let reported = RefCell::new(Vec::new());
+    let report = |verdict: Verdict| {
+        let verdict = child::add_budget_hint(verdict, "--time and --memory");
+        let verdict = if has_skipped {
+            downgrade_to_unknown(verdict)
+        } else {
+            verdict
+        };
         let validity = verdict.validity;
-        let mut told = told.borrow_mut();
-        told.push(verdict);
-        print_verdicts(&told, told.len() - 1, args, of)?;
+        let mut reported = reported.borrow_mut();
+        reported.push(verdict);
+        print_verdicts(&reported, reported.len() - 1, args, path)?;
         if validity == Validity::Invalid {
-            abort::set_abort_code(ResultClass::Violation.exit_code());
+            abort::set_abort_exit_code(ResultClass::Violation.exit_code());
         }
         anyhow::Ok(validity)
     };
-    let by = |checkers: &[&dyn Checker]| {
+    let run_checkers = |checkers: &[&dyn Checker]| {
         let judge = |checker: &&dyn Checker| {
-            progress.now(&format!("checking: {}", checker.name()));
+            progress.set_phase(&format!("checking: {}", checker.name()));
             let verdict = tribunal_checkers::judge(*checker, record, budget);
-            let is_moot = ways.are_usual()
-                && tribunal_checkers::is_moot(&verdict, &told.borrow(), &record.history);
-            (!is_moot).then(|| tell(verdict))
+            // A checker that the user named always reports its verdict. An automatically chosen
+            // checker is omitted if it had nothing to check, and another one has already decided.
+            let is_moot = method.is_default()
+                && tribunal_checkers::is_moot(&verdict, &reported.borrow(), &record.history);
+            (!is_moot).then(|| report(verdict))
         };
-        let verdicts = checkers.iter().filter_map(judge);
-        verdicts.collect::<Result<Vec<_>, _>>()
+        let validities = checkers.iter().filter_map(judge);
+        validities.collect::<Result<Vec<_>, _>>()
     };
-    let validities = match ways {
+    let validities = match method {
         CheckMethod::Applicable => {
             let mut checkers = tribunal_checkers::applicable(&record.history);
             checkers.extend(tribunal_checkers::of_messages(&record.messages));
-            by(&checkers)?
+            run_checkers(&checkers)?
         }
-        CheckMethod::Models(checkers) => by(checkers)?,
+        CheckMethod::Models(checkers) => run_checkers(checkers)?,
         CheckMethod::Isolation(level) => {
-            progress.now("checking the transactions");
+            progress.set_phase("checking the transactions");
             let judge = IsolationJudge::new(record, budget);
             let verdicts = judge.verdicts(level).into_iter();
-            verdicts.map(tell).collect::<Result<_, _>>()?
+            verdicts.map(report).collect::<Result<_, _>>()?
         }
         CheckMethod::Strongest => {
-            progress.now("checking every model");
-            return options::print_models(&judge_models(record, doubt, budget), args, of);
+            progress.set_phase("checking every consistency model");
+            return options::print_models(&judge_models(record, has_skipped, budget), args, path);
         }
     };
     if validities.is_empty() {
-        print_verdicts(&[], 0, args, of)?;
+        print_verdicts(&[], 0, args, path)?;
     }
-    let classes = validities.into_iter().map(class_of);
+    let classes = validities.into_iter().map(result_class_for);
     Ok(ResultClass::combine(classes).map_or(exit::INSUFFICIENT, ResultClass::exit_code))
 }
 
-/// The status of every model; unknown if operations were skipped, whose effects are unknown.
-fn judge_models(record: &RunRecord, doubt: bool, budget: Budget) -> Vec<ModelVerdict> {
+/// Checks every model. If operations were skipped, every status is unknown.
+fn judge_models(record: &RunRecord, has_skipped: bool, budget: Budget) -> Vec<ModelVerdict> {
     let strongest = match is_transactional(&record.history) {
         true => tribunal_checkers::strongest_isolation,
         false => tribunal_checkers::strongest,
     };
-    let whole = tribunal_checkers::with_initial(record);
-    let mut models = strongest(&whole.history, budget);
-    for model in models.iter_mut().filter(|_| doubt) {
+    let with_initial = tribunal_checkers::with_initial(record);
+    let mut models = strongest(&with_initial.history, budget);
+    for model in models.iter_mut().filter(|_| has_skipped) {
         model.standing = ModelStatus::Unknown;
         model.why = "unknown operations were skipped; --ignore-unknown assumes that they changed \
                      nothing"
@@ -321,8 +347,8 @@ fn judge_models(record: &RunRecord, doubt: bool, budget: Budget) -> Vec<ModelVer
     models
 }
 
-/// The verdict if operations were skipped, whose effects are unknown.
-fn doubted(verdict: Verdict) -> Verdict {
+/// Turns a verdict into unknown, because skipped operations may have had any effect.
+fn downgrade_to_unknown(verdict: Verdict) -> Verdict {
     let word = match verdict.validity {
         Validity::Valid => "valid",
         Validity::Invalid => "invalid",
@@ -335,7 +361,8 @@ fn doubted(verdict: Verdict) -> Verdict {
     Verdict::unknown(&verdict.checker, "partial", text)
 }
 
-/// Whether to check isolation levels, rather than models of single operations.
+/// Whether the history has transactions, and so is checked against isolation levels rather than
+/// against consistency models for single operations.
 fn is_transactional(history: &History) -> bool {
     let mut calls = history.calls().iter();
     calls.any(|call| {
@@ -346,7 +373,7 @@ fn is_transactional(history: &History) -> bool {
     })
 }
 
-pub(super) fn checker(name: &str) -> Result<&'static dyn Checker, CliError> {
+pub(super) fn find_checker(name: &str) -> Result<&'static dyn Checker, CliError> {
     tribunal_checkers::find(name).ok_or_else(|| {
         let names: Vec<&str> = tribunal_checkers::ALL.iter().map(|c| c.name()).collect();
         usage!(
@@ -356,25 +383,26 @@ pub(super) fn checker(name: &str) -> Result<&'static dyn Checker, CliError> {
     })
 }
 
-/// Checks a run as its plan says, and writes its verdict and reports again.
+/// Checks a recorded run with the checkers that its plan specifies, and rewrites its verdict and
+/// reports.
 pub(super) fn check_run(args: &CheckArgs, record: &Path) -> CliResult {
     let dir = RunDir::at(record);
-    let plan = plan_of(&dir)?;
-    let mut info: RunInfo = show::read_json(&dir.info()).map_err(CliError::usage)?;
-    let journal = child::history(&dir.history()).map_err(CliError::usage)?;
+    let plan = read_recorded_plan(&dir)?;
+    let mut info: RunInfo = record::read_json(&dir.info()).map_err(CliError::usage)?;
+    let journal = record::history(&dir.history()).map_err(CliError::usage)?;
     if journal.truncated {
         note!("the last line of the history is incomplete, and was skipped");
     }
-    let ways = CheckMethod::of(args, true)?;
-    if !ways.are_usual() {
-        let judged = RunRecord {
-            assume: ways.assume(journal.header.assume, args)?,
+    let method = CheckMethod::from_args(args, true)?;
+    if !method.is_default() {
+        let run_record = RunRecord {
+            assume: method.merged_assumptions(journal.header.assume, args)?,
             history: journal.history,
-            messages: messages(args, Some(&dir))?,
+            messages: read_messages(args, Some(&dir))?,
             ..RunRecord::default()
         };
-        let progress = CheckProgress::of("checking");
-        return judge_history(args, record, &ways, &judged, false, &progress);
+        let progress = CheckProgress::start("checking");
+        return judge_history(args, record, &method, &run_record, false, &progress);
     }
     let given = [
         ("--assume", !args.assume.is_empty()),
@@ -382,16 +410,17 @@ pub(super) fn check_run(args: &CheckArgs, record: &Path) -> CliResult {
     ];
     if let Some((option, _)) = given.iter().find(|(_, given)| *given) {
         return Err(usage!(
-            "{option} needs --model here: without it, a run is checked as its plan says"
+            "{option} needs --model for a run directory; without --model, the run is checked as its plan specifies"
         ));
     }
-    let runtime = stop::runtime()?;
+    let runtime = stop::new_runtime()?;
     let limited = Plan {
-        judge: args.limits.within(plan.judge.clone()),
+        judge: args.limits.apply_to(plan.judge.clone()),
         ..plan.clone()
     };
     let judgement = runtime.block_on(judge::in_child(&dir, &limited));
-    // A run that was interrupted or killed keeps that class.
+    // A run that was interrupted or killed keeps the result class `Interrupted` when it is checked
+    // again.
     let interrupted = info.class == ResultClass::Interrupted;
     let ending = ExecutionOutcome {
         error: info.error.clone(),
@@ -410,12 +439,15 @@ pub(super) fn check_run(args: &CheckArgs, record: &Path) -> CliResult {
         print_verdicts(&verdict.verdicts, 0, args, record)?;
     }
     let code = verdict.class.exit_code();
-    abort::set_abort_code(code);
-    // The directory may be a read-only archive.
-    match show::write_all(&dir, &info, &verdict, &plan) {
+    abort::set_abort_exit_code(code);
+    // Failing to write is not an error, since the directory may be a read-only archive.
+    match record::write_all(&dir, &info, &verdict, &plan) {
         Ok(()) if args.json => {}
-        Ok(()) => say!("report  {}", output::from_here(&dir.report()).display()),
-        Err(e) => note!("the verdict and the reports are not written: {e:#}"),
+        Ok(()) => say!(
+            "report  {}",
+            output::relative_to_cwd(&dir.report()).display()
+        ),
+        Err(e) => note!("cannot write the verdict and the reports: {e:#}"),
     }
     Ok(code)
 }
@@ -427,13 +459,13 @@ struct RecordVerdict<'a, T> {
     verdict: &'a T,
 }
 
-/// Prints one line of JSON. With several records, it names the record.
+/// Prints a verdict as one line of JSON. With several records, it adds the field `record`.
 fn print_json(
     verdict: &impl serde::Serialize,
     args: &CheckArgs,
     record: &Path,
 ) -> anyhow::Result<()> {
-    let name = name_of(record);
+    let name = record_display_name(record);
     let line = match args.records.len() {
         1 => serde_json::to_string(verdict),
         _ => serde_json::to_string(&RecordVerdict {
@@ -441,55 +473,58 @@ fn print_json(
             verdict,
         }),
     };
-    say!("{}", line.context("no JSON")?);
+    say!("{}", line.context("cannot serialize the verdict")?);
     Ok(())
 }
 
-/// Prints the verdicts from index `from` on. The earlier ones were printed before.
+/// Prints the verdicts from index `first_new` on. The earlier ones have already been printed.
 fn print_verdicts(
     verdicts: &[Verdict],
-    from: usize,
+    first_new: usize,
     args: &CheckArgs,
     record: &Path,
 ) -> anyhow::Result<()> {
-    let of = match args.records.len() {
+    let prefix = match args.records.len() {
         1 => String::new(),
-        _ => format!("{}: ", name_of(record)),
+        _ => format!("{}: ", record_display_name(record)),
     };
     if verdicts.is_empty() {
         note!(
-            "{of}no checker applies automatically; choose one with --model (see `tribunal list checkers`)"
+            "{prefix}no checker applies automatically; choose one with --model (see `tribunal list checkers`)"
         );
     }
-    for (at, verdict) in verdicts.iter().enumerate().skip(from) {
+    for (at, verdict) in verdicts.iter().enumerate().skip(first_new) {
+        // Several checkers often report an anomaly in the same operations. Print the explanation
+        // only for the first of them.
         let calls = |verdict: &Verdict| Some(verdict.anomalies.first()?.calls.clone());
-        let found = calls(verdict).filter(|calls| !calls.is_empty());
+        let first_calls = calls(verdict).filter(|calls| !calls.is_empty());
         let mut before = verdicts.iter().take(at);
-        let same = before.find(|other| found.is_some() && calls(other) == found);
+        let same = before.find(|other| first_calls.is_some() && calls(other) == first_calls);
         if args.json {
             print_json(verdict, args, record)?;
         } else {
-            print_verdict(verdict, &of, same);
+            print_verdict(verdict, &prefix, same);
         }
     }
     Ok(())
 }
 
-/// Prints a verdict. `same` is an earlier one about the same operations.
-pub(super) fn print_verdict(verdict: &Verdict, of: &str, same: Option<&Verdict>) {
+/// Prints a verdict. `duplicate_of` is an earlier verdict whose anomaly involves the same
+/// operations; if given, the explanation is not repeated.
+pub(super) fn print_verdict(verdict: &Verdict, prefix: &str, duplicate_of: Option<&Verdict>) {
     let (style, word) = match verdict.validity {
         Validity::Valid => (output::GOOD, "valid"),
         Validity::Unknown => (output::UNSURE, "unknown"),
         Validity::Invalid => (output::BAD, "invalid"),
     };
     let checker = &verdict.checker;
-    let summary = match same {
-        Some(other) => format!("the contradiction that {} found", other.checker),
+    let summary = match duplicate_of {
+        Some(other) => format!("the same anomaly that {} found", other.checker),
         None => visible(&verdict.summary).into_owned(),
     };
-    say!("{style}{word:<8}{style:#} {checker:<17} {of}{summary}");
+    say!("{style}{word:<8}{style:#} {checker:<17} {prefix}{summary}");
     if let Some(anomaly) = verdict.anomalies.first() {
-        for fact in anomaly.facts.iter().filter(|_| same.is_none()) {
+        for fact in anomaly.facts.iter().filter(|_| duplicate_of.is_none()) {
             say!("  · {}", visible(fact));
         }
         let name = visible(&anomaly.name);
@@ -501,7 +536,7 @@ pub(super) fn print_verdict(verdict: &Verdict, of: &str, same: Option<&Verdict>)
     }
 }
 
-pub(super) fn plan_of(dir: &RunDir) -> Result<Plan, CliError> {
+pub(super) fn read_recorded_plan(dir: &RunDir) -> Result<Plan, CliError> {
     if !dir.plan().is_file() {
         return Err(usage!(
             "{} is not the directory of a run: it has no plan.yaml",
@@ -524,16 +559,16 @@ pub(super) struct JudgeArgs {
     memory: Option<u64>,
 }
 
-/// Runs in a child process with limited memory, and prints what it finds.
-pub(super) fn judge(args: &JudgeArgs) -> CliResult {
+/// The entry point of the judge's child process: limits its memory, and prints its findings.
+pub(super) fn run_judge_process(args: &JudgeArgs) -> CliResult {
     if let Some(mib) = args.memory {
         limits::limit_memory(mib)?;
     }
     let dir = RunDir::at(&args.run);
-    let plan = plan_of(&dir)?;
+    let plan = read_recorded_plan(&dir)?;
     let mut output = terminal::RawStdout;
     if args.follow {
-        let runtime = stop::runtime()?;
+        let runtime = stop::new_runtime()?;
         runtime.block_on(judge::follow(&dir, &plan, &mut output))?;
     } else {
         child::judge(&dir, &plan, &mut output)?;

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, CommandFactory as _};
 use clap_complete::Shell;
-use tribunal_checkers::glossary;
+use tribunal_checkers::catalogue::glossary;
 
 use super::{Cli, CliError, CliResult, exit};
 use crate::program::terminal;
@@ -19,7 +19,7 @@ Save the script where your shell looks for it:
   zsh    tribunal completions zsh > \"${fpath[1]}/_tribunal\"
   fish   tribunal completions fish > ~/.config/fish/completions/tribunal.fish")]
 pub(super) struct CompletionsArgs {
-    /// Shell
+    /// Shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -34,23 +34,24 @@ pub(super) struct ManArgs {
     pub(super) dir: Option<PathBuf>,
 }
 
-pub(super) fn completions(args: &CompletionsArgs) -> CliResult {
+pub(super) fn print_completions(args: &CompletionsArgs) -> CliResult {
     let anomalies: Vec<&str> = glossary::entries().map(|entry| entry.name).collect();
     let suites: Vec<&str> = suite::built_in().iter().map(|suite| suite.name).collect();
-    let mut command = with_names(&anomalies, &suites);
+    let mut command = command_with_value_hints(&anomalies, &suites);
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "tribunal", &mut script);
     let script = String::from_utf8_lossy(&script);
     let script = match args.shell {
-        Shell::Zsh => with_files(&script, &suites),
-        Shell::Fish => format!("{script}{}", fish_names(&anomalies, &suites)),
+        Shell::Zsh => add_zsh_file_completion(&script, &suites),
+        Shell::Fish => format!("{script}{}", fish_completions(&anomalies, &suites)),
         _ => script.into_owned(),
     };
-    terminal::results(format_args!("{script}"));
+    terminal::print_results(format_args!("{script}"));
     Ok(exit::PASS)
 }
 
-fn with_names(anomalies: &[&'static str], suites: &[&'static str]) -> clap::Command {
+/// Builds the command line with anomaly and suite names as possible values, for completion.
+fn command_with_value_hints(anomalies: &[&'static str], suites: &[&'static str]) -> clap::Command {
     let [anomalies, suites] = [anomalies, suites].map(PossibleValuesParser::new);
     Cli::command()
         .mut_subcommand("explain", |explain| {
@@ -61,15 +62,15 @@ fn with_names(anomalies: &[&'static str], suites: &[&'static str]) -> clap::Comm
         })
 }
 
-/// Zsh offers no files where it is given names, but a suite may be a file.
-fn with_files(script: &str, suites: &[&str]) -> String {
+/// Makes Zsh complete file names, too: it otherwise offers only the built-in suites.
+fn add_zsh_file_completion(script: &str, suites: &[&str]) -> String {
     let names = format!("({})", suites.join(" "));
     let either = format!(r#"{{_alternative "suites\:suite\:{names}" "files\:file\:_files"}}"#);
     script.replace(&names, &either)
 }
 
-/// The generator for Fish omits the names of positional arguments.
-fn fish_names(anomalies: &[&str], suites: &[&str]) -> String {
+/// Returns Fish completions for suite and anomaly names, which clap's generator omits.
+fn fish_completions(anomalies: &[&str], suites: &[&str]) -> String {
     let after = |command: &str, more: &str, names: &[&str]| {
         let names = names.join(" ");
         format!(
@@ -79,12 +80,12 @@ fn fish_names(anomalies: &[&str], suites: &[&str]) -> String {
     after("run", "", suites) + &after("explain", "-f ", anomalies)
 }
 
-pub(super) fn man(args: &ManArgs) -> CliResult {
+pub(super) fn write_man_pages(args: &ManArgs) -> CliResult {
     let Some(dir) = &args.dir else {
         let mut page = Vec::new();
         let rendered = clap_mangen::Man::new(Cli::command()).render(&mut page);
-        rendered.context("cannot make the page")?;
-        terminal::results(format_args!("{}", String::from_utf8_lossy(&page)));
+        rendered.context("cannot render the manual page")?;
+        terminal::print_results(format_args!("{}", String::from_utf8_lossy(&page)));
         return Ok(exit::PASS);
     };
     let written = std::fs::create_dir_all(dir)

@@ -7,17 +7,17 @@ use nix::sys::resource::{Resource, getrlimit};
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric::switch;
 use tribunal_results::report::text::some_of;
-use tribunal_targets::command::image::Image;
+use tribunal_targets::custom::command::image::Image;
 use tribunal_targets::{Pending, Target};
 
 use super::{CliResult, OutputArgs, exit, output};
+use crate::cluster::{self, AddressBlock, AddressLayout, OrphanProcess};
 use crate::program::clock::RunClock;
-use crate::program::runtime;
-use crate::run::cluster::{self, AddressBlock, AddressLayout, OrphanProcess};
+use crate::program::new_runtime;
 use crate::run::deterministic;
 use crate::run::leftovers::{self, KilledRun, LeftoverScan};
 
-/// Open files that the largest clusters need.
+/// The number of open files that a run with the largest cluster needs.
 const OPEN_FILES_WANTED: u64 = 4096;
 const LISTED_MAX: usize = 20;
 
@@ -31,48 +31,48 @@ pub(super) struct DoctorArgs {
 }
 
 enum HostCheckOutcome {
-    /// It works, as described.
-    Fine(String),
+    /// The feature works; the text gives details.
+    Passed(String),
     /// Runs are possible, but something is missing.
-    Lesser(String),
+    Degraded(String),
     /// No run is possible.
-    Broken(String),
+    Failed(String),
 }
 
-pub(super) fn doctor(args: &DoctorArgs) -> CliResult {
+pub(super) fn run_doctor(args: &DoctorArgs) -> CliResult {
     let mut findings = vec![
-        ("loopback addresses", addresses()),
-        ("open files", open_files()),
-        ("processes", processes()),
-        ("process table", process_table()),
+        ("loopback addresses", check_addresses()),
+        ("open files", check_open_files()),
+        ("processes", check_process_spawning()),
+        ("process table", check_process_table()),
         (
             "clock faults",
-            tried(
+            check_fault_support(
                 |program| Box::pin(cluster::can_move_clocks(program)),
                 "the clock of a single process can be changed",
             ),
         ),
         (
             "disk faults (FUSE)",
-            tried(
+            check_fault_support(
                 |program| Box::pin(cluster::can_break_disks(program)),
                 "disk errors can be injected for each node",
             ),
         ),
-        ("container images", container_images()),
-        ("deterministic machine", deterministic_machine()),
-        ("results directory", results(&args.out.out)),
-        ("leftovers", left_over(&args.out.out, args.clean)),
+        ("container images", check_container_images()),
+        ("deterministic machine", check_deterministic_machine()),
+        ("results directory", check_results_directory(&args.out.out)),
+        ("leftovers", check_leftovers(&args.out.out, args.clean)),
     ];
-    findings.extend(systems());
-    // Last, since it moves this process to another network.
-    findings.push(("network switch", network_switch()));
+    findings.extend(check_installed_systems());
+    // This check comes last, since it moves this process to another network namespace.
+    findings.push(("network switch", check_network_switch()));
     let mut broken = false;
     for (name, state) in findings {
         let (style, mark, text) = match state {
-            HostCheckOutcome::Fine(text) => (output::GOOD, "✓", text),
-            HostCheckOutcome::Lesser(text) => (output::UNSURE, "–", text),
-            HostCheckOutcome::Broken(text) => {
+            HostCheckOutcome::Passed(text) => (output::GOOD, "✓", text),
+            HostCheckOutcome::Degraded(text) => (output::UNSURE, "–", text),
+            HostCheckOutcome::Failed(text) => {
                 broken = true;
                 (output::BAD, "✗", text)
             }
@@ -86,35 +86,36 @@ pub(super) fn doctor(args: &DoctorArgs) -> CliResult {
     })
 }
 
-fn addresses() -> HostCheckOutcome {
+fn check_addresses() -> HostCheckOutcome {
+    // Prefer one address per node, and fall back to one port per node.
     match AddressBlock::reserve(Some(AddressLayout::Addresses)) {
-        Ok(block) => HostCheckOutcome::Fine(format!(
+        Ok(block) => HostCheckOutcome::Passed(format!(
             "each node gets its own address ({})",
             block.node(1)
         )),
         Err(first) => match AddressBlock::reserve(Some(AddressLayout::Ports)) {
-            Ok(block) => HostCheckOutcome::Lesser(format!(
+            Ok(block) => HostCheckOutcome::Degraded(format!(
                 "only 127.0.0.1 is available ({first}): nodes share it, on ports from {}",
                 block.node(1).port()
             )),
-            Err(e) => HostCheckOutcome::Broken(format!("cannot open a loopback socket: {e}")),
+            Err(e) => HostCheckOutcome::Failed(format!("cannot open a loopback socket: {e}")),
         },
     }
 }
 
-fn open_files() -> HostCheckOutcome {
+fn check_open_files() -> HostCheckOutcome {
     match getrlimit(Resource::RLIMIT_NOFILE) {
         Ok((_, hard)) if hard >= OPEN_FILES_WANTED => {
-            HostCheckOutcome::Fine(format!("up to {hard}"))
+            HostCheckOutcome::Passed(format!("up to {hard}"))
         }
-        Ok((_, hard)) => HostCheckOutcome::Lesser(format!(
-            "up to {hard}; large clusters need {OPEN_FILES_WANTED}: raise the limit with `ulimit -n`"
+        Ok((_, hard)) => HostCheckOutcome::Degraded(format!(
+            "the limit is {hard} open files, but large clusters need {OPEN_FILES_WANTED}; raise it with `ulimit -n`"
         )),
-        Err(e) => HostCheckOutcome::Broken(format!("cannot read the limit: {e}")),
+        Err(e) => HostCheckOutcome::Failed(format!("cannot read the open file limit: {e}")),
     }
 }
 
-fn processes() -> HostCheckOutcome {
+fn check_process_spawning() -> HostCheckOutcome {
     let clock = RunClock::start();
     let run = std::env::current_exe().and_then(|program| {
         std::process::Command::new(program)
@@ -122,68 +123,72 @@ fn processes() -> HostCheckOutcome {
             .output()
     });
     match run {
-        Ok(output) if output.status.success() => HostCheckOutcome::Fine(format!(
+        Ok(output) if output.status.success() => HostCheckOutcome::Passed(format!(
             "a process starts and exits in {} ms",
             clock.now() / 1_000_000
         )),
-        Ok(output) => HostCheckOutcome::Broken(format!(
-            "this program was started again as a test, and ended with {}",
+        Ok(output) => HostCheckOutcome::Failed(format!(
+            "`tribunal --version` was run as a test, and failed with {}",
             output.status
         )),
-        Err(e) => HostCheckOutcome::Broken(format!("cannot start this program again: {e}")),
+        Err(e) => {
+            HostCheckOutcome::Failed(format!("cannot start `tribunal` as a child process: {e}"))
+        }
     }
 }
 
-fn process_table() -> HostCheckOutcome {
+fn check_process_table() -> HostCheckOutcome {
     match std::fs::read_to_string("/proc/self/stat") {
-        Ok(_) => HostCheckOutcome::Fine(
+        Ok(_) => HostCheckOutcome::Passed(
             "/proc is readable: faults are verified, and no process is left behind".into(),
         ),
-        Err(e) => HostCheckOutcome::Lesser(format!(
+        Err(e) => HostCheckOutcome::Degraded(format!(
             "cannot read /proc ({e}): pauses are not verified, and nodes that fork into a new \
              session may be left behind"
         )),
     }
 }
 
-/// Tries what some faults need, with this program.
-fn tried(
-    attempt: impl for<'a> Fn(&'a Path) -> Pending<'a, Result<(), String>>,
-    works: &str,
+/// Probes a feature that some faults need, using this executable as the test process.
+fn check_fault_support(
+    probe: impl for<'a> Fn(&'a Path) -> Pending<'a, Result<(), String>>,
+    success_text: &str,
 ) -> HostCheckOutcome {
     let program = std::env::current_exe().map_err(|e| e.to_string());
-    let runtime = runtime().map_err(|e| format!("{e:#}"));
-    match program.and_then(|program| runtime?.block_on(attempt(&program))) {
-        Ok(()) => HostCheckOutcome::Fine(works.to_owned()),
-        Err(why) => {
-            HostCheckOutcome::Lesser(format!("{why}; runs with this fault end as insufficient"))
-        }
-    }
-}
-
-fn container_images() -> HostCheckOutcome {
-    match Image::engine() {
-        Ok(engine) => HostCheckOutcome::Fine(format!(
-            "{engine} has them, for `image` and for Compose projects"
+    let runtime = new_runtime().map_err(|e| format!("{e:#}"));
+    match program.and_then(|program| runtime?.block_on(probe(&program))) {
+        Ok(()) => HostCheckOutcome::Passed(success_text.to_owned()),
+        Err(reason) => HostCheckOutcome::Degraded(format!(
+            "{reason}; runs that use this fault will have the result `insufficient`"
         )),
-        Err(why) => {
-            HostCheckOutcome::Lesser(format!("{why}; `image` and `compose` need an engine"))
+    }
+}
+
+fn check_container_images() -> HostCheckOutcome {
+    match Image::engine() {
+        Ok(engine) => HostCheckOutcome::Passed(format!(
+            "{engine} provides images for `image` and for Compose projects"
+        )),
+        Err(reason) => HostCheckOutcome::Degraded(format!(
+            "{reason}; `image` and `compose` need a container engine"
+        )),
+    }
+}
+
+fn check_deterministic_machine() -> HostCheckOutcome {
+    match deterministic::describe_machine() {
+        Ok(components) => HostCheckOutcome::Passed(format!("`--deterministic` uses {components}")),
+        Err(reason) => {
+            HostCheckOutcome::Degraded(format!("{reason:#}; `--deterministic` is unavailable"))
         }
     }
 }
 
-fn deterministic_machine() -> HostCheckOutcome {
-    match deterministic::look() {
-        Ok(made_of) => HostCheckOutcome::Fine(format!("`--deterministic` has {made_of}")),
-        Err(why) => HostCheckOutcome::Lesser(format!("{why:#}; `--deterministic` needs it")),
-    }
-}
-
-/// Third-party systems that targets can start.
-fn systems() -> impl Iterator<Item = (&'static str, HostCheckOutcome)> {
+/// Checks which third-party systems are installed.
+fn check_installed_systems() -> impl Iterator<Item = (&'static str, HostCheckOutcome)> {
     let state = |target: &dyn Target| match target.installed(&Json::Null) {
-        Ok(version) => version.map(HostCheckOutcome::Fine),
-        Err(missing) => Some(HostCheckOutcome::Lesser(missing)),
+        Ok(version) => version.map(HostCheckOutcome::Passed),
+        Err(missing) => Some(HostCheckOutcome::Degraded(missing)),
     };
     tribunal_targets::ALL.iter().filter_map(move |target| {
         let name = target.name();
@@ -191,16 +196,16 @@ fn systems() -> impl Iterator<Item = (&'static str, HostCheckOutcome)> {
     })
 }
 
-fn network_switch() -> HostCheckOutcome {
+fn check_network_switch() -> HostCheckOutcome {
     match switch::enter() {
-        Ok(_) => HostCheckOutcome::Fine(
+        Ok(_) => HostCheckOutcome::Passed(
             "each node can have its own network (`fabric: switch`), with packet loss".into(),
         ),
-        Err(refusal) => HostCheckOutcome::Lesser(refusal.to_string()),
+        Err(refusal) => HostCheckOutcome::Degraded(refusal.to_string()),
     }
 }
 
-fn results(out: &Path) -> HostCheckOutcome {
+fn check_results_directory(out: &Path) -> HostCheckOutcome {
     let clock = RunClock::start();
     let probe = std::fs::create_dir_all(out).and_then(|()| {
         let file = tempfile::tempfile_in(out)?;
@@ -210,12 +215,12 @@ fn results(out: &Path) -> HostCheckOutcome {
     match probe {
         Ok(()) => {
             let ms = clock.now() / 1_000_000;
-            HostCheckOutcome::Fine(format!(
+            HostCheckOutcome::Passed(format!(
                 "{} is writable; fsync takes {ms} ms",
                 out.display()
             ))
         }
-        Err(e) => HostCheckOutcome::Broken(format!(
+        Err(e) => HostCheckOutcome::Failed(format!(
             "cannot write to {}: {e}; choose another directory with --out",
             out.display()
         )),
@@ -223,38 +228,38 @@ fn results(out: &Path) -> HostCheckOutcome {
 }
 
 /// Lists what killed runs left behind, and removes it if `clean` is set.
-fn left_over(out: &Path, clean: bool) -> HostCheckOutcome {
-    let found = leftovers::find(out);
-    if found.is_empty() {
-        return HostCheckOutcome::Fine("none from killed runs".into());
+fn check_leftovers(out: &Path, clean: bool) -> HostCheckOutcome {
+    let scan = leftovers::find(out);
+    if scan.is_empty() {
+        return HostCheckOutcome::Passed("killed runs left nothing behind".into());
     }
-    let listed = listed(&found);
+    let listed = describe_leftovers(&scan);
     if !clean {
-        return HostCheckOutcome::Lesser(format!(
+        return HostCheckOutcome::Degraded(format!(
             "{listed}; remove with `tribunal doctor --clean`"
         ));
     }
-    match leftovers::undo(&found) {
-        problems if problems.is_empty() => HostCheckOutcome::Fine(format!("removed: {listed}")),
-        problems => HostCheckOutcome::Broken(format!("not removed: {}", problems.join("; "))),
+    match leftovers::undo(&scan) {
+        problems if problems.is_empty() => HostCheckOutcome::Passed(format!("removed: {listed}")),
+        problems => HostCheckOutcome::Failed(format!("not removed: {}", problems.join("; "))),
     }
 }
 
-fn listed(found: &LeftoverScan) -> String {
+fn describe_leftovers(scan: &LeftoverScan) -> String {
     let process = |orphan: &OrphanProcess| {
         let stopped = if orphan.stopped { ", stopped" } else { "" };
         format!("process {} ({}{stopped})", orphan.pid, orphan.name)
     };
     let run = |run: &KilledRun| {
-        let things: Vec<&str> = run.left.iter().map(|left| left.what.as_str()).collect();
-        let things = match &things[..] {
+        let items: Vec<&str> = run.left.iter().map(|left| left.what.as_str()).collect();
+        let items = match &items[..] {
             [] => String::new(),
-            things => format!(" ({})", things.join(", ")),
+            items => format!(" ({})", items.join(", ")),
         };
-        format!("killed run {}{things}", run.dir().display())
+        format!("killed run {}{items}", run.dir().display())
     };
-    let processes = found.processes.iter().map(process);
-    let broken = found.broken.iter().map(ToString::to_string);
-    let runs = found.runs.iter().map(run);
+    let processes = scan.processes.iter().map(process);
+    let broken = scan.broken.iter().map(ToString::to_string);
+    let runs = scan.runs.iter().map(run);
     some_of(processes.chain(broken).chain(runs), LISTED_MAX).join("; ")
 }

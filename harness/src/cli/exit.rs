@@ -3,11 +3,10 @@
 //! | code | meaning |
 //! |--:|---|
 //! | 0 | pass |
-//! | 1 | violation; of `adapter test`: the adapter does something wrong |
-//! | 2 | inconclusive: a checker could not tell |
+//! | 1 | violation; for `adapter test`: a check failed |
+//! | 2 | inconclusive: a checker could not decide |
 //! | 3 | insufficient evidence, or nothing selected |
-//! | 4 | regression: nothing is wrong, but a figure misses its threshold (a gate of the suite, or a
-//! saved baseline) |
+//! | 4 | regression: no violation, but a metric fails a gate or is worse than the baseline |
 //! | 64 | usage or suite error |
 //! | 70 | harness error |
 //! | 130 | interrupted |
@@ -22,5 +21,5 @@ pub const INSUFFICIENT: u8 = 3;
 pub const USAGE: u8 = 64;
 /// The harness itself failed.
 pub const HARNESS_ERROR: u8 = 70;
-/// The user stopped it.
+/// The user interrupted the command.
 pub const INTERRUPTED: u8 = 130;

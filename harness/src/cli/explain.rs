@@ -1,20 +1,21 @@
-//! `tribunal explain`: describes an anomaly, with an example that its checker judges.
+//! `tribunal explain`: describes an anomaly, and shows an example history with the checker's
+//! verdict on it.
 
 use anyhow::Context as _;
 use clap::Args;
-use tribunal_checkers::glossary::{self, AnomalyEntry, AnomalyOrder};
+use tribunal_checkers::catalogue::glossary::{self, AnomalyEntry, AnomalyOrder};
 use tribunal_checkers::{Budget, find};
 use tribunal_results::report::{lanes, text};
 use tribunal_results::{Anomaly, Call, RunRecord};
 
 use super::{CliError, CliResult, exit, output};
 use crate::program::terminal;
-use crate::suite::nearest;
+use crate::suite::closest_name;
 
-/// In characters.
-const WIDTH: usize = 110;
+/// Maximum width of the example's timeline, in columns.
+const TIMELINE_WIDTH: usize = 110;
 /// Column at which text is wrapped.
-const MARGIN: usize = 92;
+const TEXT_WIDTH: usize = 92;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -28,28 +29,30 @@ pub(super) struct ExplainArgs {
     anomaly: Option<String>,
 }
 
-pub(super) fn explain(args: &ExplainArgs) -> CliResult {
+pub(super) fn explain_anomaly(args: &ExplainArgs) -> CliResult {
     let Some(name) = &args.anomaly else {
         for entry in glossary::entries() {
             let first = entry.what.split_inclusive(". ").next();
             let first = first.unwrap_or(entry.what).trim_end();
-            say!("{}{first}", output::in_column(entry.name, 28));
+            say!("{}{first}", output::pad_to_column(entry.name, 28));
         }
         return Ok(exit::PASS);
     };
     let Some((entry, order)) = glossary::find(name) else {
-        return Err(CliError::usage(unknown(name)));
+        return Err(CliError::usage(unknown_anomaly_error(name)));
     };
     let (good, faint) = (output::GOOD, output::FAINT);
     say!("{good}{name}{good:#}\n");
-    say(entry.what);
-    if let Some(rest) = in_words(order) {
-        say(rest);
+    print_wrapped(entry.what);
+    if let Some(rest) = describe_order(order) {
+        print_wrapped(rest);
     }
     say!("{faint}Causes{faint:#}");
-    say(entry.cause);
-    show(entry)?;
-    let finders: Vec<&str> = glossary::finders(name).map(|it| it.name()).collect();
+    print_wrapped(entry.cause);
+    print_example(entry)?;
+    let finders: Vec<&str> = glossary::finders(name)
+        .map(|checker| checker.name())
+        .collect();
     say!("{faint}found by{faint:#}      {}", finders.join(", "));
     let models = glossary::forbidden_by(name);
     if !models.is_empty() {
@@ -59,14 +62,14 @@ pub(super) fn explain(args: &ExplainArgs) -> CliResult {
     Ok(exit::PASS)
 }
 
-fn unknown(name: &str) -> anyhow::Error {
+fn unknown_anomaly_error(name: &str) -> anyhow::Error {
     let known: Vec<&str> = glossary::entries().map(|entry| entry.name).collect();
-    let near = nearest(name, &known);
-    let meant = near.map_or(String::new(), |near| format!("; did you mean `{near}`?"));
-    anyhow::anyhow!("unknown anomaly `{name}`{meant} (`tribunal explain` lists all)")
+    let near = closest_name(name, &known);
+    let hint = near.map_or(String::new(), |near| format!("; did you mean `{near}`?"));
+    anyhow::anyhow!("unknown anomaly `{name}`{hint} (`tribunal explain` lists all)")
 }
 
-fn in_words(order: AnomalyOrder) -> Option<&'static str> {
+fn describe_order(order: AnomalyOrder) -> Option<&'static str> {
     match order {
         AnomalyOrder::Data => None,
         AnomalyOrder::Sessions => Some(
@@ -81,7 +84,7 @@ fn in_words(order: AnomalyOrder) -> Option<&'static str> {
 }
 
 /// Shows the example, and the verdict of its checker.
-fn show(entry: &AnomalyEntry) -> Result<(), CliError> {
+fn print_example(entry: &AnomalyEntry) -> Result<(), CliError> {
     let example = &entry.example;
     let record = example.record().context("the example cannot be read")?;
     let checker = find(example.checker).context("the example has no checker")?;
@@ -90,7 +93,7 @@ fn show(entry: &AnomalyEntry) -> Result<(), CliError> {
     let anomaly = verdict.anomalies.iter().find(of_name);
     let (bad, faint) = (output::BAD, output::FAINT);
     say!("{faint}Example{faint:#}");
-    draw(&record);
+    print_timeline(&record);
     if let Some(anomaly) = anomaly {
         say!("  {bad}✗{bad:#} {}", anomaly.sentence);
         for fact in &anomaly.facts {
@@ -102,9 +105,9 @@ fn show(entry: &AnomalyEntry) -> Result<(), CliError> {
 }
 
 /// Draws the operations as a timeline, or lists them if they are too many.
-fn draw(record: &RunRecord) {
+fn print_timeline(record: &RunRecord) {
     let calls: Vec<&Call> = record.history.calls().iter().collect();
-    let lines = lanes::draw(&calls, width(WIDTH)).unwrap_or_else(|| {
+    let lines = lanes::draw(&calls, fit_to_terminal(TIMELINE_WIDTH)).unwrap_or_else(|| {
         let line = |call: &&Call| {
             let from = text::instant(call.invoked.time);
             let to = call
@@ -126,15 +129,15 @@ fn draw(record: &RunRecord) {
     }
 }
 
-/// The width that text may have, with its indentation.
-fn width(max: usize) -> usize {
-    terminal::columns().map_or(max, |columns| max.min(columns.saturating_sub(2)))
+/// Limits a width to that of the terminal, minus the indentation.
+fn fit_to_terminal(max: usize) -> usize {
+    terminal::stdout_columns().map_or(max, |columns| max.min(columns.saturating_sub(2)))
 }
 
-fn say(words: &str) {
-    let margin = width(MARGIN);
+fn print_wrapped(text: &str) {
+    let margin = fit_to_terminal(TEXT_WIDTH);
     let mut line = String::from(" ");
-    for word in words.split_whitespace() {
+    for word in text.split_whitespace() {
         if line.chars().count() + 1 + word.chars().count() > margin {
             say!("{line}");
             line = String::from(" ");

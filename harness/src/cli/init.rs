@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use tribunal_targets::program;
+use tribunal_targets::target::program;
 
 use super::{CliError, CliResult, exit, output, quoted};
 use crate::init::{
@@ -15,7 +15,7 @@ use crate::suite;
 const AFTER_HELP: &str = "\
 Examples:
   tribunal init                                   find this project's server, and write tribunal/
-  tribunal init --bin ./server.py --lang node     name the server, and write a JavaScript adapter
+  tribunal init --bin ./server.py --lang node     specify the server, and write a JavaScript adapter
   tribunal init --bin target/debug/kv -- --listen '{{node.addr}}' --data '{{data_dir}}'
                                                   set the arguments of your server; `{{…}}` are
                                                   variables (see docs/your-system.md)
@@ -47,13 +47,13 @@ pub(super) struct InitArgs {
     arguments: Vec<String>,
 }
 
-pub(super) fn init(args: &InitArgs) -> CliResult {
-    let found = program_of(args)?;
-    let language = args.lang.unwrap_or(found.language);
+pub(super) fn run_init(args: &InitArgs) -> CliResult {
+    let node = find_program(args)?;
+    let language = args.lang.unwrap_or(node.language);
     let source = GitSource::find();
     let schema = serde_json::to_string_pretty(&suite::schema(&suite::Catalogue::built_in()));
     let mut files = init::files(&InitOptions {
-        program: &found,
+        program: &node,
         arguments: &args.arguments,
         language,
         ci: args.ci,
@@ -61,11 +61,12 @@ pub(super) fn init(args: &InitArgs) -> CliResult {
         schema: &schema.map_err(anyhow::Error::new)?,
     });
     let adapter = Path::new(FOLDER).join(language.file());
-    let keeps = args.force && args.dir.join(&adapter).exists();
-    files.retain(|file| !keeps || file.path != adapter);
-    let known = init::in_the_way(&args.dir, &files);
-    if !known.is_empty() && !args.force {
-        let listed: Vec<String> = known
+    // The adapter contains the user's own code, so even --force keeps it.
+    let keeps_adapter = args.force && args.dir.join(&adapter).exists();
+    files.retain(|file| !keeps_adapter || file.path != adapter);
+    let existing = init::in_the_way(&args.dir, &files);
+    if !existing.is_empty() && !args.force {
+        let listed: Vec<String> = existing
             .iter()
             .map(|path| path.display().to_string())
             .collect();
@@ -79,52 +80,53 @@ pub(super) fn init(args: &InitArgs) -> CliResult {
         let error = anyhow::Error::new(error);
         CliError::usage(error.context(format!("cannot write {}", path.display())))
     })?;
-    if keeps {
+    if keeps_adapter {
         say!("kept   {}", adapter.display());
     }
-    say(args, &found, language, &files);
+    print_summary(args, &node, language, &files);
     if args.ci != CiProvider::None {
-        say_source(source.as_ref());
+        print_install_source(source.as_ref());
     }
     Ok(exit::PASS)
 }
 
-fn program_of(args: &InitArgs) -> Result<NodeProgram, CliError> {
+fn find_program(args: &InitArgs) -> Result<NodeProgram, CliError> {
     let dir = args.dir.display();
     if let Some(name) = &args.bin {
-        return NodeProgram::named(&args.dir, name).map_err(|why| usage!("{why}"));
+        return NodeProgram::named(&args.dir, name).map_err(|reason| usage!("{reason}"));
     }
-    // Arguments are those of a single program.
+    // Arguments on the command line can only belong to a single program, so Compose files and
+    // Procfiles are not considered if any are given.
     let several = || NodeProgram::composed(&args.dir).or_else(|| NodeProgram::several(&args.dir));
     let several = args.arguments.is_empty().then(several).flatten();
     several
         .or_else(|| NodeProgram::find(&args.dir))
         .ok_or_else(|| {
             usage!(
-                "found no program in {dir}: looked for {LOOKED_FOR}. Name your server with \
+                "found no program in {dir}: looked for {LOOKED_FOR}. Specify your server with \
              `tribunal init --bin FILE`"
             )
         })
 }
 
-fn say_source(source: Option<&GitSource>) {
+fn print_install_source(source: Option<&GitSource>) {
     match source {
         Some(source) => say!("\nCI installs Tribunal from {}.", source.url),
         None => say!(
-            "\nIn the CI files, replace {EXAMPLE}\nwith the address of Tribunal's repository: this \
-             program does not know it."
+            "\nIn the CI files, replace {EXAMPLE}\nwith the URL of Tribunal's repository, which \
+             could not be detected."
         ),
     }
 }
 
-fn say(args: &InitArgs, found: &NodeProgram, language: Language, files: &[GeneratedFile]) {
+fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files: &[GeneratedFile]) {
     let faint = output::FAINT;
-    let words: Vec<&str> = found.interpreter.iter().map(String::as_str).collect();
-    let with = match words.is_empty() {
+    let interpreter: Vec<&str> = node.interpreter.iter().map(String::as_str).collect();
+    let with = match interpreter.is_empty() {
         true => String::new(),
-        false => format!(", started by {}", words.join(" ")),
+        false => format!(", started by {}", interpreter.join(" ")),
     };
-    say!("found  {} ({}){with}", found.file.display(), found.found_by);
+    say!("found  {} ({}){with}", node.file.display(), node.found_by);
     for file in files {
         say!(
             "wrote  {:<36} {faint}{}{faint:#}",
@@ -133,7 +135,7 @@ fn say(args: &InitArgs, found: &NodeProgram, language: Language, files: &[Genera
         );
     }
     let needed = language.starter().first().copied();
-    let needed = needed.into_iter().chain(words.first().copied());
+    let needed = needed.into_iter().chain(interpreter.first().copied());
     let in_path = |name: &&str| !name.contains('/');
     for missing in needed
         .filter(in_path)
@@ -142,12 +144,12 @@ fn say(args: &InitArgs, found: &NodeProgram, language: Language, files: &[Genera
         let style = output::UNSURE;
         say!("{style}needs{style:#}  {missing}, which is not in PATH; install it first");
     }
-    if found.is_compose {
+    if node.is_compose {
         say!(
             "\nEach service of the Compose file is a group of nodes. The adapter sends GET, PUT and POST \
              /KEY to the one\nwhose port is published: replace them with your requests."
         );
-    } else if args.arguments.is_empty() && found.processes.is_empty() {
+    } else if args.arguments.is_empty() && node.processes.is_empty() {
         say!(
             "\nYour server is started with two arguments: its address and its data directory. If it \
              takes others,\nedit `command` in the suite. The adapter sends GET, PUT and POST /KEY: \
@@ -158,7 +160,7 @@ fn say(args: &InitArgs, found: &NodeProgram, language: Language, files: &[Genera
     if args.dir != Path::new(".") {
         say!("  cd {}", quoted(&args.dir.display().to_string()));
     }
-    if let Some(build) = &found.build {
+    if let Some(build) = &node.build {
         say!("  {build}");
     }
     let adapter = [

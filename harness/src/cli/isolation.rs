@@ -1,4 +1,4 @@
-//! `tribunal isolation`: what the isolation levels of a SQL database really prevent.
+//! `tribunal isolation`: shows which anomalies the isolation levels of a SQL database prevent.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use tribunal_targets::systems::database::{OwnedTables, SqlDatabase, SqlLevel, un
 
 use super::{CliError, CliResult, check, exit, output, stop};
 use crate::isolation::{
-    Expectation, IsolationQuestion, IsolationResult, LevelResult, Load, write_page,
+    Expectation, IsolationResult, IsolationTest, LevelResult, Load, write_report,
 };
 use crate::program::secrets;
 
@@ -19,26 +19,27 @@ use crate::program::secrets;
 #[command(after_help = "\
 Examples:
   tribunal isolation postgres://localhost/test
-                                           play every case at every level
+                                           run every case at every level
   tribunal isolation mysql://root:secret@localhost/test --load
                                            also look for the anomalies with random transactions
   tribunal isolation app.db --expect serializable
                                            fail if a SQLite file is not serializable
   tribunal isolation 'python3 duck.py' --name DuckDB
-                                           any other database, by a program of 20 lines
+                                           any other database, through a program of 20 lines
 
 Each anomaly has a case of two or three sessions, as in Hermitage.
-The report shows what every session asked and got.
+The report shows the statements and results of every session.
 TLS: add ?sslmode=verify-full&sslrootcert=CA.pem (PostgreSQL)
 or ?ssl-mode=VERIFY_IDENTITY&ssl-ca=CA.pem (MySQL). PG*, ~/.pgpass and MYSQL_PWD apply.
-The database gets tables of its own, which are dropped at the end.
+Tribunal creates its own tables, and drops them at the end.
 
 Exit codes: 0 done, and the expected level holds · 1 it does not · 2 undecided
 64 the address or a level is wrong · 70 the database or the load failed · 130 interrupted")]
 pub(super) struct IsolationArgs {
     /// postgres://USER@HOST/DATABASE, mysql://…, a SQLite file, or a command that runs statements
     database: String,
-    /// Only this level; may be repeated. `NAME=STATEMENT` begins its transactions with that statement
+    /// Test only this level; may be repeated. `NAME=STATEMENT` defines a level by the statement
+    /// that begins its transactions
     #[arg(long, value_name = "LEVEL")]
     level: Vec<String>,
     /// Fail if an anomaly is possible that this level forbids, such as `serializable`
@@ -47,19 +48,19 @@ pub(super) struct IsolationArgs {
     /// Also run random transactions of many clients
     #[arg(long)]
     load: bool,
-    /// Duration of each of the two loads at each level
+    /// With --load: duration of each of the two random workloads that run at each isolation level
     #[arg(long, value_name = "TIME", value_parser = HumanDuration::parse, default_value = "8s")]
     time: HumanDuration,
-    /// Number of clients under load
+    /// With --load: number of concurrent clients
     #[arg(long, default_value_t = 16)]
     clients: usize,
-    /// Under load, a command that disturbs the database now and then
+    /// Command that injects a fault into the database from time to time, under load
     #[arg(long, value_name = "COMMAND", requires_all = ["load", "heal"])]
     inject: Option<String>,
-    /// The command that mends what `--inject` did
+    /// Command that heals the fault of `--inject`
     #[arg(long, value_name = "COMMAND", requires = "inject")]
     heal: Option<String>,
-    /// What to call the database
+    /// Name of the database in the report
     #[arg(long)]
     name: Option<String>,
     /// Print the result as JSON
@@ -70,10 +71,14 @@ pub(super) struct IsolationArgs {
     out: PathBuf,
 }
 
-pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
-    let database = SqlDatabase::at(&args.database).map_err(|why| usage!("{why}"))?;
-    let levels = levels(&database, &args.level)?;
-    let expected = args.expect.as_deref().map(expected_level).transpose()?;
+pub(super) fn run_isolation_test(args: &IsolationArgs) -> CliResult {
+    let database = SqlDatabase::at(&args.database).map_err(|reason| usage!("{reason}"))?;
+    let levels = select_levels(&database, &args.level)?;
+    let expected = args
+        .expect
+        .as_deref()
+        .map(resolve_expected_level)
+        .transpose()?;
     let table = unique_table_name();
     let started = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
     let directory = args
@@ -82,7 +87,7 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
     let is_new_file = database
         .file()
         .is_some_and(|file| file.symlink_metadata().is_err());
-    let question = IsolationQuestion {
+    let test = IsolationTest {
         name: args.name.clone(),
         levels,
         load: args.load.then(|| Load {
@@ -103,29 +108,33 @@ pub(super) fn isolation(args: &IsolationArgs) -> CliResult {
         database,
     };
     let mut result = IsolationResult::default();
-    let was_stopped = ask(&question, &mut result, args.json)?;
+    let was_stopped = run_cases(&test, &mut result, args.json)?;
     if result.levels.is_empty() {
-        let why = result.stopped.unwrap_or_default();
-        return Err(usage!("{}: {why}", shown(&args.database)));
+        let reason = result.stopped.unwrap_or_default();
+        return Err(usage!("{}: {reason}", redact_address(&args.database)));
     }
-    write_page(&result, &directory).map_err(|e| CliError::new(exit::HARNESS_ERROR, e))?;
-    print(args, &result, &directory)?;
-    if let Some(why) = &result.stopped {
+    write_report(&result, &directory).map_err(|e| CliError::new(exit::HARNESS_ERROR, e))?;
+    print_result(args, &result, &directory)?;
+    if let Some(reason) = &result.stopped {
         let bad = output::BAD;
-        note!("{bad}error: {bad:#}{}: {why}", shown(&args.database));
+        note!(
+            "{bad}error: {bad:#}{}: {reason}",
+            redact_address(&args.database)
+        );
         return Ok(match was_stopped {
             true => exit::INTERRUPTED,
             false => exit::HARNESS_ERROR,
         });
     }
     Ok(match expected {
-        Some(expected) => judge(args, &result, &expected),
-        None => judge_completeness(&result),
+        Some(expected) => judge_expectation(args, &result, &expected),
+        None => completeness_exit_code(&result),
     })
 }
 
-/// The exit code if no level is expected: every cell must be decided.
-fn judge_completeness(result: &IsolationResult) -> u8 {
+/// Returns the exit code for a test without `--expect`: that of an inconclusive result if any case
+/// is undecided, otherwise success.
+fn completeness_exit_code(result: &IsolationResult) -> u8 {
     if !result.levels.iter().any(LevelResult::is_undecided) {
         return exit::PASS;
     }
@@ -137,9 +146,11 @@ fn judge_completeness(result: &IsolationResult) -> u8 {
     class.exit_code()
 }
 
-/// The level of the checkers that is expected.
-fn expected_level(name: &str) -> Result<String, CliError> {
-    let level = check::options::level(&named(name))?;
+/// Resolves the value of `--expect` to the checkers' name for that isolation level. Rejects levels
+/// with session or real-time guarantees, which the test cases do not check.
+fn resolve_expected_level(name: &str) -> Result<String, CliError> {
+    let level = check::options::resolve_level(&normalize_level(name))?;
+    // `strong-session-` must precede `strong-`, which is its prefix.
     let beyond = [
         ("strong-session-", "sessions"),
         ("strong-", "real time"),
@@ -150,15 +161,19 @@ fn expected_level(name: &str) -> Result<String, CliError> {
         .find_map(|(start, order)| Some((level.strip_prefix(start)?, order)));
     match beyond {
         Some((base, order)) => Err(usage!(
-            "`{name}` also promises the order of {order}, at which no case looks; expect `{base}`, or \
+            "`{name}` also guarantees the order of {order}, which no case checks; use `--expect {base}`, or \
              run the target `sql` in a suite"
         )),
         None => Ok(level),
     }
 }
 
-/// Prints what follows the table, or everything as JSON.
-fn print(args: &IsolationArgs, result: &IsolationResult, directory: &Path) -> Result<(), CliError> {
+/// Prints the legend and notes below the table, or the whole result as JSON.
+fn print_result(
+    args: &IsolationArgs,
+    result: &IsolationResult,
+    directory: &Path,
+) -> Result<(), CliError> {
     if args.json {
         let json = serde_json::to_string_pretty(result);
         say!(
@@ -171,7 +186,10 @@ fn print(args: &IsolationArgs, result: &IsolationResult, directory: &Path) -> Re
         if let Some(legend) = legend {
             say!("\n{faint}{legend}{faint:#}");
         }
-        let doubts = result.levels.iter().flat_map(LevelResult::doubts);
+        let doubts = result
+            .levels
+            .iter()
+            .flat_map(LevelResult::explanatory_notes);
         doubts.for_each(|doubt| say!("{doubt}"));
         say!(
             "{faint}report{faint:#}  {}",
@@ -182,53 +200,62 @@ fn print(args: &IsolationArgs, result: &IsolationResult, directory: &Path) -> Re
 }
 
 /// Compares what was found with the expected level, and returns the exit code.
-fn judge(args: &IsolationArgs, result: &IsolationResult, expected: &str) -> u8 {
+fn judge_expectation(args: &IsolationArgs, result: &IsolationResult, expected: &str) -> u8 {
     let mut classes = Vec::new();
-    for row in meant(result, expected, !args.level.is_empty()) {
-        let place = format!("{} at {:?}", result.database, row.level);
-        let (style, class, said) = match row.compare_with_level(expected) {
+    for row in levels_to_judge(result, expected, !args.level.is_empty()) {
+        let subject = format!("{} at {:?}", result.database, row.level);
+        let (style, class, message) = match row.compare_with_level(expected) {
             Expectation::Holds => (
                 output::GOOD,
                 ResultClass::Pass,
-                format!("{place} prevents what {expected} forbids"),
+                format!("{subject} prevents the anomalies that {expected} forbids"),
             ),
             Expectation::Broken(anomaly) => (
                 output::BAD,
                 ResultClass::Violation,
-                format!("{place} allows {anomaly}, which {expected} forbids"),
+                format!("{subject} allows {anomaly}, which {expected} forbids"),
             ),
             Expectation::Open => (
                 output::UNSURE,
                 ResultClass::Inconclusive,
-                format!("it is undecided whether {place} prevents what {expected} forbids"),
+                format!(
+                    "it is undecided whether {subject} prevents the anomalies that {expected} forbids"
+                ),
             ),
         };
-        note!("{style}{}: {style:#}{said}", class.name());
+        note!("{style}{}: {style:#}{message}", class.name());
         classes.push(class);
     }
     ResultClass::combine(classes).map_or(exit::INSUFFICIENT, ResultClass::exit_code)
 }
 
-/// The levels that an expectation is about: all that were asked for, or else that of the same name,
-/// or the strongest.
-fn meant<'a>(result: &'a IsolationResult, expected: &str, are_chosen: bool) -> &'a [LevelResult] {
+/// Returns the tested levels that must satisfy `--expect`. If the user chose levels with `--level`,
+/// all of them must. Otherwise only the level named `expected` must, or the strongest level if none
+/// has that name.
+fn levels_to_judge<'a>(
+    result: &'a IsolationResult,
+    expected: &str,
+    has_level_option: bool,
+) -> &'a [LevelResult] {
     let levels = &result.levels;
-    let same = levels.iter().position(|it| named(&it.level) == expected);
-    let one = same.or(levels.len().checked_sub(1));
-    match one {
-        Some(at) if !are_chosen => levels.get(at..=at).unwrap_or_default(),
+    let same = levels
+        .iter()
+        .position(|row| normalize_level(&row.level) == expected);
+    let index = same.or(levels.len().checked_sub(1));
+    match index {
+        Some(at) if !has_level_option => levels.get(at..=at).unwrap_or_default(),
         _ => levels,
     }
 }
 
-/// A level as the checkers write it.
-fn named(level: &str) -> String {
+/// Converts the name of a level to the checkers' spelling.
+fn normalize_level(level: &str) -> String {
     level.trim().to_lowercase().replace([' ', '_'], "-")
 }
 
-/// The address without its credentials, and without the parameters of a URL: a misspelled name of a
-/// password would not be recognised.
-fn shown(address: &str) -> String {
+/// Removes credentials from an address. Drops all URL parameters, since a password under a
+/// misspelled name would not be masked.
+fn redact_address(address: &str) -> String {
     let masked = secrets::mask_arguments(&[address.to_owned()]).concat();
     match masked.split_once('?') {
         Some((url, _)) if url.contains("://") => url.to_owned(),
@@ -236,7 +263,7 @@ fn shown(address: &str) -> String {
     }
 }
 
-fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, CliError> {
+fn select_levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, CliError> {
     let known = database.levels();
     if wanted.is_empty() {
         return Ok(known);
@@ -250,11 +277,11 @@ fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, Cl
         }
         let found = known
             .iter()
-            .find(|level| named(&level.name) == named(wanted));
+            .find(|level| normalize_level(&level.name) == normalize_level(wanted));
         found.cloned().ok_or_else(|| {
             let names: Vec<&str> = known.iter().map(|level| level.name.as_str()).collect();
             usage!(
-                "no level {wanted:?} is known; there are {}, and `NAME=STATEMENT` for others",
+                "unknown level {wanted:?}; available: {}. Define others with `NAME=STATEMENT`",
                 names.join(", ")
             )
         })
@@ -262,35 +289,37 @@ fn levels(database: &SqlDatabase, wanted: &[String]) -> Result<Vec<SqlLevel>, Cl
     wanted.iter().map(level).collect()
 }
 
-/// Plays everything until a signal. What was found out until then is in the result.
-fn ask(
-    question: &IsolationQuestion,
+/// Runs all cases until a signal arrives, and returns whether one did. Partial results are kept.
+fn run_cases(
+    test: &IsolationTest,
     result: &mut IsolationResult,
     is_quiet: bool,
 ) -> Result<bool, CliError> {
-    let shown = Cell::new(0);
+    let printed = Cell::new(0);
     let show = |result: &IsolationResult, at: usize| {
-        if let Some(lines) = result.lines(at).filter(|_| !is_quiet) {
+        if let Some(lines) = result.format_level(at).filter(|_| !is_quiet) {
             say!("{lines}");
         }
-        shown.set(at + 1);
+        printed.set(at + 1);
     };
-    let stopped = stop::block_on("dropping the tables", async |stop| {
-        let why = {
-            let answering = question.answer(result, show);
+    let stopped = stop::block_on_with_stop("dropping the tables", async |stop| {
+        let reason = {
+            let answering = test.run_all_levels(result, show);
             tokio::select! {
-                done = answering => done.err().map(|why| why.text),
+                done = answering => done.err().map(|reason| reason.text),
                 _ = stop.wait_for(|stop| *stop) => Some("interrupted".to_owned()),
             }
         };
-        let remaining = question.clean_up().await;
-        if let Some(mut why) = why {
-            if remaining.contains(&question.table) {
-                why += &format!("; a table `{}` may remain", question.table);
+        // Drop the tables even after an error or a signal.
+        let remaining = test.clean_up().await;
+        if let Some(mut reason) = reason {
+            if remaining.contains(&test.table) {
+                reason += &format!("; a table `{}` may remain", test.table);
             }
-            result.stopped = Some(secrets::mask(&why));
+            result.stopped = Some(secrets::mask_secrets(&reason));
         }
     });
-    (shown.get()..result.levels.len()).for_each(|at| show(result, at));
+    // Print the levels that were not printed yet, such as one that was interrupted.
+    (printed.get()..result.levels.len()).for_each(|at| show(result, at));
     stopped.map_err(|e| CliError::new(exit::HARNESS_ERROR, e))
 }

@@ -1,4 +1,4 @@
-//! `--known-issues`: violations that somebody works on do not fail a command.
+//! `--known-issues`: tracked violations are reported, but do not fail a command.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use super::{CliError, output};
 use crate::campaign::known::{self, KnownIssueStatus, KnownIssueSummary};
 use crate::suite::known::{KnownIssue, nearest, read};
 
-/// Unknown violations that are listed, at most.
+/// Maximum number of new violations that are listed.
 const LISTED_MAX: usize = 20;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -24,8 +24,8 @@ pub(super) struct KnownIssuesArgs {
 }
 
 impl KnownIssuesArgs {
-    pub(super) fn read(&self) -> Result<Vec<KnownIssue>, CliError> {
-        let here = std::env::current_dir().context("cannot find this directory")?;
+    pub(super) fn load_issues(&self) -> Result<Vec<KnownIssue>, CliError> {
+        let here = std::env::current_dir().context("cannot determine the current directory")?;
         let Some(file) = self.known_issues.clone().or_else(|| nearest(&here)) else {
             return Ok(Vec::new());
         };
@@ -38,16 +38,16 @@ fn today() -> jiff::civil::Date {
     now.date()
 }
 
-pub(super) fn unexpired(issues: &[KnownIssue]) -> Vec<KnownIssue> {
+pub(super) fn unexpired_issues(issues: &[KnownIssue]) -> Vec<KnownIssue> {
     known::unexpired(issues, today())
 }
 
-/// Marks known violations, and prints each issue that was seen; `in_json`, to standard error.
-pub(super) fn mark(
+/// Marks known violations, and prints each issue that occurred (to standard error if `is_json`).
+pub(super) fn mark_known_violations(
     issues: &[KnownIssue],
     infos: &[&RunInfo],
     verdicts: &mut [&mut RunVerdict],
-    in_json: bool,
+    is_json: bool,
 ) {
     let pairs: Vec<(&RunInfo, &RunVerdict)> = infos
         .iter()
@@ -55,8 +55,9 @@ pub(super) fn mark(
         .map(|(info, verdict)| (*info, &**verdict))
         .collect();
     let standings = known::standings(issues, &pairs, today());
-    let mut lines: Vec<String> = standings.iter().filter_map(line).collect();
-    lines.extend(news(&standings, &pairs));
+    let mut lines: Vec<String> = standings.iter().filter_map(describe_issue).collect();
+    lines.extend(describe_new_violations(&standings, &pairs));
+    // Collect the tickets first, since `pairs` borrows the verdicts that are changed below.
     let tickets: Vec<Vec<String>> = pairs
         .iter()
         .map(|(info, verdict)| known::tickets(&standings, info, verdict))
@@ -65,27 +66,27 @@ pub(super) fn mark(
         verdict.known = tickets;
     }
     for line in lines {
-        match in_json {
+        match is_json {
             true => note!("{line}"),
             false => say!("{line}"),
         }
     }
 }
 
-fn line(standing: &KnownIssueSummary<'_>) -> Option<String> {
-    let KnownIssueSummary { issue, rate, state } = standing;
+fn describe_issue(summary: &KnownIssueSummary<'_>) -> Option<String> {
+    let KnownIssueSummary { issue, rate, state } = summary;
     let style = match state {
         KnownIssueStatus::Unseen => return None,
         KnownIssueStatus::Known => output::UNSURE,
         KnownIssueStatus::Expired | KnownIssueStatus::Risen => output::BAD,
     };
-    let why = match (state, issue.max_rate) {
+    let consequence = match (state, issue.max_rate) {
         (KnownIssueStatus::Expired, _) => {
             format!("it expired on {}, so it fails the command", issue.expires)
         }
-        (KnownIssueStatus::Risen, Some(most)) => format!(
-            "more than {} of runs show it, so it fails the command",
-            small_percent(most)
+        (KnownIssueStatus::Risen, Some(max_rate)) => format!(
+            "more than {} of runs show it, which exceeds its `max_rate`, so it fails the command",
+            small_percent(max_rate)
         ),
         _ => format!("known until {}", issue.expires),
     };
@@ -93,37 +94,53 @@ fn line(standing: &KnownIssueSummary<'_>) -> Option<String> {
     let (ticket, owner) = (visible(&issue.ticket), visible(&issue.owner));
     Some(format!(
         "{style}known issue{style:#} {ticket} ({owner}): {} in {} of {} runs (95 % interval {low} to \
-         {high}); {why}",
+         {high}); {consequence}",
         issue.signature, rate.hits, rate.trials
     ))
 }
 
-/// Lists the violations beside known issues that are not known themselves.
-fn news(standings: &[KnownIssueSummary<'_>], runs: &[(&RunInfo, &RunVerdict)]) -> Vec<String> {
-    let of = |wanted: &Signature| standings.iter().find(|one| one.issue.signature == *wanted);
-    let one = |(info, verdict): &(&RunInfo, &RunVerdict)| {
-        let found = Signature::of_run(info, verdict);
-        let beside = found.iter().any(|signature| of(signature).is_some());
-        let new = found.iter().filter(|signature| of(signature).is_none());
+/// Describes new violations in runs that also show a known issue.
+fn describe_new_violations(
+    summaries: &[KnownIssueSummary<'_>],
+    runs: &[(&RunInfo, &RunVerdict)],
+) -> Vec<String> {
+    let issue_for =
+        |wanted: &Signature| summaries.iter().find(|one| one.issue.signature == *wanted);
+    let describe_run = |(info, verdict): &(&RunInfo, &RunVerdict)| {
+        let signatures = Signature::of_run(info, verdict);
+        let has_known = signatures
+            .iter()
+            .any(|signature| issue_for(signature).is_some());
+        let new = signatures
+            .iter()
+            .filter(|signature| issue_for(signature).is_none());
         let mut lines: Vec<String> = new
             .map(|new| format!("not a known issue, in {} @ {}: {new}", info.plan, info.seed))
             .collect();
-        let listed = known::tickets(standings, info, verdict).is_empty() && lines.is_empty();
-        let live = found
+        let is_unexplained =
+            known::tickets(summaries, info, verdict).is_empty() && lines.is_empty();
+        let all_accepted = signatures
             .iter()
-            .all(|one| of(one).is_some_and(|one| one.state == KnownIssueStatus::Known));
-        if listed && live && beside {
+            .all(|one| issue_for(one).is_some_and(|one| one.state == KnownIssueStatus::Known));
+        // All listed anomalies are known issues, yet the run got no ticket. So its verdict must
+        // have omitted further anomalies, which may be new.
+        if is_unexplained && all_accepted && has_known {
             lines.push(format!(
                 "not a known issue, in {} @ {}: only some violations are listed, so others may be new",
                 info.plan, info.seed
             ));
         }
-        lines.into_iter().filter(move |_| beside)
+        lines.into_iter().filter(move |_| has_known)
     };
-    runs.iter().flat_map(one).take(LISTED_MAX).collect()
+    runs.iter()
+        .flat_map(describe_run)
+        .take(LISTED_MAX)
+        .collect()
 }
 
-/// The classes of runs after [`mark`]: known violations count as a pass.
-pub(super) fn counted<'a>(verdicts: impl IntoIterator<Item = &'a RunVerdict>) -> Vec<ResultClass> {
+/// The classes of runs after [`mark_known_violations`]: known violations count as a pass.
+pub(super) fn effective_classes<'a>(
+    verdicts: impl IntoIterator<Item = &'a RunVerdict>,
+) -> Vec<ResultClass> {
     verdicts.into_iter().map(known::counted).collect()
 }

@@ -8,7 +8,7 @@ use tribunal_results::OperationKind;
 use super::{CliResult, exit, output};
 use crate::suite;
 
-/// Columns of the overview.
+/// Width of the overview, in columns.
 const WIDTH: usize = 78;
 
 #[derive(Debug, Args)]
@@ -42,15 +42,15 @@ struct ListItem {
     details: Vec<String>,
 }
 
-pub(super) fn list(args: &ListArgs) -> CliResult {
+pub(super) fn run_list(args: &ListArgs) -> CliResult {
     if args.what.is_none() && !args.json {
-        overview();
+        print_overview();
         return Ok(exit::PASS);
     }
-    let is_asked = |what: &&ListCategory| args.what.is_none_or(|only| only == **what);
-    for what in ListCategory::value_variants().iter().filter(is_asked) {
-        let items = items(*what);
-        let title = what
+    let is_selected = |category: &&ListCategory| args.what.is_none_or(|only| only == **category);
+    for category in ListCategory::value_variants().iter().filter(is_selected) {
+        let items = category_items(*category);
+        let title = category
             .to_possible_value()
             .map(|v| v.get_name().to_owned())
             .unwrap_or_default();
@@ -60,7 +60,7 @@ pub(super) fn list(args: &ListArgs) -> CliResult {
         }
         say!("{}{title}{:#}", output::GOOD, output::GOOD);
         for item in items {
-            say!("  {}{}", output::in_column(&item.name, 18), item.about);
+            say!("  {}{}", output::pad_to_column(&item.name, 18), item.about);
             for detail in item.details {
                 say!("  {:<18} {}{detail}{:#}", "", output::FAINT, output::FAINT);
             }
@@ -70,31 +70,34 @@ pub(super) fn list(args: &ListArgs) -> CliResult {
     Ok(exit::PASS)
 }
 
-/// Prints the names of everything.
-fn overview() {
-    for what in ListCategory::value_variants() {
-        let value = what.to_possible_value();
+/// Prints the item names of each category, without descriptions.
+fn print_overview() {
+    for category in ListCategory::value_variants() {
+        let value = category.to_possible_value();
         let title = value.as_ref().map_or("", |value| value.get_name());
-        let names: Vec<String> = items(*what).into_iter().map(|item| item.name).collect();
+        let names: Vec<String> = category_items(*category)
+            .into_iter()
+            .map(|item| item.name)
+            .collect();
         say!("{}{title}{:#}", output::GOOD, output::GOOD);
         let options = textwrap::Options::new(WIDTH)
             .initial_indent("  ")
             .subsequent_indent("  ")
             .word_splitter(textwrap::WordSplitter::NoHyphenation);
-        // Names are broken at no hyphen.
+        // Never break a name at a hyphen.
         let options = options.word_separator(textwrap::WordSeparator::AsciiSpace);
         say!("{}\n", textwrap::fill(&names.join("  "), options));
     }
-    say!("`tribunal list targets` describes the targets, and so on.");
+    say!("For details, specify a category, such as `tribunal list targets`.");
 }
 
-fn items(what: ListCategory) -> Vec<ListItem> {
+fn category_items(category: ListCategory) -> Vec<ListItem> {
     let item = |name: &str, about: &str, details: Vec<String>| ListItem {
         name: name.into(),
         about: about.into(),
         details,
     };
-    match what {
+    match category {
         ListCategory::Suites => suite::built_in()
             .iter()
             .map(|s| item(s.name, &s.about(), Vec::new()))
@@ -107,12 +110,12 @@ fn items(what: ListCategory) -> Vec<ListItem> {
             .iter()
             .map(|w| {
                 let judged = format!("checked by {}", w.checkers().join(", "));
-                let mut details = vec![judged, format!("needs {}", operations(w.needs()))];
+                let mut details = vec![judged, format!("needs {}", join_operations(w.needs()))];
                 if !w.instead().is_empty() {
-                    details.push(format!("or only {}", operations(w.instead())));
+                    details.push(format!("or only {}", join_operations(w.instead())));
                 }
                 if !w.uses().is_empty() {
-                    details.push(format!("also uses {}", operations(w.uses())));
+                    details.push(format!("also uses {}", join_operations(w.uses())));
                 }
                 item(w.name(), w.about(), details)
             })
@@ -134,7 +137,7 @@ fn items(what: ListCategory) -> Vec<ListItem> {
     }
 }
 
-fn operations(kinds: &[OperationKind]) -> String {
+fn join_operations(kinds: &[OperationKind]) -> String {
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     names.join(", ")
 }
@@ -146,7 +149,7 @@ fn target_details(target: &dyn tribunal_targets::Target) -> Vec<String> {
             [] => "tolerates no faults".to_owned(),
             faults => format!("tolerates {}", faults.join(", ")),
         },
-        format!("operations {}", operations(target.operations())),
+        format!("operations {}", join_operations(target.operations())),
     ];
     for bug in target.bugs() {
         let anomalies = bug.anomalies.join(" or ");

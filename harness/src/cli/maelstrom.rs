@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand, ValueEnum};
-use tribunal_targets::maelstrom::{MaelstromWorkload, WIRE_LOG};
+use tribunal_targets::custom::maelstrom::{MaelstromWorkload, WIRE_LOG};
 
-use super::campaign::CampaignArgs;
-use super::run::{self, RunArgs};
-use super::{CliError, CliResult, OutputArgs, output};
+use super::run_args::{CampaignArgs, RunArgs};
+use super::{CliError, CliResult, OutputArgs, output, run};
 
 const AFTER_HELP: &str = "\
 Any node written for Maelstrom runs unmodified: just replace the program name.
@@ -46,7 +45,7 @@ enum MaelstromCommand {
     Serve(super::serve::ServeArgs),
 }
 
-/// How latencies are spread.
+/// The distribution of latencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum LatencyDistribution {
     /// The same latency for all messages
@@ -61,7 +60,7 @@ enum LatencyDistribution {
 struct MaelstromTestArgs {
     /// Workload, with its checkers: echo, unique-ids, broadcast, g-set, g-counter,
     /// pn-counter, lin-kv, txn-list-append, txn-rw-register or kafka
-    #[arg(short, long, value_parser = dialect, default_value = "lin-kv")]
+    #[arg(short, long, value_parser = parse_workload, default_value = "lin-kv")]
     workload: MaelstromWorkload,
     /// Program that runs one node
     #[arg(long, value_name = "FILE")]
@@ -88,7 +87,7 @@ struct MaelstromTestArgs {
     #[arg(long, value_name = "R", default_value_t = 50.0)]
     rate: f64,
     /// Number of clients: a number, or a multiple of the number of nodes, such as 4n
-    #[arg(long, value_name = "C", default_value = "2n", value_parser = concurrency)]
+    #[arg(long, value_name = "C", default_value = "2n", value_parser = parse_concurrency)]
     concurrency: Concurrency,
     /// Mean latency of messages between nodes (and services), in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
@@ -99,18 +98,19 @@ struct MaelstromTestArgs {
     /// Faults to inject, such as partition,kill,pause (see `tribunal list faults`)
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     nemesis: Vec<String>,
-    /// Duration of each fault, and of the pause between faults, in seconds; shortened if two faults
-    /// would not fit into the time limit
+    /// Duration of each fault and of each pause between faults, in seconds. It is shortened so that
+    /// two faults fit into the time limit
     #[arg(long, value_name = "S", default_value_t = 10.0)]
     nemesis_interval: f64,
     /// Topology that broadcast nodes are given: grid, line, total, tree, tree2, tree3 or tree4
     #[arg(long, default_value = "grid")]
     topology: String,
-    /// Minimum share of operations that must succeed, or `total`; less is a regression (exit code 4)
-    #[arg(long, value_parser = availability)]
+    /// Minimum fraction of operations that must succeed, or `total` for all of them. A lower
+    /// fraction is reported as a regression (exit code 4)
+    #[arg(long, value_parser = parse_availability)]
     availability: Option<f64>,
     /// Isolation level that transactions must satisfy, by its name in Maelstrom
-    #[arg(long, value_name = "LEVEL", default_value = "strict-serializable", value_parser = plan::level)]
+    #[arg(long, value_name = "LEVEL", default_value = "strict-serializable", value_parser = plan::parse_level)]
     consistency_models: &'static str,
     /// Number of keys that are in use at the same time, in transactions and logs
     #[arg(long, value_name = "N")]
@@ -158,7 +158,7 @@ struct MaelstromTestArgs {
     args: Vec<String>,
 }
 
-fn dialect(name: &str) -> Result<MaelstromWorkload, String> {
+fn parse_workload(name: &str) -> Result<MaelstromWorkload, String> {
     let found = MaelstromWorkload::ALL
         .into_iter()
         .find(|known| known.name() == name);
@@ -166,91 +166,92 @@ fn dialect(name: &str) -> Result<MaelstromWorkload, String> {
         let names = MaelstromWorkload::ALL
             .map(MaelstromWorkload::name)
             .join(", ");
-        format!("unknown workload {name:?}; there are {names}")
+        format!("unknown workload {name:?}; available: {names}")
     })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Concurrency {
-    InAll(usize),
-    ForEachNode(usize),
+    Total(usize),
+    PerNode(usize),
 }
 
-fn concurrency(text: &str) -> Result<Concurrency, String> {
-    let wrong = || format!("{text:?} is not a number of clients; write 10, or 2n for two per node");
+fn parse_concurrency(text: &str) -> Result<Concurrency, String> {
+    let error = || format!("{text:?} is not a number of clients; write 10, or 2n for two per node");
     let number = |digits: &str| match digits.parse() {
         Ok(number) if number > 0 => Ok(number),
-        _ => Err(wrong()),
+        _ => Err(error()),
     };
     match text.strip_suffix('n') {
-        Some("") => Ok(Concurrency::ForEachNode(1)),
-        Some(each) => number(each).map(Concurrency::ForEachNode),
-        None => number(text).map(Concurrency::InAll),
+        Some("") => Ok(Concurrency::PerNode(1)),
+        Some(each) => number(each).map(Concurrency::PerNode),
+        None => number(text).map(Concurrency::Total),
     }
 }
 
-fn availability(text: &str) -> Result<f64, String> {
+fn parse_availability(text: &str) -> Result<f64, String> {
     match (text, text.parse()) {
         ("total", _) => Ok(1.0),
         (_, Ok(share)) if (0.0..=1.0).contains(&share) => Ok(share),
         _ => Err(format!(
-            "{text:?} is neither `total` nor a share from 0 to 1"
+            "{text:?} is neither `total` nor a fraction from 0 to 1"
         )),
     }
 }
 
-pub(super) fn maelstrom(args: &MaelstromArgs) -> CliResult {
+pub(super) fn run_maelstrom(args: &MaelstromArgs) -> CliResult {
     let test = match &args.command {
         MaelstromCommand::Test(test) => test,
         #[cfg(feature = "serve")]
-        MaelstromCommand::Serve(args) => return super::serve::serve(args),
+        MaelstromCommand::Serve(args) => return super::serve::run_server(args),
     };
-    run::writable(&test.out.out)?;
-    let text = plan::suite(test).map_err(|why| usage!(why))?;
+    run::ensure_writable(&test.out.out)?;
+    let text = plan::build_suite(test).map_err(|reason| usage!(reason))?;
+    // The hash in the name gives each distinct command line its own suite file.
     let name = format!(
         "maelstrom-{}-{:08x}.yaml",
         test.workload.name(),
         const_fnv1a_hash::fnv1a_hash_str_32(&text)
     );
     let path = test.out.out.join(name);
-    output::save(&path, &text).map_err(CliError::usage)?;
-    let mut run = RunArgs::of(path.display().to_string(), test.out.clone());
+    output::write_file(&path, &text).map_err(CliError::usage)?;
+    let mut run = RunArgs::new(path.display().to_string(), test.out.clone());
     (run.seed, run.dry_run, run.quiet) = (test.seed, test.dry_run, test.quiet);
     if test.test_count.get() > 1 {
-        run.campaign = CampaignArgs::until_fail(test.test_count);
+        run.campaign = CampaignArgs::repeat_until_fail(test.test_count);
     }
-    let code = run::run(run)?;
+    let code = run::run_suite(run)?;
     if !test.dry_run {
         let latest = test.out.out.join(plan::SUITE).join("latest");
-        show(test, &latest).context("cannot show the output of the nodes")?;
+        print_logs(test, &latest).context("cannot show the output of the nodes")?;
     }
     Ok(code)
 }
 
-fn show(test: &MaelstromTestArgs, run: &Path) -> anyhow::Result<()> {
+fn print_logs(test: &MaelstromTestArgs, run: &Path) -> anyhow::Result<()> {
     if test.log_net_send || test.log_net_recv {
-        print_lines("", &run.join(WIRE_LOG))?;
+        print_file_lines("", &run.join(WIRE_LOG))?;
     }
     if test.log_stderr {
-        show_stderr(&run.join("nodes"))?;
+        print_node_stderr(&run.join("nodes"))?;
     }
     Ok(())
 }
 
-fn show_stderr(nodes: &Path) -> anyhow::Result<()> {
+fn print_node_stderr(nodes: &Path) -> anyhow::Result<()> {
     let folders = std::fs::read_dir(nodes)?.collect::<Result<Vec<_>, _>>()?;
     let mut folders: Vec<PathBuf> = folders.iter().map(std::fs::DirEntry::path).collect();
     folders.sort();
     for folder in folders {
         let node = folder.file_name().unwrap_or_default().to_string_lossy();
-        print_lines(&format!("{node}: "), &folder.join("stderr"))?;
+        print_file_lines(&format!("{node}: "), &folder.join("stderr"))?;
     }
     Ok(())
 }
 
-fn print_lines(before: &str, file: &Path) -> anyhow::Result<()> {
+fn print_file_lines(prefix: &str, file: &Path) -> anyhow::Result<()> {
     for line in BufReader::new(std::fs::File::open(file)?).split(b'\n') {
-        note!("{before}{}", String::from_utf8_lossy(&line?));
+        note!("{prefix}{}", String::from_utf8_lossy(&line?));
     }
     Ok(())
 }

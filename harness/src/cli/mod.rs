@@ -18,8 +18,9 @@ mod doctor;
 pub mod exit;
 mod explain;
 mod export;
-mod follow;
+mod futures;
 mod github;
+mod history_input;
 mod init;
 mod isolation;
 mod known;
@@ -27,12 +28,12 @@ mod list;
 mod maelstrom;
 mod node;
 mod output;
-mod outside;
 mod profile;
 mod prove;
 mod replay;
 mod report;
 mod run;
+mod run_args;
 mod schema;
 mod search;
 mod select;
@@ -41,7 +42,6 @@ mod serve;
 mod shrink;
 mod stop;
 mod triage;
-mod when;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -50,8 +50,8 @@ use clap::{Args, Parser, Subcommand};
 use tribunal_results::ResultClass;
 pub(crate) use tribunal_results::run::quoted;
 
+use crate::cluster::guard;
 use crate::program::{abort, name_service, terminal};
-use crate::run::cluster::guard;
 use crate::suite::SuiteError;
 
 const AFTER_HELP: &str = "\
@@ -70,9 +70,9 @@ Exit codes:
   1    violation
   2    inconclusive: a checker ran out of time or memory
   3    insufficient evidence, or no run selected
-  4    regression: a metric misses a gate of the suite, or is worse than the baseline
+  4    regression: a metric fails a gate of the suite, or is worse than the baseline
   64   usage error: the command line, a suite or an input file is wrong
-  70   harness error: the run could not be done
+  70   harness error: Tribunal could not execute the run
   130  interrupted
 If several runs end differently, the most severe result decides: 1, 70, 130, 3, 2, 4, 0.";
 
@@ -93,12 +93,12 @@ enum Command {
     /// Create a test for your own system: a suite, an adapter and a CI file
     Init(init::InitArgs),
     /// Run a test suite: a YAML file or a built-in suite
-    Run(Box<run::RunArgs>),
+    Run(Box<run_args::RunArgs>),
     /// Measure how reliably and how fast the checkers find planted bugs
     Prove(prove::ProveArgs),
     /// Replay a recorded run with the same faults, and count how often it fails
     Replay(replay::ReplayArgs),
-    /// Search for a failing run: vary the faults of a suite, and learn from what runs show
+    /// Search for a failing run by varying the faults of a suite, guided by coverage
     Search(search::SearchArgs),
     /// Shrink a failing run to a minimal suite that still fails
     Shrink(shrink::ShrinkArgs),
@@ -140,16 +140,16 @@ enum Command {
     /// Print the version
     #[command(hide = true)]
     Version,
-    /// Kill what a controller leaves behind (internal)
+    /// Kill the processes that a run leaves behind (internal)
     #[command(hide = true)]
     Guard,
-    /// Be the first process of the deterministic machine (internal)
+    /// Run as the first process of the deterministic machine (internal)
     #[command(hide = true)]
     Guest(node::GuestArgs),
     /// Record a run in the deterministic machine (internal)
     #[command(hide = true)]
     Record(node::GuestRecordArgs),
-    /// Hold up threads of a run in the deterministic machine (internal)
+    /// Delay threads of a run in the deterministic machine (internal)
     #[command(hide = true)]
     HoldUp { seed: u64, spared: u32 },
     /// Judge a run directory and print findings (internal)
@@ -157,7 +157,7 @@ enum Command {
     Judge(check::JudgeArgs),
 }
 
-/// Where results go.
+/// The `--out` option, shared by the commands that execute runs.
 #[derive(Debug, Clone, Default, Args)]
 struct OutputArgs {
     /// Output directory for runs; created if missing
@@ -170,11 +170,11 @@ struct OutputArgs {
     out: std::path::PathBuf,
 }
 
-fn parse() -> Result<Option<Command>, clap::Error> {
-    let mut words = std::env::args_os().skip(1);
-    // Nodes start often, and parsing the arguments of all other commands takes time.
-    if words.next().is_some_and(|word| word == "node")
-        && let Some(node) = node::NodeArgs::parse(words)
+fn parse_command() -> Result<Option<Command>, clap::Error> {
+    let mut arguments = std::env::args_os().skip(1);
+    // Fast path: nodes start often, and building the parser for all commands takes time.
+    if arguments.next().is_some_and(|word| word == "node")
+        && let Some(node) = node::NodeArgs::parse(arguments)
     {
         return Ok(Some(Command::Node(node)));
     }
@@ -184,7 +184,7 @@ fn parse() -> Result<Option<Command>, clap::Error> {
 /// Runs the command line, and returns the documented [exit code](exit).
 pub fn main() -> ExitCode {
     name_service::use_built_in_sources();
-    let command = match parse() {
+    let command = match parse_command() {
         Ok(command) => command,
         Err(e) => {
             let code = if e.use_stderr() {
@@ -196,18 +196,20 @@ pub fn main() -> ExitCode {
             if e.use_stderr() {
                 note!("{}", text.trim_end());
             } else {
-                terminal::results(format_args!("{text}"));
+                terminal::print_results(format_args!("{text}"));
             }
             return ExitCode::from(exit_code_after_output(code, true));
         }
     };
-    let only_prints = command.as_ref().is_some_and(Command::only_prints);
-    if !command.as_ref().is_some_and(Command::is_watched)
-        && let Err(e) = abort::has_a_code()
+    let only_prints = command.as_ref().is_some_and(Command::is_print_only);
+    if !command.as_ref().is_some_and(Command::is_supervised)
+        && let Err(e) = abort::install_abort_handler()
     {
-        note!("an abort, such as out of memory, will not end with a documented exit code: {e}");
+        note!(
+            "cannot install the abort handler, so running out of memory gives an undocumented exit code: {e}"
+        );
     }
-    // The panic was printed before.
+    // The panic hook has already printed the message.
     let code = catch_unwind(AssertUnwindSafe(|| run_command(command))).unwrap_or_else(|_| {
         let bad = output::BAD;
         note!(
@@ -218,21 +220,22 @@ pub fn main() -> ExitCode {
     ExitCode::from(exit_code_after_output(code, only_prints))
 }
 
-/// The exit code if standard output failed: only a command that does nothing but print has failed.
-fn exit_code_after_output(code: u8, only_prints: bool) -> u8 {
-    let Some(why) = terminal::lost() else {
+/// Adjusts the exit code if writing to standard output failed. Such a failure is an error only for
+/// commands whose sole purpose is to print (`is_print_only`).
+fn exit_code_after_output(code: u8, is_print_only: bool) -> u8 {
+    let Some(reason) = terminal::stdout_error() else {
         return code;
     };
     let bad = output::BAD;
-    note!("{bad}error: {bad:#}cannot write to standard output: {why}");
-    match (code, only_prints) {
+    note!("{bad}error: {bad:#}cannot write to standard output: {reason}");
+    match (code, is_print_only) {
         (exit::PASS, true) => exit::HARNESS_ERROR,
         _ => code,
     }
 }
 
 impl Command {
-    fn only_prints(&self) -> bool {
+    fn is_print_only(&self) -> bool {
         match self {
             Self::Run(args) => args.dry_run,
             Self::Man(args) => args.dir.is_none(),
@@ -246,8 +249,9 @@ impl Command {
         }
     }
 
-    /// Whether another process handles how it ends, even by an abort.
-    const fn is_watched(&self) -> bool {
+    /// Whether this is an internal command whose parent process interprets its exit status,
+    /// including an abort.
+    const fn is_supervised(&self) -> bool {
         matches!(
             self,
             Self::Node(_) | Self::Guard | Self::Judge(_) | Self::Guest(_) | Self::HoldUp { .. }
@@ -256,47 +260,48 @@ impl Command {
 }
 
 fn run_command(command: Option<Command>) -> u8 {
-    let done = match command {
-        None => run::run(run::RunArgs::demo()),
-        Some(Command::Init(args)) => init::init(&args),
-        Some(Command::Run(args)) => run::run(*args),
-        Some(Command::Prove(args)) => prove::run(&args),
-        Some(Command::Replay(args)) => replay::replay(&args),
-        Some(Command::Search(args)) => search::search(&args),
-        Some(Command::Shrink(args)) => shrink::run(&args),
-        Some(Command::Check(args)) => check::check(&args),
-        Some(Command::Report(args)) => report::report(&args),
-        Some(Command::Isolation(args)) => isolation::isolation(&args),
-        Some(Command::Triage(args)) => triage::triage(&args),
-        Some(Command::Compare(args)) => compare::compare(&args),
-        Some(Command::Export(args)) => export::export(&args),
-        Some(Command::Schema(args)) => schema::schema(&args),
+    let result = match command {
+        None => run::run_suite(run_args::RunArgs::demo()),
+        Some(Command::Init(args)) => init::run_init(&args),
+        Some(Command::Run(args)) => run::run_suite(*args),
+        Some(Command::Prove(args)) => prove::run_prove(&args),
+        Some(Command::Replay(args)) => replay::run_replay(&args),
+        Some(Command::Search(args)) => search::run_search(&args),
+        Some(Command::Shrink(args)) => shrink::run_shrink(&args),
+        Some(Command::Check(args)) => check::run_check(&args),
+        Some(Command::Report(args)) => report::run_report(&args),
+        Some(Command::Isolation(args)) => isolation::run_isolation_test(&args),
+        Some(Command::Triage(args)) => triage::run_triage(&args),
+        Some(Command::Compare(args)) => compare::run_compare(&args),
+        Some(Command::Export(args)) => export::run_export(&args),
+        Some(Command::Schema(args)) => schema::print_schema(&args),
         #[cfg(feature = "serve")]
-        Some(Command::Serve(args)) => serve::serve(&args),
-        Some(Command::List(args)) => list::list(&args),
-        Some(Command::Explain(args)) => explain::explain(&args),
-        Some(Command::Config(args)) => profile::config(&args),
-        Some(Command::Doctor(args)) => doctor::doctor(&args),
-        Some(Command::Completions(args)) => completions::completions(&args),
-        Some(Command::Man(args)) => completions::man(&args),
-        Some(Command::Adapter(args)) => adapter::adapter(&args),
-        Some(Command::Maelstrom(args)) => maelstrom::maelstrom(&args),
-        Some(Command::Node(args)) => node::node(args),
+        Some(Command::Serve(args)) => serve::run_server(&args),
+        Some(Command::List(args)) => list::run_list(&args),
+        Some(Command::Explain(args)) => explain::explain_anomaly(&args),
+        Some(Command::Config(args)) => profile::show_config(&args),
+        Some(Command::Doctor(args)) => doctor::run_doctor(&args),
+        Some(Command::Completions(args)) => completions::print_completions(&args),
+        Some(Command::Man(args)) => completions::write_man_pages(&args),
+        Some(Command::Adapter(args)) => adapter::run_adapter_test(&args),
+        Some(Command::Maelstrom(args)) => maelstrom::run_maelstrom(&args),
+        Some(Command::Node(args)) => node::run_node(args),
         Some(Command::Version) => {
             say!("tribunal {}", crate::run::version());
             Ok(exit::PASS)
         }
         Some(Command::Guard) => Ok(u8::from(guard::guard_main() != ExitCode::SUCCESS)),
-        Some(Command::Judge(args)) => check::judge(&args),
-        Some(Command::Guest(_)) => Ok(node::first_process()),
-        Some(Command::Record(args)) => node::record(&args),
-        Some(Command::HoldUp { seed, spared }) => node::hold_up(seed, spared),
+        Some(Command::Judge(args)) => check::run_judge_process(&args),
+        Some(Command::Guest(_)) => Ok(node::run_guest_init()),
+        Some(Command::Record(args)) => node::record_in_guest(&args),
+        Some(Command::HoldUp { seed, spared }) => node::delay_threads(seed, spared),
     };
-    done.unwrap_or_else(|failure| failure.say())
+    result.unwrap_or_else(|failure| failure.print_and_exit_code())
 }
 
-/// The exit code for a class. If a requested file could not be written, a violation still counts.
-fn concluded(class: ResultClass, written: anyhow::Result<()>) -> CliResult {
+/// Returns the exit code for a result class, given whether the output files could be `written`. A
+/// write error is a harness error, unless the class is a violation, which takes precedence.
+fn exit_code_after_writing(class: ResultClass, written: anyhow::Result<()>) -> CliResult {
     let Err(error) = written else {
         return Ok(class.exit_code());
     };
@@ -309,7 +314,7 @@ fn concluded(class: ResultClass, written: anyhow::Result<()>) -> CliResult {
 struct CliError {
     code: u8,
     error: anyhow::Error,
-    /// Whether the message itself says that it is an error.
+    /// Whether the message already has its `error:` label.
     rendered: bool,
 }
 
@@ -328,7 +333,7 @@ impl CliError {
     }
 
     /// Prints the error, and returns the exit code.
-    fn say(&self) -> u8 {
+    fn print_and_exit_code(&self) -> u8 {
         let (bad, label) = (output::BAD, if self.rendered { "" } else { "error: " });
         note!("{bad}{label}{bad:#}{:#}", self.error);
         self.code

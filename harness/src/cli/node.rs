@@ -27,7 +27,7 @@ pub(super) struct NodeArgs {
     #[arg(long, value_name = "ADDRESS")]
     listen: SocketAddr,
     /// Address of another node; repeat for each node
-    #[arg(long = "peer", value_name = "NODE=ADDRESS", value_parser = peer)]
+    #[arg(long = "peer", value_name = "NODE=ADDRESS", value_parser = parse_peer)]
     peers: Vec<(String, SocketAddr)>,
     /// Names of all nodes, in the same order on each node
     #[arg(long, value_delimiter = ',')]
@@ -42,12 +42,12 @@ pub(super) struct NodeArgs {
     #[arg(long)]
     stamp: bool,
     /// Options of the target, as JSON
-    #[arg(long, value_name = "JSON", default_value = "null", value_parser = json)]
+    #[arg(long, value_name = "JSON", default_value = "null", value_parser = parse_json)]
     options: serde_json::Value,
 }
 
 impl NodeArgs {
-    /// Returns `None` if the arguments are wrong, or ask for help.
+    /// Parses the arguments after `node`; `None` if they are invalid or ask for help.
     pub(super) fn parse(arguments: impl Iterator<Item = OsString>) -> Option<Self> {
         let command = Self::augment_args(Command::new("node")).no_binary_name(true);
         let mut matches = command.try_get_matches_from(arguments).ok()?;
@@ -55,19 +55,19 @@ impl NodeArgs {
     }
 }
 
-fn peer(text: &str) -> Result<(String, SocketAddr), String> {
+fn parse_peer(text: &str) -> Result<(String, SocketAddr), String> {
     let (node, address) = text
         .split_once('=')
-        .ok_or("write it as n2=127.0.0.1:7002")?;
+        .ok_or("expected NODE=ADDRESS, such as n2=127.0.0.1:7002")?;
     let address = address.parse().map_err(|e| format!("{address}: {e}"))?;
     Ok((node.to_owned(), address))
 }
 
-fn json(text: &str) -> Result<serde_json::Value, String> {
+fn parse_json(text: &str) -> Result<serde_json::Value, String> {
     serde_json::from_str(text).map_err(|e| e.to_string())
 }
 
-pub(super) fn node(args: NodeArgs) -> CliResult {
+pub(super) fn run_node(args: NodeArgs) -> CliResult {
     let mut nodes: Vec<NodeId> = args.nodes.iter().map(|n| n.as_str().into()).collect();
     if nodes.is_empty() {
         nodes.push(args.id.as_str().into());
@@ -87,7 +87,7 @@ pub(super) fn node(args: NodeArgs) -> CliResult {
         bug: args.bug,
         options: args.options,
     };
-    let runtime = stop::runtime()?;
+    let runtime = stop::new_runtime()?;
     runtime
         .block_on(tribunal_targets::reference::run(
             &args.target,
@@ -98,34 +98,35 @@ pub(super) fn node(args: NodeArgs) -> CliResult {
     Ok(exit::PASS)
 }
 
-/// What the kernel says to the first process.
+/// The arguments that the kernel of the deterministic machine passes to its init process.
 #[derive(Debug, Args)]
 pub(super) struct GuestArgs {
-    /// Parameters that the kernel did not know
+    /// Boot parameters that the kernel did not recognize
     #[arg(hide = true)]
     _parameters: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct GuestRecordArgs {
-    /// Where its record goes
+    /// Directory for the record
     directory: PathBuf,
-    /// Find out which files the run of this suite needs, outside of the machine
+    /// Do a trial run of this suite outside the machine, to find the files that it needs
     #[arg(long, value_name = "SUITE")]
     trial: Option<PathBuf>,
 }
 
-pub(super) fn first_process() -> u8 {
-    vm::first_process("record")
+pub(super) fn run_guest_init() -> u8 {
+    vm::run_guest_init("record")
 }
 
-pub(super) fn record(args: &GuestRecordArgs) -> CliResult {
-    guest::record(&args.directory, args.trial.as_deref())?;
+pub(super) fn record_in_guest(args: &GuestRecordArgs) -> CliResult {
+    guest::record_guest_run(&args.directory, args.trial.as_deref())?;
     Ok(exit::PASS)
 }
 
-/// Delays the threads of a run, except those of one process.
-pub(super) fn hold_up(seed: u64, spared: u32) -> CliResult {
-    deterministic::hold_up(seed, spared);
+/// Injects scheduling delays into the threads of a run in the deterministic machine. The threads of
+/// the process `exempt_pid` are never delayed.
+pub(super) fn delay_threads(seed: u64, exempt_pid: u32) -> CliResult {
+    deterministic::delay_threads(seed, exempt_pid);
     Ok(exit::PASS)
 }

@@ -12,7 +12,7 @@ use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::{ResultClass, RunVerdict, Validity, Verdict, report};
 
-use crate::judge::show;
+use crate::program::terminal;
 use crate::record;
 use crate::run::RunOutcome;
 
@@ -21,12 +21,13 @@ pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();
 pub(super) const UNSURE: Style = AnsiColor::Yellow.on_default().bold();
 pub(super) const FAINT: Style = Style::new().dimmed();
 
-/// The report has all facts of an anomaly.
+/// Maximum number of facts (steps of the explanation) that are printed per anomaly. The report has
+/// all of them.
 const FACTS_SHOWN_MAX: usize = 6;
-/// The verdict has all signatures of a run.
+/// Maximum number of signatures printed per run. The verdict has all of them.
 const SIGNATURES_SHOWN_MAX: usize = 4;
 
-pub(super) const fn style_of(class: ResultClass) -> Style {
+pub(super) const fn style_for_class(class: ResultClass) -> Style {
     match class {
         ResultClass::Pass => GOOD,
         ResultClass::Violation | ResultClass::HarnessError => BAD,
@@ -40,48 +41,52 @@ pub(super) const fn style_of(class: ResultClass) -> Style {
 /// How much is printed about a run with a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutputDetail {
-    /// The violation, and what to do next.
+    /// Print the violation, and what to do next.
     Brief,
-    /// The evidence and the duration, too.
+    /// Also print the run's evidence and duration.
     Full,
 }
 
-/// Pads a name to a column. Two blanks after a wider one mark the next column for wrapping.
-pub(super) fn in_column(name: &str, width: usize) -> String {
+/// Pads a name to `width` characters, plus a space. A longer name is followed by two spaces
+/// instead, so that the line wrapper can still recognise where the next column begins.
+pub(super) fn pad_to_column(name: &str, width: usize) -> String {
     match name.chars().count() <= width {
         true => format!("{name:<width$} "),
         false => format!("{name}  "),
     }
 }
 
-/// The path as it is entered in the current directory.
-pub(super) fn from_here(path: &Path) -> &Path {
+/// Makes a path relative to the current directory, if it lies below it.
+pub(super) fn relative_to_cwd(path: &Path) -> &Path {
     let here = std::env::current_dir().ok();
     let below = here.and_then(|here| path.strip_prefix(here).ok());
-    // The current directory itself has no name there.
+    // The current directory itself would become an empty path.
     let below = below.filter(|below| !below.as_os_str().is_empty());
     below.unwrap_or(path)
 }
 
-fn fact(name: &str, value: impl Display) {
+fn print_field(name: &str, value: impl Display) {
     say!("  {FAINT}{name:<10}{FAINT:#} {value}");
 }
 
-/// Says what became of the assertions in the system over all runs, if there are any. Returns whether each
-/// was met that must be.
-pub(super) fn print_assertions<'a>(runs: impl Iterator<Item = &'a RunDir>, in_words: bool) -> bool {
+/// Prints a summary of the system's assertions over all runs. Returns true if there is at least one
+/// assertion, and all required ones were met.
+pub(super) fn print_assertions<'a>(
+    runs: impl Iterator<Item = &'a RunDir>,
+    should_print: bool,
+) -> bool {
     let mut tally = AssertionTally::default();
     runs.for_each(|dir| record::tally_assertions(dir, &mut tally));
     let missing = tally.never_met();
-    if in_words && !tally.is_empty() {
-        let (held, all) = (tally.held(), tally.len());
-        let told = |what: &str, texts: &[&str]| match texts.is_empty() {
+    if should_print && !tally.is_empty() {
+        let (held, total) = (tally.held(), tally.len());
+        let list = |label: &str, texts: &[&str]| match texts.is_empty() {
             true => String::new(),
-            false => format!("; {what}: {}", visible(&texts.join(", "))),
+            false => format!("; {label}: {}", visible(&texts.join(", "))),
         };
-        let violated = told("violated", &tally.violated());
-        let missing = told("never true, reached or evaluated", &missing);
-        say!("{held} of {all} assertions in the system held{violated}{missing}");
+        let violated = list("violated", &tally.violated());
+        let missing = list("never true, reached or evaluated", &missing);
+        say!("{held} of {total} assertions in the system held{violated}{missing}");
     }
     !tally.is_empty() && missing.is_empty()
 }
@@ -101,18 +106,29 @@ pub(super) fn print_run(run: &RunOutcome, detail: OutputDetail) {
         let phases = info.phases.iter();
         let times = phases.map(|(name, ms)| format!("{name} {:.2} s", ms / 1e3));
         let (times, overhead) = (times.collect::<Vec<_>>().join(", "), info.overhead_ms / 1e3);
-        fact("time", format!("{times} ({overhead:.2} s overhead)"));
+        print_field("time", format!("{times} ({overhead:.2} s overhead)"));
     }
-    fact("report", from_here(&dir.report()).display());
+    print_field("report", relative_to_cwd(&dir.report()).display());
     if let Some(anomaly) = verdict.headline().filter(|_| violation) {
-        fact("explain", format!("tribunal explain {}", anomaly.name));
+        print_field("explain", format!("tribunal explain {}", anomaly.name));
     }
-    let place = from_here(dir.path()).display().to_string();
-    if let Some(replay) = info.replay_of(&place) {
-        fact("replay", &replay);
+    let directory = relative_to_cwd(dir.path()).display().to_string();
+    if let Some(replay) = info.replay_of(&directory) {
+        print_field("replay", &replay);
     }
-    fact("reproduce", &info.reproduce);
+    print_field("reproduce", &info.reproduce);
     say!();
+}
+
+pub(super) fn print_json(run: &RunOutcome) -> anyhow::Result<()> {
+    let object = serde_json::json!({
+        "run": run.info,
+        "verdict": run.verdict,
+        "directory": run.dir.path(),
+        "report": run.dir.report(),
+    });
+    terminal::print_unmasked(format_args!("{object}\n"));
+    Ok(())
 }
 
 pub(super) fn print_verdict(
@@ -121,18 +137,19 @@ pub(super) fn print_verdict(
     verdict: &RunVerdict,
     detail: OutputDetail,
 ) {
-    let style = style_of(verdict.class);
+    let style = style_for_class(verdict.class);
     let class = verdict.class.name().to_uppercase();
-    // Further lines are output of a node. They are marked, since they could look like ours.
+    // Any lines of the claim after the first are output of a node. Mark them, since they could be
+    // mistaken for Tribunal's own output.
     let mut claim = verdict.claim.lines().map(visible);
     let first = claim.next().unwrap_or_default();
     say!("{style}{class}{style:#} {}  {first}", info.plan);
     claim.for_each(|line| say!("  {FAINT}│{FAINT:#} {}", line.trim()));
     if let Some(anomaly) = verdict.headline() {
         let once = verdict.once();
-        if let Some(common) = show::common(dir, &once.verdict) {
+        if let Some(common) = record::common(dir, &once.verdict) {
             let common = record::without_key_suffix(info, &common);
-            fact("in common", visible(&common));
+            print_field("in common", visible(&common));
         }
         for fact in anomaly.facts.iter().take(FACTS_SHOWN_MAX) {
             say!("  · {}", visible(fact));
@@ -142,11 +159,11 @@ pub(super) fn print_verdict(
             say!("  · and {more} more in the report");
         }
         if let Some(finders) = once.finders() {
-            fact("found by", visible(&finders));
+            print_field("found by", visible(&finders));
         }
     }
     if let Some(finding) = &info.finding {
-        fact("finding", format!("{GOOD}✓{GOOD:#} {}", visible(finding)));
+        print_field("finding", format!("{GOOD}✓{GOOD:#} {}", visible(finding)));
     }
     let word = |validity| match validity {
         Validity::Valid => "held",
@@ -154,17 +171,17 @@ pub(super) fn print_verdict(
         Validity::Unknown => "not shown",
     };
     let (safety, liveness) = (word(verdict.safety()), word(verdict.liveness()));
-    fact("safety", format!("{safety} · liveness {liveness}"));
+    print_field("safety", format!("{safety} · liveness {liveness}"));
     if detail == OutputDetail::Full {
-        fact("evidence", report::text::evidence_line(&verdict.evidence));
+        print_field("evidence", report::text::evidence_line(&verdict.evidence));
     }
     let mut checkers = verdict.verdicts.iter();
     let refused = checkers.find_map(|verdict| verdict.figures.get("bad-answers")?.as_str());
     if let Some(refused) = refused.filter(|refused| !verdict.claim.contains(refused)) {
-        fact("refused", format!("{UNSURE}{}{UNSURE:#}", visible(refused)));
+        print_field("refused", format!("{UNSURE}{}{UNSURE:#}", visible(refused)));
     }
     for signature in verdict.signatures.iter().take(SIGNATURES_SHOWN_MAX) {
-        fact("signature", visible(signature));
+        print_field("signature", visible(signature));
     }
     for gate in &verdict.gates {
         let style = match gate.met {
@@ -173,7 +190,7 @@ pub(super) fn print_verdict(
             None => UNSURE,
         };
         let (sign, words) = (gate.sign(), gate.words());
-        fact("gate", format!("{style}{sign}{style:#} {words}"));
+        print_field("gate", format!("{style}{sign}{style:#} {words}"));
     }
 }
 
@@ -184,12 +201,14 @@ pub(super) fn write_summaries(
     runs: &[(&RunInfo, &RunVerdict)],
 ) -> anyhow::Result<()> {
     if let Some(path) = junit {
-        save(
+        write_file(
             path,
-            &report::junit::render(runs).context("cannot write JUnit")?,
+            &report::junit::render(runs).context("cannot render the JUnit report")?,
         )?;
     }
-    summary.map_or(Ok(()), |path| save(path, &report::markdown::render(runs)))
+    summary.map_or(Ok(()), |path| {
+        write_file(path, &report::markdown::render(runs))
+    })
 }
 
 /// Refuses to overwrite a file that the command reads.
@@ -206,23 +225,23 @@ pub(super) fn check_not_input(output: &Path, input: &Path) -> Result<(), super::
     }
 }
 
-pub(super) fn save(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(super) fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-pub(super) fn print_totals(runs: &[RunOutcome], not_run: usize) {
+pub(super) fn print_suite_totals(runs: &[RunOutcome], not_run: usize) {
     if runs.len() + not_run >= 2 {
-        print_counts(runs.iter().map(|run| run.verdict.class), not_run);
+        print_class_counts(runs.iter().map(|run| run.verdict.class), not_run);
     }
 }
 
 /// Prints the number of runs in each class, the most severe first.
-pub(super) fn print_counts(classes: impl Iterator<Item = ResultClass>, not_run: usize) {
+pub(super) fn print_class_counts(classes: impl Iterator<Item = ResultClass>, not_run: usize) {
     let runs: Vec<ResultClass> = classes.collect();
     let counts = ResultClass::BY_WEIGHT.into_iter().filter_map(|class| {
         let count = runs.iter().filter(|one| **one == class).count();
-        let style = style_of(class);
-        (count > 0).then(|| format!("{style}{}{style:#}", in_words(count as u64, class)))
+        let style = style_for_class(class);
+        (count > 0).then(|| format!("{style}{}{style:#}", describe_count(count as u64, class)))
     });
     let mut parts: Vec<String> = counts.collect();
     if not_run > 0 {
@@ -232,8 +251,8 @@ pub(super) fn print_counts(classes: impl Iterator<Item = ResultClass>, not_run: 
     say!("{total}: {}", parts.join(", "));
 }
 
-/// `3 passed`, `2 violations`, `1 inconclusive`.
-fn in_words(count: u64, class: ResultClass) -> String {
+/// Formats a number of runs of one class: `3 passed`, `2 violations`, `1 inconclusive`.
+fn describe_count(count: u64, class: ResultClass) -> String {
     match class {
         ResultClass::Pass => format!("{count} passed"),
         ResultClass::Violation | ResultClass::Regression => counted(count, class.name()),
@@ -242,11 +261,11 @@ fn in_words(count: u64, class: ResultClass) -> String {
     }
 }
 
-/// With a smaller share of answers, a side is not available.
-const AVAILABLE: f64 = 0.5;
+/// A side of a partition counts as available if it answers at least this fraction of requests.
+const AVAILABLE_SHARE_MIN: f64 = 0.5;
 
-/// If these checkers find nothing, the system is consistent in the sense of the CAP theorem: no
-/// answer ignores what was acknowledged before the request.
+/// If these checkers find nothing, the system is consistent in the sense of the CAP theorem: every
+/// response reflects all writes that were acknowledged before its request.
 const REAL_TIME_CHECKERS: [&str; 5] = [
     "linearizable",
     "strict-serializable",
@@ -259,12 +278,12 @@ const REAL_TIME_CHECKERS: [&str; 5] = [
 enum MeasuredConsistency {
     Consistent,
     Inconsistent,
-    /// The workload permits stale answers, or the run has no verdict.
+    /// The workload permits stale reads, or the run has no verdict.
     NotJudged,
 }
 
-/// Checkers that say nothing of the consistency of answers.
-const OF_THE_RUN: [&str; 6] = [
+/// Checkers whose verdicts say nothing about consistency.
+const NON_CONSISTENCY_CHECKERS: [&str; 6] = [
     "recovery",
     "read-back",
     "crash-log",
@@ -274,7 +293,7 @@ const OF_THE_RUN: [&str; 6] = [
 ];
 
 impl MeasuredConsistency {
-    fn of(run: &RunVerdict) -> Self {
+    fn from_verdict(run: &RunVerdict) -> Self {
         let demands_real_time = |verdict: &Verdict| {
             let level = verdict.figures.get("level").and_then(Json::as_str);
             verdict.validity == Validity::Valid
@@ -283,7 +302,8 @@ impl MeasuredConsistency {
                     || level == Some("strict-serializable"))
         };
         let is_inconsistent = |verdict: &Verdict| {
-            verdict.validity == Validity::Invalid && !OF_THE_RUN.contains(&verdict.checker.as_str())
+            verdict.validity == Validity::Invalid
+                && !NON_CONSISTENCY_CHECKERS.contains(&verdict.checker.as_str())
         };
         if run.verdicts.iter().any(is_inconsistent) {
             Self::Inconsistent
@@ -294,7 +314,8 @@ impl MeasuredConsistency {
         }
     }
 
-    const fn with_availability(self, available: bool) -> &'static str {
+    /// Classifies the system in terms of the CAP theorem, such as `CP` or `AP`.
+    const fn cap_label(self, available: bool) -> &'static str {
         match (self, available) {
             (Self::Consistent, false) => "CP",
             (Self::Inconsistent, true) => "AP",
@@ -306,13 +327,16 @@ impl MeasuredConsistency {
     }
 }
 
-/// Prints what several systems gave up during partitions, as measured: availability or consistency
-/// (Brewer's conjecture; Gilbert & Lynch 2002).
-pub(super) fn print_parted(runs: &[RunOutcome]) {
-    let parted =
+/// Prints whether each system gave up availability or consistency during partitions (Brewer's
+/// conjecture; Gilbert & Lynch 2002).
+pub(super) fn print_cap_table(runs: &[RunOutcome]) {
+    let availability =
         |run: &RunOutcome| Some((run.verdict.evidence.availability?, run.info.target.clone()));
-    let right = runs.iter().filter(|run| run.info.bug.is_none());
-    let rows: Vec<_> = right.filter_map(|run| Some((run, parted(run)?))).collect();
+    // Leave out runs with a planted bug: they do not show which trade-off the system's design makes.
+    let without_bug = runs.iter().filter(|run| run.info.bug.is_none());
+    let rows: Vec<_> = without_bug
+        .filter_map(|run| Some((run, availability(run)?)))
+        .collect();
     if rows.len() < 2 {
         return;
     }
@@ -326,7 +350,7 @@ pub(super) fn print_parted(runs: &[RunOutcome]) {
     );
     for (run, (sides, target)) in rows {
         let share = |side: AnswerCounts| side.share().map_or("–".into(), report::text::percent);
-        let consistency = MeasuredConsistency::of(&run.verdict);
+        let consistency = MeasuredConsistency::from_verdict(&run.verdict);
         let (style, answers) = match (run.verdict.headline(), run.verdict.class) {
             (Some(anomaly), _) => (UNSURE, anomaly.name.as_str()),
             (None, ResultClass::Pass) if consistency == MeasuredConsistency::Consistent => {
@@ -338,8 +362,8 @@ pub(super) fn print_parted(runs: &[RunOutcome]) {
         let available = sides
             .minority
             .share()
-            .is_some_and(|share| share >= AVAILABLE);
-        let measured = consistency.with_availability(available);
+            .is_some_and(|share| share >= AVAILABLE_SHARE_MIN);
+        let measured = consistency.cap_label(available);
         say!(
             "{:<44} {:>9} {:>9}  {style}{answers:<22}{style:#} {measured}",
             format!("{target}, {}", run.info.workload),
@@ -349,7 +373,7 @@ pub(super) fn print_parted(runs: &[RunOutcome]) {
     }
 }
 
-/// In the order in which the failures were first seen.
+/// Failed runs, grouped by result class, plan and violation signatures, in order of first occurrence.
 #[derive(Debug, Default)]
 pub(super) struct Failures(Vec<FailureGroup>);
 
@@ -358,37 +382,37 @@ struct FailureGroup {
     class: ResultClass,
     plan: String,
     signatures: Vec<String>,
-    /// What the first run found.
-    found: String,
-    /// Of the first run.
+    /// The anomaly or claim of the first run.
+    headline: String,
+    /// The seed of the first run.
     seed: u64,
     reproduce: String,
     runs: u64,
 }
 
 impl Failures {
-    pub(super) fn of(runs: &[RunOutcome]) -> Self {
+    pub(super) fn from_runs(runs: &[RunOutcome]) -> Self {
         let mut failures = Self::default();
         for run in runs {
-            let _told_before = failures.note(run);
+            let _earlier_seed = failures.record_run(run);
         }
         failures
     }
 
     /// Records how a run ended. Returns the seed of an earlier run that failed in the same way.
-    pub(super) fn note(&mut self, run: &RunOutcome) -> Option<u64> {
+    pub(super) fn record_run(&mut self, run: &RunOutcome) -> Option<u64> {
         let (info, verdict) = (&run.info, &run.verdict);
         if verdict.class == ResultClass::Pass {
             return None;
         }
-        let alike = |kind: &&mut FailureGroup| {
-            kind.class == verdict.class
-                && kind.plan == info.plan
-                && kind.signatures == verdict.signatures
+        let is_same = |group: &&mut FailureGroup| {
+            group.class == verdict.class
+                && group.plan == info.plan
+                && group.signatures == verdict.signatures
         };
-        if let Some(kind) = self.0.iter_mut().find(alike) {
-            kind.runs += 1;
-            return Some(kind.seed);
+        if let Some(group) = self.0.iter_mut().find(is_same) {
+            group.runs += 1;
+            return Some(group.seed);
         }
         let headline = verdict.headline().map(|anomaly| anomaly.name.clone());
         let claim = || verdict.claim.lines().next().unwrap_or_default().to_owned();
@@ -396,7 +420,7 @@ impl Failures {
             class: verdict.class,
             plan: info.plan.clone(),
             signatures: verdict.signatures.clone(),
-            found: headline.unwrap_or_else(claim),
+            headline: headline.unwrap_or_else(claim),
             seed: info.seed,
             reproduce: info.reproduce.clone(),
             runs: 1,
@@ -404,16 +428,19 @@ impl Failures {
         None
     }
 
-    pub(super) fn print(&self) {
-        for kind in &self.0 {
-            let (style, class) = (style_of(kind.class), kind.class.name().to_uppercase());
-            let runs = match kind.runs {
+    pub(super) fn print_groups(&self) {
+        for group in &self.0 {
+            let (style, class) = (
+                style_for_class(group.class),
+                group.class.name().to_uppercase(),
+            );
+            let runs = match group.runs {
                 1 => String::new(),
                 runs => format!("  {FAINT}{}{FAINT:#}", counted(runs, "run")),
             };
-            let found = visible(&kind.found);
-            say!("{style}{class}{style:#} {}  {found}{runs}", kind.plan);
-            fact("reproduce", &kind.reproduce);
+            let headline = visible(&group.headline);
+            say!("{style}{class}{style:#} {}  {headline}{runs}", group.plan);
+            print_field("reproduce", &group.reproduce);
         }
     }
 }
@@ -430,8 +457,9 @@ mod tests {
             verdicts,
             ..RunVerdict::default()
         };
-        let measured =
-            |run: &RunVerdict, available| MeasuredConsistency::of(run).with_availability(available);
+        let measured = |run: &RunVerdict, available| {
+            MeasuredConsistency::from_verdict(run).cap_label(available)
+        };
         let held = |checker| run(ResultClass::Pass, vec![Verdict::valid(checker, "")]);
         assert_eq!(measured(&held("linearizable"), false), "CP");
         assert_eq!(measured(&held("counter"), true), "both, for this workload");
@@ -468,10 +496,13 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_told_from_the_current_directory_unless_it_is_that_or_elsewhere() {
+    fn paths_below_the_current_directory_become_relative() {
         let here = std::env::current_dir().unwrap();
-        assert_eq!(from_here(&here.join("runs/a")), Path::new("runs/a"));
-        assert_eq!(from_here(&here), here);
-        assert_eq!(from_here(Path::new("/elsewhere")), Path::new("/elsewhere"));
+        assert_eq!(relative_to_cwd(&here.join("runs/a")), Path::new("runs/a"));
+        assert_eq!(relative_to_cwd(&here), here);
+        assert_eq!(
+            relative_to_cwd(Path::new("/elsewhere")),
+            Path::new("/elsewhere")
+        );
     }
 }

@@ -6,15 +6,16 @@ use anyhow::Context as _;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use super::run::RunArgs;
+use super::run_args::RunArgs;
 use super::{CliError, CliResult, exit, quoted};
 use crate::program::terminal;
 use crate::suite::profiles::{FILE, ProfileOption, Profiles};
 
-/// The key of the suite among the options. On the command line it is a positional argument.
+/// The key that names the suite in a profile. Unlike the other keys, it becomes a positional
+/// argument on the command line.
 const SUITE: &str = "suite";
 
-/// `tribunal run` alone.
+/// A parser for `tribunal run` alone.
 #[derive(Debug, Parser)]
 #[command(name = "run")]
 struct RunCommandLine {
@@ -25,7 +26,7 @@ struct RunCommandLine {
 #[derive(Debug, Args)]
 pub(super) struct ConfigArgs {
     #[command(subcommand)]
-    what: ConfigCommand,
+    command: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -44,15 +45,15 @@ struct ConfigShowArgs {
     resolved: bool,
 }
 
-pub(super) fn config(args: &ConfigArgs) -> CliResult {
-    let ConfigCommand::Show(show) = &args.what;
-    let profiles = read()?;
+pub(super) fn show_config(args: &ConfigArgs) -> CliResult {
+    let ConfigCommand::Show(show) = &args.command;
+    let profiles = load_profiles()?;
     say!("# {}", profiles.file.display());
     if let Some(name) = &show.profile {
         profiles.find(name).map_err(CliError::from)?;
     } else if !show.resolved {
         let text = std::fs::read_to_string(&profiles.file).context("cannot read the profiles")?;
-        terminal::results(format_args!("{text}"));
+        terminal::print_results(format_args!("{text}"));
         return Ok(exit::PASS);
     }
     let wanted = |name: &String| show.profile.as_ref().is_none_or(|only| only == name);
@@ -64,39 +65,41 @@ pub(super) fn config(args: &ConfigArgs) -> CliResult {
             say!("    {option}: {value}");
         }
         if show.resolved {
-            let words: Vec<String> = words(settings, true)
+            let arguments: Vec<String> = to_arguments(settings, true)
                 .iter()
                 .map(|word| quoted(&word.to_string_lossy()))
                 .collect();
-            say!("    # tribunal run {}", words.join(" "));
+            say!("    # tribunal run {}", arguments.join(" "));
         }
     }
     Ok(exit::PASS)
 }
 
 /// Combines a profile with `given`, the arguments after `tribunal run`, which have precedence.
-pub(super) fn apply(name: &str, given: Vec<OsString>) -> Result<RunArgs, CliError> {
-    let profiles = read()?;
+pub(super) fn apply_profile(name: &str, given: Vec<OsString>) -> Result<RunArgs, CliError> {
+    let profiles = load_profiles()?;
     let settings = profiles.find(name).map_err(CliError::from)?;
-    let parse = |words: Vec<OsString>| {
-        let words = std::iter::once(OsString::from("run")).chain(words);
+    let parse = |arguments: Vec<OsString>| {
+        let arguments = std::iter::once(OsString::from("run")).chain(arguments);
+        // Later options override earlier ones, so the profile's must come first.
         let command = RunCommandLine::command().args_override_self(true);
-        let matches = command.try_get_matches_from(words);
-        matches.map_err(|e| usage!("the profile `{name}`: {}", words_of(&e)))
+        let matches = command.try_get_matches_from(arguments);
+        matches.map_err(|e| usage!("the profile `{name}`: {}", clap_message(&e)))
     };
-    let alone = parse(given.clone())?;
-    let named = alone.value_source(SUITE) == Some(ValueSource::CommandLine);
-    let mut all = words(settings, !named);
-    all.extend(given);
-    let matches = parse(all)?;
-    let alone = RunCommandLine::from_arg_matches(&matches);
-    alone
-        .map(|alone| alone.run)
-        .map_err(|e| usage!(words_of(&e)))
+    let given_matches = parse(given.clone())?;
+    // A positional argument cannot be overridden, so leave out the profile's suite if one is given.
+    let has_suite = given_matches.value_source(SUITE) == Some(ValueSource::CommandLine);
+    let mut combined = to_arguments(settings, !has_suite);
+    combined.extend(given);
+    let matches = parse(combined)?;
+    let parsed = RunCommandLine::from_arg_matches(&matches);
+    parsed
+        .map(|parsed| parsed.run)
+        .map_err(|e| usage!(clap_message(&e)))
 }
 
-fn read() -> Result<Profiles, CliError> {
-    let here = std::env::current_dir().context("cannot find this directory")?;
+fn load_profiles() -> Result<Profiles, CliError> {
+    let here = std::env::current_dir().context("cannot determine the current directory")?;
     let file = Profiles::nearest(&here).ok_or_else(|| {
         usage!(
             "there is no {FILE} in this directory or above; create one, such as `profiles: {{pr: {{suite: demo}}}}`"
@@ -109,29 +112,30 @@ fn read() -> Result<Profiles, CliError> {
         .filter(|long| !["help", "profile", "dry-run"].contains(long))
         .collect();
     known.push(SUITE);
-    Profiles::read(&file, &known, check).map_err(CliError::from)
+    Profiles::read(&file, &known, check_option).map_err(CliError::from)
 }
 
 /// Checks a single option with the parser of the command line.
-fn check(setting: &ProfileOption) -> Result<(), String> {
-    let words = words(std::slice::from_ref(setting), true);
-    let words = std::iter::once(OsString::from("run")).chain(words);
-    let Err(error) = RunCommandLine::command().try_get_matches_from(words) else {
+fn check_option(setting: &ProfileOption) -> Result<(), String> {
+    let arguments = to_arguments(std::slice::from_ref(setting), true);
+    let arguments = std::iter::once(OsString::from("run")).chain(arguments);
+    let Err(error) = RunCommandLine::command().try_get_matches_from(arguments) else {
         return Ok(());
     };
-    let text = words_of(&error);
+    let text = clap_message(&error);
     Err(text.lines().next().unwrap_or_default().to_owned())
 }
 
-/// The message of clap, without its prefix `error: `.
-fn words_of(error: &clap::Error) -> String {
+/// The text of a clap error, without its prefix `error: `.
+fn clap_message(error: &clap::Error) -> String {
     let text = error.to_string();
     text.strip_prefix("error: ").unwrap_or(&text).to_owned()
 }
 
-/// Converts options to arguments.
-fn words(settings: &[ProfileOption], with_suite: bool) -> Vec<OsString> {
-    let of = |(option, value): &ProfileOption| {
+/// Converts profile options to command-line arguments. The suite is included only if `with_suite`
+/// is set.
+fn to_arguments(settings: &[ProfileOption], with_suite: bool) -> Vec<OsString> {
+    let to_argument = |(option, value): &ProfileOption| {
         if option == SUITE {
             return value
                 .iter()
@@ -144,5 +148,5 @@ fn words(settings: &[ProfileOption], with_suite: bool) -> Vec<OsString> {
             Some(value) => vec![OsString::from(format!("--{option}={value}"))],
         }
     };
-    settings.iter().flat_map(of).collect()
+    settings.iter().flat_map(to_argument).collect()
 }

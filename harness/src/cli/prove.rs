@@ -6,10 +6,12 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::Args;
 use tribunal_results::options::HumanDuration;
-use tribunal_results::proof::ProofReport;
+use tribunal_results::statistics::proof::ProofReport;
 use tribunal_results::{ResultClass, report};
 
-use super::{CliResult, OutputArgs, concluded, exit, output, replay, run, select, stop};
+use super::{
+    CliResult, OutputArgs, exit, exit_code_after_writing, output, replay, run, select, stop,
+};
 use crate::campaign::prove::{ProofOutcome, ProveOptions, has_something_to_find, prove};
 
 /// Width of the first column.
@@ -53,7 +55,7 @@ pub(super) struct ProveArgs {
     /// Skip the controls, which count false alarms
     #[arg(long)]
     bugs_only: bool,
-    /// Run the trials in the deterministic machine, where each seed always gives the same answer
+    /// Run the trials in the deterministic machine, where each seed always gives the same result
     #[arg(long)]
     deterministic: bool,
     /// Number of parallel trials [default: one per processor]
@@ -62,7 +64,7 @@ pub(super) struct ProveArgs {
     /// Time limit for finding a bug, from the start of its run
     #[arg(long, value_parser = HumanDuration::parse, default_value = "10s")]
     within: HumanDuration,
-    /// Minimum share of trials in which each bug must be found
+    /// Minimum fraction of trials in which each bug must be found
     #[arg(long, visible_alias = "min-rate", default_value_t = 0.95)]
     at_least: f64,
     #[command(flatten)]
@@ -78,15 +80,15 @@ pub(super) struct ProveArgs {
     markdown: Option<PathBuf>,
 }
 
-pub(super) fn run(args: &ProveArgs) -> CliResult {
-    let mut plans = select::runs(&args.suite, &args.only, args.deterministic)?;
+pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
+    let mut plans = select::load_matching_plans(&args.suite, &args.only, args.deterministic)?;
     for binary in &args.binary {
-        select::with_binary(&mut plans, binary)?;
+        select::apply_binary_option(&mut plans, binary)?;
     }
     let has_findings = plans.iter().any(|(_, plan)| plan.finding.is_some());
     plans.retain(|(_, plan)| {
-        let tried = plan.target.bug.is_some() || has_findings;
-        tried && (!args.skip_missing || select::is_here(plan))
+        let is_relevant = plan.target.bug.is_some() || has_findings;
+        is_relevant && (!args.skip_missing || select::check_installed(plan))
     });
     if !plans.iter().any(|(_, plan)| has_something_to_find(plan)) {
         note!(
@@ -95,13 +97,13 @@ pub(super) fn run(args: &ProveArgs) -> CliResult {
         );
         return Ok(exit::INSUFFICIENT);
     }
-    run::writable(&args.out.out)?;
-    let ask = ProveOptions {
+    run::ensure_writable(&args.out.out)?;
+    let options = ProveOptions {
         plans,
         seeds: args.seeds,
         until_found: args.until_found,
         controls: !args.bugs_only,
-        jobs: replay::jobs(args.jobs),
+        jobs: replay::job_count(args.jobs),
         within: args.within.0,
         out: args.out.out.clone(),
     };
@@ -114,6 +116,7 @@ pub(super) fn run(args: &ProveArgs) -> CliResult {
         seeds: args.seeds,
         within_s: args.within.0.as_secs_f64(),
         at_least: match args.until_found {
+            // With --until-found, it is enough that one of the seeds finds the bug.
             true => 1.0 / args.seeds as f64,
             false => args.at_least,
         },
@@ -121,20 +124,22 @@ pub(super) fn run(args: &ProveArgs) -> CliResult {
         detections: Vec::new(),
         controls: Vec::new(),
     };
-    let interrupted = try_all(&ask, &mut proof)?;
+    let interrupted = run_trials(&options, &mut proof)?;
     say!("{}", report::proof::headline(&proof));
-    let written = write(args, &proof);
+    let written = write_reports(args, &proof);
+    // A missed bug or a false alarm determines the exit code, even if the command was interrupted
+    // or some trials had no verdict.
     let class = match (interrupted, proof.holds(), proof.broken()) {
         (_, false, _) => ResultClass::Violation,
         (true, ..) => ResultClass::Interrupted,
         (_, true, 0) => ResultClass::Pass,
         (_, true, _) => ResultClass::HarnessError,
     };
-    concluded(class, written)
+    exit_code_after_writing(class, written)
 }
 
 /// Runs all trials, and prints each row when it is known. Returns whether it was interrupted.
-fn try_all(ask: &ProveOptions, proof: &mut ProofReport) -> anyhow::Result<bool> {
+fn run_trials(options: &ProveOptions, proof: &mut ProofReport) -> anyhow::Result<bool> {
     let clock = crate::program::clock::RunClock::start();
     let faint = output::FAINT;
     say!(
@@ -146,11 +151,11 @@ fn try_all(ask: &ProveOptions, proof: &mut ProofReport) -> anyhow::Result<bool> 
         "slowest",
         "ops",
     );
-    let says = "cancelling the current trials (press Ctrl-C again to quit at once)";
-    let interrupted = stop::block_on(says, async |stop| {
-        prove(ask, stop, |proven, done, of| {
-            print(proof, &proven, done, of);
-            match proven {
+    let stop_message = "cancelling the current trials (press Ctrl-C again to quit at once)";
+    let interrupted = stop::block_on_with_stop(stop_message, async |stop| {
+        prove(options, stop, |outcome, done, total| {
+            print_row(proof, &outcome, done, total);
+            match outcome {
                 ProofOutcome::Detection(detection) => proof.detections.push(detection),
                 ProofOutcome::Control(control) => proof.controls.push(control),
             }
@@ -161,9 +166,9 @@ fn try_all(ask: &ProveOptions, proof: &mut ProofReport) -> anyhow::Result<bool> 
     Ok(interrupted)
 }
 
-fn print(proof: &ProofReport, proven: &ProofOutcome, done: usize, of: usize) {
+fn print_row(proof: &ProofReport, outcome: &ProofOutcome, done: usize, total: usize) {
     let faint = output::FAINT;
-    let (missed, broken) = match proven {
+    let (missed, broken) = match outcome {
         ProofOutcome::Detection(detection) => {
             let row = report::proof::detection_row(proof, detection);
             let style = if proof.is_found(detection) {
@@ -172,7 +177,7 @@ fn print(proof: &ProofReport, proven: &ProofOutcome, done: usize, of: usize) {
                 output::BAD
             };
             say!(
-                "{:<WIDTH$} {style}{:>9}{style:#} {:>10} {:>8} {:>8} {:>7}  {} {faint}{done}/{of}{faint:#}",
+                "{:<WIDTH$} {style}{:>9}{style:#} {:>10} {:>8} {:>8} {:>7}  {} {faint}{done}/{total}{faint:#}",
                 format!("{} {}", row.target, row.bug),
                 row.rate,
                 row.interval,
@@ -191,7 +196,7 @@ fn print(proof: &ProofReport, proven: &ProofOutcome, done: usize, of: usize) {
                 output::BAD
             };
             say!(
-                "{:<WIDTH$} {style}{:>9}{style:#} {:>10}  false alarms in {} {faint}{done}/{of}{faint:#}",
+                "{:<WIDTH$} {style}{:>9}{style:#} {:>10}  false alarms in {} {faint}{done}/{total}{faint:#}",
                 format!("{} (control)", control.target),
                 row.rate,
                 row.interval,
@@ -200,24 +205,24 @@ fn print(proof: &ProofReport, proven: &ProofOutcome, done: usize, of: usize) {
             (&control.false_alarms, &control.broken)
         }
     };
-    for (what, misses) in [("", missed), ("no verdict: ", broken)] {
+    for (prefix, misses) in [("", missed), ("no verdict: ", broken)] {
         for miss in misses {
-            say!("    seed {}: {what}{}", miss.seed, miss.why);
+            say!("    seed {}: {prefix}{}", miss.seed, miss.why);
             say!("    {faint}{}{faint:#}", miss.reproduce);
         }
     }
 }
 
-fn write(args: &ProveArgs, proof: &ProofReport) -> anyhow::Result<()> {
+fn write_reports(args: &ProveArgs, proof: &ProofReport) -> anyhow::Result<()> {
     if let Some(path) = &args.json {
-        output::save(path, &serde_json::to_string_pretty(proof)?)?;
+        output::write_file(path, &serde_json::to_string_pretty(proof)?)?;
     }
     if let Some(path) = &args.markdown {
-        output::save(path, &report::proof::markdown(proof))?;
+        output::write_file(path, &report::proof::markdown(proof))?;
     }
     if let Some(path) = &args.html {
         let page = report::proof::render(proof).context("cannot render the page")?;
-        output::save(path, &page)?;
+        output::write_file(path, &page)?;
     }
     Ok(())
 }

@@ -9,28 +9,29 @@ use clap::Args;
 use nix::sys::termios::{self, SetArg, Termios};
 use terminal_size::{Height, Width, terminal_size};
 use tribunal_results::options::HumanDuration;
-use tribunal_results::proof::MeasuredRate;
 use tribunal_results::report::text::{clip, count, counted, instant, visible};
 use tribunal_results::run::RunDir;
+use tribunal_results::statistics::proof::MeasuredRate;
 use tribunal_results::{Nanos, ResultClass};
 
-use super::check::plan_of;
-use super::{CliError, CliResult, exit, output, run, stop, when};
+use super::check::read_recorded_plan;
+use super::{CliError, CliResult, exit, futures, output, run, stop};
 use crate::campaign::replay::{ReplayBatch, ReplayCase, ReplayOutcome, ReplayTrial};
 use crate::campaign::shrink;
 use crate::program::clock::nanos;
 use crate::run::deterministic::{
-    DeterministicReplay, HistoryComparison, InspectionSession, compare, tools, was_ended_by_hand,
+    DeterministicReplay, HistoryComparison, InspectionSession, collect_shell_tools,
+    compare_histories, was_interrupted,
 };
 use crate::run::status::StatusDisplay;
 use crate::suite;
 
-/// The plan of the replay, in the run directory.
+/// The name of the replay's suite file, in the run directory.
 const FILE: &str = "replay.yaml";
-/// Holds the trials, in the run directory.
+/// The subdirectory of the run directory that holds the trials.
 const REPLAYS: &str = "replays";
 /// The default number of trials.
-const TIMES: u64 = 10;
+const DEFAULT_TRIALS: u64 = 10;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -39,7 +40,7 @@ Examples:
   tribunal replay results/runs/planted/latest --until-fail 50
                                                          replay until it fails, at most 50 times
   tribunal replay results/runs/planted/latest --until contradiction --with gdb,curl
-                                                         look at a deterministic run
+                                                         inspect a deterministic run
   tribunal replay results/runs/planted/latest --when
                                          find when its failure became inevitable
 
@@ -49,7 +50,7 @@ first violation, and has its own run directory inside that of the run. replay.ya
 there, is a suite for `tribunal run`.
 
 A deterministic run (`tribunal run --deterministic`) is replayed once, and its history must be
-identical, byte for byte. With --until, it stops at an instant, and you can look at the nodes: their
+identical, byte for byte. With --until, it stops at an instant, and you can inspect the nodes: their
 files, sockets and processes. With --times or --until-fail, it is tried as any other run, each time
 with another seed.
 
@@ -65,15 +66,15 @@ pub(super) struct ReplayArgs {
     #[arg(long, value_name = "N", conflicts_with = "times",
           value_parser = clap::value_parser!(u64).range(1..=10_000))]
     until_fail: Option<u64>,
-    /// Replay a deterministic run until this time of its history, such as 4.36s, or until its first
-    /// `contradiction`; stop all processes there, and open a shell in the machine
+    /// Replay a deterministic run until TIME (such as 4.36s, or `contradiction` for its first
+    /// anomaly), then stop all processes and open a shell in the machine
     #[arg(long, value_name = "TIME", value_parser = StopInstant::parse, conflicts_with_all = ["times", "until_fail"])]
     until: Option<StopInstant>,
-    /// Find when the failure of a deterministic run became inevitable: start other futures at several
-    /// instants, and count which fail
+    /// Find when the failure of a deterministic run became inevitable: fork the run with other
+    /// seeds at several instants, and count the failures
     #[arg(long, conflicts_with_all = ["times", "until_fail", "until"])]
     when: bool,
-    /// Programs to use in that shell besides the usual ones: names, or paths of files and directories
+    /// Additional programs for the shell of --until: names, or paths of files and directories
     #[arg(
         long,
         value_name = "PROGRAMS",
@@ -99,8 +100,8 @@ struct ReplayTotals {
 }
 
 impl ReplayTotals {
-    fn add(&mut self, shown: &ReplayOutcome) {
-        let count = match shown {
+    fn count_outcome(&mut self, outcome: &ReplayOutcome) {
+        let count = match outcome {
             ReplayOutcome::Same(..) => &mut self.same,
             ReplayOutcome::Other(_) => &mut self.other,
             ReplayOutcome::Nothing => &mut self.nothing,
@@ -109,34 +110,35 @@ impl ReplayTotals {
         *count += 1;
     }
 
-    /// The rate of the anomaly. Trials without a verdict do not count.
+    /// The fraction of trials that reproduced the anomaly. Trials without a verdict do not count.
     fn rate(&self) -> MeasuredRate {
         MeasuredRate::of(self.same, self.same + self.other + self.nothing)
     }
 }
 
-pub(super) fn replay(args: &ReplayArgs) -> CliResult {
-    let case = read(&args.run)?;
+pub(super) fn run_replay(args: &ReplayArgs) -> CliResult {
+    let case = read_replay_case(&args.run)?;
     if let Some(until) = args.until {
-        return stop_and_look(&case, until, &args.with);
+        return inspect_at(&case, until, &args.with);
     }
     let inside = || case.dir.path().join(REPLAYS);
     let out = args.out.clone().unwrap_or_else(inside);
-    run::writable(&out)?;
+    run::ensure_writable(&out)?;
     if args.when {
-        return when::when(&case, jobs(args.jobs), &out);
+        return futures::find_decisive_instant(&case, job_count(args.jobs), &out);
     }
-    let most = args.until_fail.or(args.times);
-    if case.plan.deterministic.is_some() && most.is_none() {
+    let max_trials = args.until_fail.or(args.times);
+    if case.plan.deterministic.is_some() && max_trials.is_none() {
         return replay_exactly(&case, &out);
     }
     let plan = case.again();
     let file = case.dir.path().join(FILE);
-    // The run directory may be read-only, and --out somewhere else.
+    // Write the suite into the run directory. If that is read-only, fall back to the directory
+    // given by --out.
     let file = match shrink::write(&file, &plan) {
         Ok(()) => file,
         Err(_) => {
-            // A file of that name in --out may be the user's.
+            // Use a unique name, so that a user's own `replay.yaml` in --out is not overwritten.
             let mut builder = tempfile::Builder::new();
             let file = builder.prefix("replay-").suffix(".yaml").tempfile_in(&out);
             let file = file.and_then(|file| Ok(file.keep()?.1));
@@ -149,23 +151,31 @@ pub(super) fn replay(args: &ReplayArgs) -> CliResult {
         file,
         out,
         sought: case.sought.clone(),
-        jobs: jobs(args.jobs),
+        jobs: job_count(args.jobs),
         forget: false,
     };
-    announce(&case);
-    let most = most.unwrap_or(TIMES);
-    let mut tally = ReplayTotals::default();
-    let interrupted = stop::block_on("ending the trials", async |stop| {
+    print_replay_header(&case);
+    let max_trials = max_trials.unwrap_or(DEFAULT_TRIALS);
+    let mut totals = ReplayTotals::default();
+    let interrupted = stop::block_on_with_stop("cancelling the trials", async |stop| {
         batch
-            .with_seeds(ReplayCase::seeds(&plan, most), stop, |_, tried| {
-                tally.add(&tried.shown);
-                print(&tally, &tried);
-                args.until_fail.is_none() || tally.same == 0
-            })
+            .run_with_seeds(
+                ReplayCase::trial_seeds(&plan, max_trials),
+                stop,
+                |_, trial| {
+                    totals.count_outcome(&trial.shown);
+                    print_trial(&totals, &trial);
+                    args.until_fail.is_none() || totals.same == 0
+                },
+            )
             .await;
     })?;
-    conclude(&case, &tally);
-    let class = match (tally.same + tally.other, tally.rate().trials, interrupted) {
+    print_summary(&case, &totals);
+    let class = match (
+        totals.same + totals.other,
+        totals.rate().trials,
+        interrupted,
+    ) {
         (1.., ..) => ResultClass::Violation,
         (_, _, true) => ResultClass::Interrupted,
         (_, 0, _) => ResultClass::HarnessError,
@@ -174,26 +184,27 @@ pub(super) fn replay(args: &ReplayArgs) -> CliResult {
     Ok(class.exit_code())
 }
 
-pub(super) fn read(path: &Path) -> Result<ReplayCase, CliError> {
+pub(super) fn read_replay_case(path: &Path) -> Result<ReplayCase, CliError> {
     let path = path
         .canonicalize()
         .with_context(|| format!("there is no run at {}", path.display()))
         .map_err(CliError::usage)?;
     let dir = RunDir::at(path);
-    let recorded = plan_of(&dir)?;
-    // A reference without a value must never be used as a password.
+    let recorded = read_recorded_plan(&dir)?;
+    // Load the plan again with its secrets resolved. Otherwise a placeholder such as `{{env.NAME}}`
+    // would be used as the password.
     let plan = suite::load_recorded_to_run(&dir.plan())?.unwrap_or(recorded);
     plan.check_target().map_err(CliError::usage)?;
     ReplayCase::read(dir, plan).map_err(CliError::usage)
 }
 
 /// The number of parallel trials, by default one for each processor.
-pub(super) fn jobs(given: Option<NonZeroUsize>) -> usize {
+pub(super) fn job_count(given: Option<NonZeroUsize>) -> usize {
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     given.map_or(processors, NonZeroUsize::get)
 }
 
-fn announce(case: &ReplayCase) {
+fn print_replay_header(case: &ReplayCase) {
     let (faint, info) = (output::FAINT, &case.info);
     let bug = info.bug.as_ref();
     let bug = bug
@@ -209,34 +220,41 @@ fn announce(case: &ReplayCase) {
     );
 }
 
-fn print(tally: &ReplayTotals, tried: &ReplayTrial) {
-    let (faint, number) = (output::FAINT, tally.rate().trials + tally.broken);
-    let (style, words) = match &tried.shown {
+fn print_trial(totals: &ReplayTotals, trial: &ReplayTrial) {
+    let (faint, number) = (output::FAINT, totals.rate().trials + totals.broken);
+    let (style, text) = match &trial.shown {
         ReplayOutcome::Same(name, at) => {
             (output::BAD, format!("{name} at {:.3} s", at.as_secs_f64()))
         }
         ReplayOutcome::Other(name) => (output::UNSURE, format!("{name}, a different anomaly")),
         ReplayOutcome::Nothing => (output::GOOD, "passed".into()),
-        ReplayOutcome::Broken(why) => (output::UNSURE, format!("no verdict: {why}")),
+        ReplayOutcome::Broken(reason) => (output::UNSURE, format!("no verdict: {reason}")),
     };
-    let directory = tried.directory.as_ref();
+    let directory = trial.directory.as_ref();
     let directory = directory
         .map(|d| d.display().to_string())
         .unwrap_or_default();
-    say!("{number:>4}  {style}{words}{style:#}  {faint}{directory}{faint:#}");
+    say!("{number:>4}  {style}{text}{style:#}  {faint}{directory}{faint:#}");
 }
 
-fn conclude(case: &ReplayCase, tally: &ReplayTotals) {
-    say!("{} occurred again in {}", case.sought, rate(tally.rate()));
-    if tally.other > 0 {
-        say!("  a different anomaly was found in {} of them", tally.other);
+fn print_summary(case: &ReplayCase, totals: &ReplayTotals) {
+    say!(
+        "{} occurred again in {}",
+        case.sought,
+        format_rate(totals.rate())
+    );
+    if totals.other > 0 {
+        say!(
+            "  a different anomaly was found in {} of the trials",
+            totals.other
+        );
     }
-    if tally.broken > 0 {
-        say!("  not counted: {} without a verdict", tally.broken);
+    if totals.broken > 0 {
+        say!("  not counted: {} without a verdict", totals.broken);
     }
 }
 
-pub(super) fn rate(rate: MeasuredRate) -> String {
+pub(super) fn format_rate(rate: MeasuredRate) -> String {
     if rate.trials == 0 {
         return "no trial".into();
     }
@@ -252,50 +270,54 @@ pub(super) fn rate(rate: MeasuredRate) -> String {
     )
 }
 
-/// In characters; the rest of a longer line is cut off.
+/// Maximum length of a printed history line, in characters.
 const LINE_MAX: usize = 400;
 
 /// Replays a deterministic run, and checks that its history is identical.
 fn replay_exactly(case: &ReplayCase, out: &Path) -> CliResult {
     let folder = tempfile::Builder::new().prefix("again-").tempdir_in(out);
-    let folder = folder.context("cannot make a directory")?;
+    let folder = folder.context("cannot create a temporary directory")?;
     let again = RunDir::at(folder.path());
-    let mut done = None;
-    let interrupted = stop::block_on("ending the replay", async |stop| {
+    let mut result = None;
+    let interrupted = stop::block_on_with_stop("cancelling the replay", async |stop| {
         let mut unused = stop.clone();
         let status = StatusDisplay::new(&case.plan.name, false);
         let work = async {
             let machine =
-                DeterministicReplay::of(&case.dir, &case.plan, &case.info, &status).await?;
+                DeterministicReplay::from_recorded_run(&case.dir, &case.plan, &case.info, &status)
+                    .await?;
             status.phase("replaying");
-            machine.record(&again, &mut unused, &status).await?;
+            machine.replay_into(&again, &mut unused, &status).await?;
             anyhow::Ok(machine.other_emulator)
         };
-        done = tokio::select! {
+        result = tokio::select! {
             biased;
-            // Dropping the replay ends it.
+            // On a stop request the replay's future is dropped, which ends the replay.
             Ok(_) = stop.wait_for(|stopped| *stopped) => None,
-            done = work => Some(done),
+            result = work => Some(result),
         };
     })?;
     if interrupted {
         return Ok(exit::INTERRUPTED);
     }
-    let other_emulator = done.context("nothing was replayed")??;
-    match compare(&case.dir.history(), &again.history())? {
-        HistoryComparison::Identical(events) => identical(case, events),
-        HistoryComparison::Parted { event, .. } if was_ended_by_hand(&case.info) => {
+    let other_emulator = result.context("nothing was replayed")??;
+    match compare_histories(&case.dir.history(), &again.history())? {
+        HistoryComparison::Identical(events) => report_identical(case, events),
+        HistoryComparison::Parted { event, .. } if was_interrupted(&case.info) => {
             let events = counted(event.saturating_sub(1), "event");
-            say!("identical up to where the run was ended by hand: {events}");
+            say!("identical up to where the run was interrupted: {events}");
             Ok(exit::PASS)
         }
         HistoryComparison::Parted { event, lines } => {
+            // Keep the directory, so that both records can be compared.
             let kept = folder.keep();
-            parted(event, &lines);
+            print_divergence(event, &lines);
             match other_emulator {
-                Some(other) => note!("only the same emulator gives the same history: {other}"),
+                Some(other) => note!(
+                    "a replay is only identical with the emulator that recorded the run: {other}"
+                ),
                 None => note!(
-                    "this is a bug in Tribunal: the same machine with the same input must do the same. \
+                    "this is a bug in Tribunal: a deterministic replay must give the same history. \
                      Please report it, with both records: {} and {}",
                     case.dir.path().display(),
                     kept.display()
@@ -306,15 +328,15 @@ fn replay_exactly(case: &ReplayCase, out: &Path) -> CliResult {
     }
 }
 
-fn identical(case: &ReplayCase, events: u64) -> CliResult {
+fn report_identical(case: &ReplayCase, events: u64) -> CliResult {
     say!("identical: {}", counted(events, "event"));
-    let Some(found) = case.first_anomaly()? else {
+    let Some(anomaly) = case.first_anomaly()? else {
         return Ok(exit::PASS);
     };
-    let at = instant(found.span.1);
-    say!("{} occurred again at {at}", found.name);
+    let at = instant(anomaly.span.1);
+    say!("{} occurred again at {at}", anomaly.name);
     say!(
-        "to look at the nodes at that instant: tribunal replay {} --until contradiction",
+        "to inspect the nodes at that instant: tribunal replay {} --until contradiction",
         tribunal_results::run::quoted(&case.dir.path().display().to_string())
     );
     Ok(exit::VIOLATION)
@@ -322,9 +344,9 @@ fn identical(case: &ReplayCase, events: u64) -> CliResult {
 
 #[derive(Clone, Copy, Debug)]
 enum StopInstant {
-    /// In the time of the history.
+    /// A time in the history.
     Time(HumanDuration),
-    /// When the anomaly was complete.
+    /// The end time of the run's first anomaly.
     Contradiction,
 }
 
@@ -334,53 +356,55 @@ impl StopInstant {
             "contradiction" => Ok(Self::Contradiction),
             time => HumanDuration::parse(time)
                 .map(Self::Time)
-                .map_err(|error| format!("{error}; or say `contradiction`")),
+                .map_err(|error| format!("{error}; or write `contradiction`")),
         }
     }
 
-    fn of(self, case: &ReplayCase) -> anyhow::Result<Nanos> {
+    fn to_history_time(self, case: &ReplayCase) -> anyhow::Result<Nanos> {
         match self {
             Self::Time(time) => Ok(nanos(time.0)),
             Self::Contradiction => {
-                let found = case.first_anomaly()?;
-                let found = found.context("this run has no contradiction: name a time")?;
-                Ok(found.span.1)
+                let anomaly = case.first_anomaly()?;
+                let anomaly =
+                    anomaly.context("this run has no anomaly; give --until a time instead")?;
+                Ok(anomaly.span.1)
             }
         }
     }
 }
 
-/// Replays a run until an instant, and opens a shell there.
-fn stop_and_look(case: &ReplayCase, until: StopInstant, with: &[String]) -> CliResult {
+/// Replays a deterministic run up to the instant `until`, and opens a shell in the machine.
+/// `extra_programs` are made available in that shell.
+fn inspect_at(case: &ReplayCase, until: StopInstant, extra_programs: &[String]) -> CliResult {
     if case.plan.deterministic.is_none() {
-        let error = "only a run that was done with --deterministic can be stopped at an instant";
+        let error = "--until needs a run that was recorded with --deterministic";
         return Err(usage!(error));
     }
-    let until = until.of(case).map_err(CliError::usage)?;
-    let tools = tools(with).map_err(CliError::usage)?;
+    let until = until.to_history_time(case).map_err(CliError::usage)?;
+    let tools = collect_shell_tools(extra_programs).map_err(CliError::usage)?;
     let status = StatusDisplay::new(&case.plan.name, false);
     status.phase(&format!("running until {}", instant(until)));
-    let runtime = stop::runtime()?;
+    let runtime = stop::new_runtime()?;
     runtime.block_on(async {
-        let again = DeterministicReplay::of(&case.dir, &case.plan, &case.info, &status).await?;
-        let stopped = InspectionSession::at(&again, until, &status).await?;
+        let again = DeterministicReplay::from_recorded_run(&case.dir, &case.plan, &case.info, &status).await?;
+        let stopped = InspectionSession::replay_until(&again, until, &status).await?;
         drop(status);
-        let Some(look) = stopped else {
+        let Some(session) = stopped else {
             note!("the run ended before {}", instant(until));
             return Ok(exit::INSUFFICIENT);
         };
         note!(
-            "everything stands still at {}. `kill -CONT -1` lets it go on; `exit` ends this",
+            "all processes are stopped at {}. `kill -CONT -1` resumes them; `exit` ends the session",
             instant(until)
         );
-        let person = RawModeGuard::begin()?;
-        look.shell(&tools, person.as_ref().and_then(|_| size()))
+        let raw_mode = RawModeGuard::enter()?;
+        session.open_shell(&tools, raw_mode.as_ref().and_then(|_| terminal_dimensions()))
             .await?;
         Ok(exit::PASS)
     })
 }
 
-fn size() -> Option<(u16, u16)> {
+fn terminal_dimensions() -> Option<(u16, u16)> {
     let (Width(columns), Height(rows)) = terminal_size()?;
     Some((rows, columns))
 }
@@ -390,7 +414,7 @@ struct RawModeGuard(Termios);
 
 impl RawModeGuard {
     /// `None` if input or output is not a terminal.
-    fn begin() -> anyhow::Result<Option<Self>> {
+    fn enter() -> anyhow::Result<Option<Self>> {
         if !stdin().is_terminal() || !stdout().is_terminal() {
             return Ok(None);
         }
@@ -405,16 +429,16 @@ impl RawModeGuard {
 impl Drop for RawModeGuard {
     fn drop(&mut self) {
         // The terminal may have been closed.
-        let _gone = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.0);
+        let _ignored = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.0);
     }
 }
 
-fn parted(event: u64, lines: &[Option<String>; 2]) {
-    let what = match event {
+fn print_divergence(event: u64, lines: &[Option<String>; 2]) {
+    let position = match event {
         0 => "the header".to_owned(),
         event => format!("event {}", count(event)),
     };
-    say!("not identical: the histories part at {what}");
+    say!("not identical: the histories diverge at {position}");
     for (when, line) in ["then", "now"].iter().zip(lines) {
         let line = line.as_deref().unwrap_or("(the history has ended)");
         say!("  {when:<5} {}", visible(&clip(line, LINE_MAX)));

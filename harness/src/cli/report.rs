@@ -1,4 +1,4 @@
-//! `tribunal report`: renders the reports of a run again, merges results, or collects what CI keeps.
+//! `tribunal report`: renders the reports of a run again, merges results, or collects CI artifacts.
 
 use std::path::PathBuf;
 
@@ -8,13 +8,13 @@ use tribunal_results::report::text::counted;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 
-use super::campaign::share;
 use super::known::{self, KnownIssuesArgs};
-use super::{CliError, CliResult, check, concluded, exit, github, output};
+use super::run_args::parse_share;
+use super::{CliError, CliResult, check, exit, exit_code_after_writing, github, output};
 use crate::campaign::recorded::{self, RecordedRun};
 use crate::campaign::shard::ShardManifest;
 use crate::campaign::{CampaignTotals, artifacts};
-use crate::judge::show;
+use crate::record;
 use crate::suite::size::parse_size;
 
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ pub(super) struct ReportArgs {
     #[arg(required = true)]
     run: Option<PathBuf>,
     #[command(subcommand)]
-    several: Option<ReportCommand>,
+    command: Option<ReportCommand>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -36,24 +36,28 @@ enum ReportCommand {
 }
 
 /// Renders the reports again, from the recorded verdict and history.
-pub(super) fn report(args: &ReportArgs) -> CliResult {
-    match &args.several {
-        Some(ReportCommand::Merge(args)) => return merge(args),
-        Some(ReportCommand::Artifacts(args)) => return artifacts(args),
+pub(super) fn run_report(args: &ReportArgs) -> CliResult {
+    match &args.command {
+        Some(ReportCommand::Merge(args)) => return merge_results(args),
+        Some(ReportCommand::Artifacts(args)) => return collect_artifacts(args),
         None => {}
     }
     let Some(run) = &args.run else {
-        return Err(usage!("name a run directory"));
+        return Err(usage!("specify a run directory"));
     };
     let dir = RunDir::at(run);
-    let plan = check::plan_of(&dir)?;
-    let (info, verdict) = show::read(&dir).map_err(|e| {
-        let advice = "if the run was cut off, use `tribunal check` to check its history";
+    let plan = check::read_recorded_plan(&dir)?;
+    let (info, verdict) = record::read(&dir).map_err(|e| {
+        let advice =
+            "if the run ended without a verdict, use `tribunal check` to check its history";
         CliError::usage(e.context(advice))
     })?;
-    show::write_all(&dir, &info, &verdict, &plan)?;
+    record::write_all(&dir, &info, &verdict, &plan)?;
     output::print_verdict(&dir, &info, &verdict, output::OutputDetail::Full);
-    say!("report  {}", output::from_here(&dir.report()).display());
+    say!(
+        "report  {}",
+        output::relative_to_cwd(&dir.report()).display()
+    );
     Ok(exit::PASS)
 }
 
@@ -76,69 +80,71 @@ struct MergeArgs {
     #[arg(long, value_name = "FILE")]
     summary: Option<PathBuf>,
     /// Require that the failure rate of all runs is shown to be below SHARE, at 95 % confidence
-    #[arg(long, visible_alias = "max-failure-rate", value_name = "SHARE", value_parser = share)]
+    #[arg(long, visible_alias = "max-failure-rate", value_name = "SHARE", value_parser = parse_share)]
     claim: Option<f64>,
-    /// Fail as insufficient unless all runs together show that each `sometimes` and `reachable` in the
-    /// system is met, and each `always` evaluated
+    /// Fail as insufficient unless, over all runs, every `sometimes` and `reachable` assertion was
+    /// met and every `always` assertion was evaluated
     #[arg(long)]
     require_assertions: bool,
     #[command(flatten)]
     known: KnownIssuesArgs,
 }
 
-fn merge(args: &MergeArgs) -> CliResult {
-    let issues = args.known.read()?;
-    let found = recorded::find(&args.folders).map_err(CliError::usage)?;
-    if found.runs.is_empty() {
+fn merge_results(args: &MergeArgs) -> CliResult {
+    let issues = args.known.load_issues()?;
+    let recorded = recorded::find(&args.folders).map_err(CliError::usage)?;
+    if recorded.runs.is_empty() {
         note!("there are no runs in these directories");
         return Ok(exit::INSUFFICIENT);
     }
-    print_failing(&found.runs);
-    output::print_counts(found.runs.iter().map(RecordedRun::class), 0);
-    let is_asserted = output::print_assertions(found.runs.iter().map(|run| &run.dir), true);
-    let mut runs = found.runs;
-    let mut verdicts: Vec<RunVerdict> = runs.iter().map(verdict).collect();
+    print_failing_runs(&recorded.runs);
+    output::print_class_counts(recorded.runs.iter().map(RecordedRun::class), 0);
+    let assertions_met = output::print_assertions(recorded.runs.iter().map(|run| &run.dir), true);
+    let mut runs = recorded.runs;
+    let mut verdicts: Vec<RunVerdict> = runs.iter().map(verdict_or_interrupted).collect();
     let infos: Vec<&RunInfo> = runs.iter().map(|run| &run.info).collect();
     let mut marked: Vec<&mut RunVerdict> = verdicts.iter_mut().collect();
-    known::mark(&issues, &infos, &mut marked, false);
-    let mut tally = CampaignTotals::default();
+    known::mark_known_violations(&issues, &infos, &mut marked, false);
+    let mut totals = CampaignTotals::default();
     for verdict in &verdicts {
-        tally.count(verdict.class, !verdict.known.is_empty());
+        totals.count(verdict.class, !verdict.known.is_empty());
     }
-    super::campaign::print_rate(&tally);
-    let mut classes = known::counted(&verdicts);
+    super::campaign::print_failure_rate(&totals);
+    let mut classes = known::effective_classes(&verdicts);
     for (run, verdict) in runs.iter_mut().zip(verdicts) {
         run.verdict = Some(verdict);
     }
-    for missing in ShardManifest::missing(&found.parts) {
+    // A missing shard could hide a violation, so the result cannot be a pass.
+    for missing in ShardManifest::missing(&recorded.parts) {
         let unsure = output::UNSURE;
         say!("{unsure}incomplete{unsure:#}  {missing}");
         classes.push(ResultClass::Insufficient);
     }
     if let Some(claim) = args.claim {
-        let held = super::campaign::print_claim(&tally, claim);
+        let held = super::campaign::print_claim(&totals, claim);
         classes.extend((!held).then_some(ResultClass::Insufficient));
     }
-    classes.extend((args.require_assertions && !is_asserted).then_some(ResultClass::Insufficient));
+    classes
+        .extend((args.require_assertions && !assertions_met).then_some(ResultClass::Insufficient));
     let class = ResultClass::combine(classes).unwrap_or(ResultClass::Insufficient);
-    concluded(class, write(args, &runs))
+    exit_code_after_writing(class, write_summaries(args, &runs))
 }
 
-/// Runs that are listed, at most.
+/// Maximum number of runs that are listed.
 const LISTED_MAX: usize = 20;
 
-fn print_failing(runs: &[RecordedRun]) {
+fn print_failing_runs(runs: &[RecordedRun]) {
     let failing: Vec<&RecordedRun> = runs
         .iter()
         .filter(|run| run.class() != ResultClass::Pass)
         .collect();
     for run in failing.iter().take(LISTED_MAX) {
-        let (faint, style) = (output::FAINT, output::style_of(run.class()));
+        let (faint, style) = (output::FAINT, output::style_for_class(run.class()));
         let class = run.class().name().to_uppercase();
         let claim = run
             .verdict
             .as_ref()
-            .map_or("the run was cut off", |v| &v.claim);
+            .map_or("the run ended without a verdict", |v| &v.claim);
         say!("{style}{class}{style:#} {}  {claim}", run.info.plan);
         say!("  {faint}{}{faint:#}", run.dir.path().display());
     }
@@ -148,21 +154,22 @@ fn print_failing(runs: &[RecordedRun]) {
     }
 }
 
-fn write(args: &MergeArgs, runs: &[RecordedRun]) -> anyhow::Result<()> {
-    let cut_off: Vec<RunVerdict> = runs.iter().map(verdict).collect();
-    let pairs = runs.iter().zip(&cut_off);
+fn write_summaries(args: &MergeArgs, runs: &[RecordedRun]) -> anyhow::Result<()> {
+    let verdicts: Vec<RunVerdict> = runs.iter().map(verdict_or_interrupted).collect();
+    let pairs = runs.iter().zip(&verdicts);
     let pairs: Vec<(&RunInfo, &RunVerdict)> =
         pairs.map(|(run, verdict)| (&run.info, verdict)).collect();
     output::write_summaries(args.junit.as_deref(), args.summary.as_deref(), &pairs)?;
-    github::conclude(&pairs)
+    github::report_runs(&pairs)
 }
 
-/// The verdict of a run, or that the run was cut off.
-fn verdict(run: &RecordedRun) -> RunVerdict {
+/// The verdict of a run, or a placeholder if it ended before it was judged.
+fn verdict_or_interrupted(run: &RecordedRun) -> RunVerdict {
     run.verdict.clone().unwrap_or_else(|| RunVerdict {
         class: ResultClass::Interrupted,
         reason: "cut-off".into(),
-        claim: "the run was cut off; `tribunal check` can still check its history".into(),
+        claim: "the run ended without a verdict; `tribunal check` can still check its history"
+            .into(),
         ..RunVerdict::default()
     })
 }
@@ -194,7 +201,7 @@ struct ArtifactsArgs {
     artifact_budget: u64,
 }
 
-fn artifacts(args: &ArtifactsArgs) -> CliResult {
+fn collect_artifacts(args: &ArtifactsArgs) -> CliResult {
     let from = args.from.canonicalize();
     let from = from.with_context(|| format!("cannot read {}", args.from.display()));
     let from = from.map_err(CliError::usage)?;
@@ -204,7 +211,7 @@ fn artifacts(args: &ArtifactsArgs) -> CliResult {
     let runs = recorded::find(std::slice::from_ref(&from)).map_err(CliError::usage)?;
     let runs = runs.runs;
     let small = artifacts::small(&from, &args.small, &runs)?;
-    let kept = artifacts::full(&from, &args.full, &runs, args.artifact_budget)?;
+    let summary = artifacts::full(&from, &args.full, &runs, args.artifact_budget)?;
     let megabytes = |bytes: u64| bytes as f64 / 1e6;
     let (count, shown) = (runs.len() as u64, args.small.display());
     say!(
@@ -212,17 +219,17 @@ fn artifacts(args: &ArtifactsArgs) -> CliResult {
         megabytes(small),
         counted(count, "run")
     );
-    let (whole, shown) = (kept.whole as u64, args.full.display());
-    match (kept.full, kept.left_out.len()) {
+    let (complete, shown) = (summary.whole as u64, args.full.display());
+    match (summary.full, summary.left_out.len()) {
         (0, 0) => say!("full   nothing: every run passed"),
         (bytes, _) => say!(
             "full   {:.1} MB, {} in {shown}",
             megabytes(bytes),
-            counted(whole, "whole run")
+            counted(complete, "whole run")
         ),
     }
-    if !kept.left_out.is_empty() {
-        let (unsure, missing) = (output::UNSURE, kept.left_out.len());
+    if !summary.left_out.is_empty() {
+        let (unsure, missing) = (output::UNSURE, summary.left_out.len());
         say!(
             "{unsure}left out{unsure:#}  files of {}, to stay within the budget; {} lists them",
             counted(missing as u64, "failed run"),

@@ -4,7 +4,7 @@ use clap::Args;
 use tribunal_results::schema::{self, PublishedSchema};
 
 use super::{CliError, CliResult, exit};
-use crate::suite::{self, nearest};
+use crate::suite::{self, closest_name};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -19,39 +19,39 @@ pub(super) struct SchemaArgs {
     name: Option<String>,
 }
 
-/// All schemas. They list the anomalies that checkers can find.
-fn published() -> anyhow::Result<Vec<PublishedSchema>> {
+/// All published schemas. They include the anomaly names that the checkers report.
+fn published_schemas() -> anyhow::Result<Vec<PublishedSchema>> {
     let checkers = tribunal_checkers::ALL.iter();
     let anomalies: Vec<&str> = checkers
         .flat_map(|checker| checker.anomalies())
         .copied()
         .collect();
-    let mut all = schema::published(&anomalies);
-    all.push(PublishedSchema {
+    let mut schemas = schema::published(&anomalies);
+    schemas.push(PublishedSchema {
         name: "suite",
         file: "suite.json",
         about: "a suite, for completion in editors",
         schema: suite::schema(&suite::Catalogue::built_in()).try_into()?,
     });
-    Ok(all)
+    Ok(schemas)
 }
 
-pub(super) fn schema(args: &SchemaArgs) -> CliResult {
-    let all = published()?;
+pub(super) fn print_schema(args: &SchemaArgs) -> CliResult {
+    let schemas = published_schemas()?;
     let Some(name) = &args.name else {
-        for one in &all {
-            say!("{:<18} {}", one.name, one.about);
+        for entry in &schemas {
+            say!("{:<18} {}", entry.name, entry.about);
         }
         return Ok(exit::PASS);
     };
-    let Some(found) = all.iter().find(|one| one.name == name) else {
-        let known: Vec<&str> = all.iter().map(|one| one.name).collect();
-        let meant = nearest(name, &known);
-        let meant = meant.map_or(String::new(), |near| format!("; did you mean `{near}`?"));
-        let error = anyhow::anyhow!("unknown schema `{name}`{meant} (`tribunal schema` lists all)");
+    let Some(selected) = schemas.iter().find(|entry| entry.name == name) else {
+        let known: Vec<&str> = schemas.iter().map(|entry| entry.name).collect();
+        let hint = closest_name(name, &known);
+        let hint = hint.map_or(String::new(), |near| format!("; did you mean `{near}`?"));
+        let error = anyhow::anyhow!("unknown schema `{name}`{hint} (`tribunal schema` lists all)");
         return Err(CliError::usage(error));
     };
-    let text = serde_json::to_string_pretty(&found.schema).map_err(anyhow::Error::new)?;
+    let text = serde_json::to_string_pretty(&selected.schema).map_err(anyhow::Error::new)?;
     say!("{text}");
     Ok(exit::PASS)
 }

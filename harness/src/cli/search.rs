@@ -17,9 +17,9 @@ use crate::campaign::shrink::minutes;
 use crate::program::clock::RunClock;
 use crate::suite::seed;
 
-/// New behaviours of a run that are printed.
-const TOLD_MAX: usize = 2;
-/// With less time, no trial could end.
+/// Maximum number of new behaviours that are printed per run.
+const PRINTED_BEHAVIOURS_MAX: usize = 2;
+/// The failing run is not shrunk if less than this time is left, since no trial could finish.
 const SHRINK_MIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -29,12 +29,12 @@ Examples:
   tribunal search hard --only commit-old-term --for 1h
                                            search one run of a built-in suite
   tribunal search my-suite.yaml --deterministic
-                                           what is found replays exactly
+                                           failures then replay exactly
 
 `run --until-fail` repeats a suite with new seeds. `search` also varies how its faults are injected:
-which of them, into the leader or others, for how long and how often. It looks at what each run
-showed (who led, which faults met, what nodes printed), and tries more of what showed something new.
-It injects only faults that the suite names, and hits a majority or all nodes only if the suite
+which of them, into the leader or others, for how long and how often. It records what each run
+showed (leaders, overlapping faults, log lines), and favours variations that show something new.
+It injects only faults that the suite lists, and affects a majority or all nodes only if the suite
 says so, such as `nodes: all`. Runs that pass are deleted.
 
 Exit codes: 0 nothing was found · 1 a violation was found · 3 no run selected, or none passed ·
@@ -45,7 +45,7 @@ pub(super) struct SearchArgs {
     /// Search only the runs whose name contains this (* is a wildcard); may be repeated
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
-    /// Time limit, with shrinking; a run under way may still end
+    /// Time limit, including shrinking; current runs may finish after it
     #[arg(long = "for", id = "for", value_name = "TIME", value_parser = HumanDuration::parse, default_value = "10m")]
     lasts: HumanDuration,
     /// Seed for all choices of the search
@@ -66,113 +66,120 @@ pub(super) struct SearchArgs {
     out: OutputArgs,
 }
 
-pub(super) fn search(args: &SearchArgs) -> CliResult {
-    let plans = select::runs(&args.suite, &args.only, args.deterministic)?;
-    run::writable(&args.out.out)?;
-    let ask = SearchOptions {
+pub(super) fn run_search(args: &SearchArgs) -> CliResult {
+    let plans = select::load_matching_plans(&args.suite, &args.only, args.deterministic)?;
+    run::ensure_writable(&args.out.out)?;
+    let options = SearchOptions {
         seed: args.seed.unwrap_or_else(|| seed::stream(0, &args.suite)),
         lasts: args.lasts.0,
-        jobs: replay::jobs(args.jobs),
-        known: known::unexpired(&args.known.read()?),
+        jobs: replay::job_count(args.jobs),
+        known: known::unexpired_issues(&args.known.load_issues()?),
         out: args.out.out.clone(),
         plans: plans.into_iter().map(|(_, plan)| plan).collect(),
     };
-    let (faint, runs) = (output::FAINT, counted(ask.plans.len() as u64, "run"));
+    let (faint, runs) = (output::FAINT, counted(options.plans.len() as u64, "run"));
     say!(
         "{faint}searching {runs} of {} for {}, {} at a time{faint:#}",
         args.suite,
         args.lasts,
-        ask.jobs
+        options.jobs
     );
     let clock = RunClock::start();
-    let took = || Duration::from_nanos(clock.now());
-    let (mut covered, mut found) = (None, None);
+    let elapsed = || Duration::from_nanos(clock.now());
+    let (mut coverage, mut found) = (None, None);
     let mut passed = 0;
-    let interrupted = stop::block_on(
+    let interrupted = stop::block_on_with_stop(
         "stopping the current runs (press Ctrl-C again to quit at once)",
         async |stop| {
-            let tell = |tried: &SearchTrial, covered: &BehaviourCoverage| {
-                print(tried, covered, took());
-                passed += u64::from(tried.came == TrialOutcome::Nothing);
-                if tried.is_found() && found.is_none() {
-                    found.clone_from(&tried.told);
+            let on_trial = |trial: &SearchTrial, coverage: &BehaviourCoverage| {
+                print_trial(trial, coverage, elapsed());
+                passed += u64::from(trial.came == TrialOutcome::Nothing);
+                // Parallel runs may fail, too; only the first is shrunk.
+                if trial.is_found() && found.is_none() {
+                    found.clone_from(&trial.told);
                 }
             };
-            covered = Some(ask.run(stop, tell).await);
+            coverage = Some(options.run(stop, on_trial).await);
         },
     )?;
-    let Some(told) = found else {
-        let covered = covered.transpose()?.unwrap_or_default();
-        conclude(passed, &covered);
+    let Some(failing_run) = found else {
+        let coverage = coverage.transpose()?.unwrap_or_default();
+        print_summary(passed, &coverage);
         return Ok(match (interrupted, passed) {
             (true, _) => exit::INTERRUPTED,
             (_, 0) => exit::INSUFFICIENT,
             _ => exit::PASS,
         });
     };
-    let dir = told.directory.clone();
-    output::print_run(&told.into(), OutputDetail::Brief);
-    let left = args.lasts.0.saturating_sub(took());
+    let dir = failing_run.directory.clone();
+    output::print_run(&failing_run.into(), OutputDetail::Brief);
+    let left = args.lasts.0.saturating_sub(elapsed());
     if args.no_shrink || interrupted {
         return Ok(ResultClass::Violation.exit_code());
     }
     if left < SHRINK_MIN {
         let run = quoted(&dir.display().to_string());
-        say!("no time is left to shrink it; `tribunal shrink {run}` does");
+        say!("no time is left to shrink the failing run; use `tribunal shrink {run}`");
         return Ok(ResultClass::Violation.exit_code());
     }
-    let shrunk = shrink::run(&shrink::ShrinkArgs::of(
+    let shrunk = shrink::run_shrink(&shrink::ShrinkArgs::new(
         dir,
         args.out.clone(),
         args.jobs,
         left,
     ));
     // The violation counts even if shrinking fails.
-    let _code = shrunk.unwrap_or_else(|failure| failure.say());
+    let _code = shrunk.unwrap_or_else(|failure| failure.print_and_exit_code());
     Ok(ResultClass::Violation.exit_code())
 }
 
-fn print(tried: &SearchTrial, covered: &BehaviourCoverage, took: Duration) {
-    let (style, came) = match &tried.came {
+fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, elapsed: Duration) {
+    let (style, label) = match &trial.came {
         TrialOutcome::Found { anomaly, .. } => (output::BAD, format!("FOUND {anomaly}")),
         TrialOutcome::Other(_) => (output::BAD, "VIOLATION".to_owned()),
         TrialOutcome::Nothing => (output::GOOD, "pass".to_owned()),
-        TrialOutcome::Undecided(why) => (output::UNSURE, format!("undecided: {}", visible(why))),
-        TrialOutcome::Broken(why) => (output::UNSURE, format!("no verdict: {}", visible(why))),
+        TrialOutcome::Undecided(reason) => {
+            (output::UNSURE, format!("undecided: {}", visible(reason)))
+        }
+        TrialOutcome::Broken(reason) => {
+            (output::UNSURE, format!("no verdict: {}", visible(reason)))
+        }
     };
-    let (faint, runs) = (output::FAINT, covered.runs());
+    let (faint, runs) = (output::FAINT, coverage.runs());
     say!(
-        "{runs:>5} {style}{came}{style:#} {}  {faint}{}, seed {}, {}{faint:#}",
-        tried.faults,
-        tried.name,
-        tried.seed,
-        minutes(took)
+        "{runs:>5} {style}{label}{style:#} {}  {faint}{}, seed {}, {}{faint:#}",
+        trial.faults,
+        trial.name,
+        trial.seed,
+        minutes(elapsed)
     );
-    // Everything is new in the first run.
-    if tried.new.is_empty() || runs <= 1 {
+    // Do not list the new behaviours of the first run, in which every behaviour is new.
+    if trial.new.is_empty() || runs <= 1 {
         return;
     }
-    let mut new: Vec<String> = tried
+    let mut new: Vec<String> = trial
         .new
         .iter()
-        .take(TOLD_MAX)
-        .map(|it| visible(it).into_owned())
+        .take(PRINTED_BEHAVIOURS_MAX)
+        .map(|behaviour| visible(behaviour).into_owned())
         .collect();
-    let rest = tried.new.len() - new.len();
+    let rest = trial.new.len() - new.len();
     new.extend((rest > 0).then(|| format!("{rest} more")));
-    let (all, more) = (covered.behaviours(), small_percent(covered.more()));
+    let (behaviours, more) = (coverage.behaviours(), small_percent(coverage.more()));
     say!("      {faint}new: {}{faint:#}", new.join("; "));
-    say!("      {faint}{all} behaviours; {more} of runs show another{faint:#}");
+    say!(
+        "      {faint}{behaviours} behaviours so far; {more} chance of a new one per run{faint:#}"
+    );
 }
 
-fn conclude(passed: u64, covered: &BehaviourCoverage) {
-    let (runs, more) = (counted(passed, "run"), small_percent(covered.more()));
+fn print_summary(passed: u64, coverage: &BehaviourCoverage) {
+    let (runs, more) = (counted(passed, "run"), small_percent(coverage.more()));
     say!(
-        "no violation in {runs}, which showed {} behaviours; the next run would show another with a \
+        "no violation in {runs}, which showed {} behaviours; the next run would show a new one with a \
          probability of about {more}",
-        covered.behaviours()
+        coverage.behaviours()
     );
-    let undecided = covered.runs().saturating_sub(passed);
+    let undecided = coverage.runs().saturating_sub(passed);
     if undecided > 0 {
         say!(
             "  not counted: {} without a verdict",

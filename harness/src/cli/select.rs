@@ -22,47 +22,53 @@ const GROUPS: [&str; 2] = [ALL_SUITES, FINDINGS];
 /// Each plan with the name or file of its suite.
 type SuitePlans = Vec<(String, Plan)>;
 
-pub(super) fn plans(suite: &str, overrides: &Overrides) -> Result<SuitePlans, CliError> {
-    let plans = match selected(suite, overrides) {
+/// Loads the plans of a suite or group. Fails if any `--only` pattern matches nothing.
+pub(super) fn load_checked_plans(
+    suite: &str,
+    overrides: &Overrides,
+) -> Result<SuitePlans, CliError> {
+    let plans = match load_suite(suite, overrides) {
         Ok(plans) => plans,
-        Err(failure) => return of_suites_named(suite, overrides).ok_or(failure)?,
+        // No run matched, but the patterns may name suites of a group.
+        Err(failure) => return load_named_suites(suite, overrides).ok_or(failure)?,
     };
     let names: Vec<String> = plans.iter().map(|(_, plan)| plan.name.clone()).collect();
+    // Every pattern must match something, so that a typo does not silently skip a test.
     let only = overrides.only.as_deref().unwrap_or_default();
-    match suite::selected(only, &names).1.first() {
+    match suite::match_run_names(only, &names).1.first() {
         None => Ok(plans),
-        Some(useless) => {
-            let error = anyhow!("--only: no run matches `{useless}`");
+        Some(unmatched) => {
+            let error = anyhow!("--only: no run matches `{unmatched}`");
             Err(CliError::new(exit::INSUFFICIENT, error))
         }
     }
 }
 
-/// The runs that `patterns` select, as `--only` does; with `deterministic`, in that machine.
-pub(super) fn runs(
+/// Loads the runs that match `patterns`, as `--only` does, and optionally makes them deterministic.
+pub(super) fn load_matching_plans(
     suite: &str,
     patterns: &[String],
     deterministic: bool,
 ) -> Result<SuitePlans, CliError> {
     let overrides = Overrides {
-        only: only(patterns),
+        only: join_only_patterns(patterns),
         ..Overrides::default()
     };
-    let mut plans = plans(suite, &overrides)?;
+    let mut plans = load_checked_plans(suite, &overrides)?;
     for (_, plan) in plans.iter_mut().filter(|_| deterministic) {
         plan.deterministic.get_or_insert_default();
     }
     Ok(plans)
 }
 
-pub(super) fn only(patterns: &[String]) -> Option<String> {
+pub(super) fn join_only_patterns(patterns: &[String]) -> Option<String> {
     (!patterns.is_empty()).then(|| patterns.join("\n"))
 }
 
-fn selected(suite: &str, overrides: &Overrides) -> Result<SuitePlans, CliError> {
+fn load_suite(suite: &str, overrides: &Overrides) -> Result<SuitePlans, CliError> {
     let built_in = suite::built_in().iter().find(|known| known.name == suite);
     if built_in.is_none() && GROUPS.contains(&suite) {
-        return of_group(suite, overrides);
+        return load_group(suite, overrides);
     }
     let source = match built_in {
         Some(suite) => SuiteSource::BuiltIn(suite.name),
@@ -76,64 +82,71 @@ fn selected(suite: &str, overrides: &Overrides) -> Result<SuitePlans, CliError> 
 }
 
 /// If `--only` names suites of the group, such as `nats*`, returns all of their runs.
-fn of_suites_named(group: &str, overrides: &Overrides) -> Option<Result<SuitePlans, CliError>> {
+fn load_named_suites(group: &str, overrides: &Overrides) -> Option<Result<SuitePlans, CliError>> {
     let short = |name: &str| name.rsplit('/').next().unwrap_or(name).to_owned();
     let known = || {
         suite::built_in()
             .iter()
-            .filter(|it| belongs(it.name, group))
+            .filter(|it| is_in_group(it.name, group))
     };
     let names: Vec<String> = known().map(|suite| short(suite.name)).collect();
-    let (chosen, useless) = suite::selected(overrides.only.as_deref()?, &names);
-    if chosen.is_empty() || !useless.is_empty() {
+    let (chosen, unmatched) = suite::match_run_names(overrides.only.as_deref()?, &names);
+    if chosen.is_empty() || !unmatched.is_empty() {
         return None;
     }
-    let whole = Overrides {
+    let unfiltered = Overrides {
         only: None,
         ..overrides.clone()
     };
     let chosen = known().filter(|suite| chosen.contains(&short(suite.name)));
-    let loaded: Result<Vec<SuitePlans>, _> = chosen.map(|it| selected(it.name, &whole)).collect();
+    let loaded: Result<Vec<SuitePlans>, _> =
+        chosen.map(|it| load_suite(it.name, &unfiltered)).collect();
     Some(loaded.map(|plans| plans.into_iter().flatten().collect()))
 }
 
-fn belongs(name: &str, group: &str) -> bool {
+fn is_in_group(name: &str, group: &str) -> bool {
     match name.split_once('/') {
         Some((folder, _)) => folder == group,
         None => group == ALL_SUITES && name != DEFAULT_SUITE,
     }
 }
 
-fn of_group(group: &str, overrides: &Overrides) -> Result<SuitePlans, CliError> {
-    let mut all = Vec::new();
-    let mut nothing = None;
-    for known in suite::built_in().iter().filter(|s| belongs(s.name, group)) {
+fn load_group(group: &str, overrides: &Overrides) -> Result<SuitePlans, CliError> {
+    let mut selected = Vec::new();
+    let mut empty_error = None;
+    for known in suite::built_in()
+        .iter()
+        .filter(|s| is_in_group(s.name, group))
+    {
         let source = SuiteSource::BuiltIn(known.name);
         match suite::load(&source, &Catalogue::built_in(), overrides) {
-            Ok(plans) => all.extend(plans.into_iter().map(|plan| (known.name.to_owned(), plan))),
-            Err(e) if e.nothing_selected() => nothing = Some(e),
+            Ok(plans) => {
+                selected.extend(plans.into_iter().map(|plan| (known.name.to_owned(), plan)))
+            }
+            // This is only an error if no suite of the group has a matching run.
+            Err(e) if e.nothing_selected() => empty_error = Some(e),
             Err(e) => return Err(e.into()),
         }
     }
-    match nothing {
-        Some(e) if all.is_empty() => Err(e.into()),
-        _ => Ok(all),
+    match empty_error {
+        Some(e) if selected.is_empty() => Err(e.into()),
+        _ => Ok(selected),
     }
 }
 
-/// The suite of a plan, also if `asked` names a group.
-pub(super) fn suite_of<'a>(plan: &Plan, asked: &'a str) -> &'a str {
+/// The name of a plan's own suite, even if `requested` names a group.
+pub(super) fn suite_name_for_plan<'a>(plan: &Plan, requested: &'a str) -> &'a str {
     let is_own = |name: &str| name.rsplit('/').next() == Some(&plan.suite);
     let own = suite::built_in().iter().find(|suite| is_own(suite.name));
     match own {
-        Some(own) if GROUPS.contains(&asked) => own.name,
-        _ => asked,
+        Some(own) if GROUPS.contains(&requested) => own.name,
+        _ => requested,
     }
 }
 
-/// Whether the tested system is installed. Prints a remark if not.
-pub(super) fn is_here(plan: &Plan) -> bool {
-    let missing = plan.ask(Target::installed).and_then(Result::err);
+/// Whether the system under test is installed. Prints a note if it is not.
+pub(super) fn check_installed(plan: &Plan) -> bool {
+    let missing = plan.with_target(Target::installed).and_then(Result::err);
     if let Some(missing) = &missing {
         let style = output::UNSURE;
         note!("{style}skipped{style:#} {}: {missing}", plan.name);
@@ -141,33 +154,37 @@ pub(super) fn is_here(plan: &Plan) -> bool {
     missing.is_none()
 }
 
-/// Sets the program of a target, as `TARGET=PATH` says.
-pub(super) fn with_binary(plans: &mut [(String, Plan)], asked: &str) -> Result<(), CliError> {
-    let wrong = |why: String| CliError::usage(anyhow!("--binary {asked}: {why}"));
-    let Some((target, path)) = asked.split_once('=') else {
-        return Err(wrong(
+/// Applies `--binary TARGET=PATH` to the plans.
+pub(super) fn apply_binary_option(
+    plans: &mut [(String, Plan)],
+    option_text: &str,
+) -> Result<(), CliError> {
+    let error = |reason: String| CliError::usage(anyhow!("--binary {option_text}: {reason}"));
+    let Some((target, path)) = option_text.split_once('=') else {
+        return Err(error(
             "must be TARGET=PATH, such as nats=./nats-server".into(),
         ));
     };
-    // Nodes have other working directories, so a path must be absolute; a name is in PATH.
+    // Nodes have other working directories, so make paths absolute. Bare names are found in PATH.
     let absolute = |path: &str| match path.contains('/') || Path::new(path).is_dir() {
-        true => std::path::absolute(path).map_err(|e| wrong(e.to_string())),
+        true => std::path::absolute(path).map_err(|e| error(e.to_string())),
         false => Ok(path.into()),
     };
     let (path, new) = match path.split_once(',') {
         Some((old, new)) => (absolute(old)?, Some(absolute(new)?)),
         None => (absolute(path)?, None),
     };
-    let mut none = true;
+    let not_replaceable = "the program of this target cannot be replaced; use --binary only with \
+                           installed third-party systems";
+    let mut is_unused = true;
     for (_, plan) in plans.iter_mut().filter(|(_, p)| p.target.target == target) {
         let option = plan.parts.target(target).and_then(|target| target.binary());
-        let option =
-            option.ok_or_else(|| wrong("this target has no option for its program".into()))?;
+        let option = option.ok_or_else(|| error(not_replaceable.into()))?;
         if plan.target.options.is_null() {
             plan.target.options = json!({});
         }
         plan.target.options[option] = json!(path);
-        // One program is both versions of a suite that has two.
+        // If the suite has two versions and only one program is given, use it for both.
         let new = new
             .as_ref()
             .or_else(|| plan.versions.is_some().then_some(&path));
@@ -175,10 +192,10 @@ pub(super) fn with_binary(plans: &mut [(String, Plan)], asked: &str) -> Result<(
             old: path.display().to_string(),
             new: new.display().to_string(),
         });
-        none = false;
+        is_unused = false;
     }
-    match none {
-        true => Err(wrong(format!(
+    match is_unused {
+        true => Err(error(format!(
             "no run of this suite has the target {target}"
         ))),
         false => Ok(()),

@@ -14,7 +14,7 @@ const AFTER_HELP: &str = "\
 The pages show a searchable list of runs, the report and files of each run, all of its operations
 (even millions), the trends of each test, a comparison of two runs, and live runs.
 
-Only this machine can connect: the address must be a loopback address, and requests that name
+Only this machine can connect: the address must be a loopback address, and requests for
 another host are refused. The server changes no files, and contacts no other host.
 
 Press Ctrl-C to stop it (exit code 0).";
@@ -40,7 +40,7 @@ pub(super) struct ServeArgs {
     address: IpAddr,
 }
 
-pub(super) fn serve(args: &ServeArgs) -> CliResult {
+pub(super) fn run_server(args: &ServeArgs) -> CliResult {
     let out = args.dir.as_ref().unwrap_or(&args.out);
     if !args.address.is_loopback() {
         let address = args.address;
@@ -51,7 +51,7 @@ pub(super) fn serve(args: &ServeArgs) -> CliResult {
     }
     let out = out.canonicalize().with_context(|| {
         let shown = out.display();
-        format!("no runs at {shown}; create some with `tribunal run`, or name another directory")
+        format!("no runs at {shown}; create some with `tribunal run`, or specify another directory")
     });
     let out = out.map_err(CliError::usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -64,7 +64,7 @@ pub(super) fn serve(args: &ServeArgs) -> CliResult {
         let mut signals = SignalStreams::new().context("cannot listen for signals")?;
         let address = SocketAddr::new(args.address, args.port);
         let listener = tokio::net::TcpListener::bind(address).await;
-        let listener = listener.map_err(|e| not_bound(address, &e))?;
+        let listener = listener.map_err(|e| bind_error(address, &e))?;
         let address = listener
             .local_addr()
             .context("cannot read the local address")?;
@@ -82,7 +82,7 @@ pub(super) fn serve(args: &ServeArgs) -> CliResult {
     done.map(|()| exit::PASS)
 }
 
-fn not_bound(address: SocketAddr, error: &std::io::Error) -> CliError {
+fn bind_error(address: SocketAddr, error: &std::io::Error) -> CliError {
     let port = address.port();
     CliError::usage(match error.kind() {
         std::io::ErrorKind::AddrInUse => anyhow::anyhow!(

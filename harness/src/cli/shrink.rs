@@ -14,12 +14,12 @@ use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::{ShrinkOptions, ShrinkOutcome, minutes, shrink};
 use crate::suite;
 
-/// The smaller suite, in the run directory.
+/// The default name of the output file, in the run directory.
 const FILE: &str = "shrunk.yaml";
-/// Trials of each candidate, at most, and of the final suite.
+/// Default numbers of trials per candidate, and for the final suite.
 const TRIALS: u64 = 5;
 const CONFIRM: u64 = 10;
-/// The share of trials that must show the anomaly.
+/// The default minimum fraction of trials that must show the anomaly.
 const AT_LEAST: f64 = 0.8;
 const WITHIN: Duration = Duration::from_secs(12 * 60);
 
@@ -51,14 +51,14 @@ pub(super) struct ShrinkArgs {
     /// Number of trials to confirm the final suite
     #[arg(long, default_value_t = CONFIRM, value_parser = clap::value_parser!(u64).range(1..=1000))]
     confirm: u64,
-    /// Minimum share of trials in which the anomaly must occur
+    /// Minimum fraction of trials in which the anomaly must occur
     #[arg(long, visible_alias = "min-rate", default_value_t = AT_LEAST)]
     at_least: f64,
-    /// Time limit for everything, confirming the final suite included
+    /// Overall time limit, including the confirmation of the final suite
     #[arg(long, value_parser = HumanDuration::parse, default_value_t = HumanDuration(WITHIN))]
     within: HumanDuration,
-    /// Run the trials in the deterministic machine, where one that fails is proof; a deterministic run is
-    /// always shrunk there
+    /// Run the trials in the deterministic machine, where a seed that fails once always fails. This
+    /// is implied if the run was deterministic
     #[arg(long)]
     deterministic: bool,
     /// Number of parallel trials [default: one per processor]
@@ -69,8 +69,9 @@ pub(super) struct ShrinkArgs {
 }
 
 impl ShrinkArgs {
-    /// The defaults of the command line, with a shorter time limit if necessary.
-    pub(super) fn of(
+    /// Creates arguments with the defaults of the command line, except that the time limit is at
+    /// most `within`.
+    pub(super) fn new(
         run: PathBuf,
         out: OutputArgs,
         jobs: Option<NonZeroUsize>,
@@ -90,8 +91,8 @@ impl ShrinkArgs {
     }
 }
 
-pub(super) fn run(args: &ShrinkArgs) -> CliResult {
-    let mut case = replay::read(&args.run)?;
+pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
+    let mut case = replay::read_replay_case(&args.run)?;
     if args.deterministic {
         case.plan.deterministic.get_or_insert_default();
     }
@@ -99,37 +100,38 @@ pub(super) fn run(args: &ShrinkArgs) -> CliResult {
         note!("{} has no violation to shrink", case.dir.path().display());
         return Ok(exit::INSUFFICIENT);
     }
-    run::writable(&args.out.out)?;
+    run::ensure_writable(&args.out.out)?;
     let file = args.to.clone();
     let file = file.unwrap_or_else(|| case.dir.path().join(FILE));
-    // Check this before the trials, which take minutes.
+    // Check that the output file can be written before running the trials, which take minutes.
     output::check_not_input(&file, &case.dir.plan())?;
-    can_write(&file)?;
-    let ask = ShrinkOptions {
+    check_writable(&file)?;
+    let options = ShrinkOptions {
         trials: args.trials,
         confirm: args.confirm,
         at_least: args.at_least.clamp(0.0, 1.0),
         within: args.within.0,
-        jobs: replay::jobs(args.jobs),
+        jobs: replay::job_count(args.jobs),
         out: args.out.out.clone(),
     };
     say!(
         "{faint}shrinking {} for up to {}; Ctrl-C keeps the best suite so far{faint:#}",
         case.dir.path().display(),
-        HumanDuration(Duration::from_secs(ask.within.as_secs().max(1))),
+        HumanDuration(Duration::from_secs(options.within.as_secs().max(1))),
         faint = output::FAINT,
     );
-    let mut came = None;
-    let says = "keeping the best result so far (press Ctrl-C again to quit at once)";
-    let interrupted = stop::block_on(says, async |stop| {
-        let tell = |line| say!("{line}");
-        came = Some(shrink(&case, &ask, stop.clone(), tell).await);
+    let mut result = None;
+    let stop_message = "keeping the best result so far (press Ctrl-C again to quit at once)";
+    let interrupted = stop::block_on_with_stop(stop_message, async |stop| {
+        let on_progress = |line| say!("{line}");
+        result = Some(shrink(&case, &options, stop.clone(), on_progress).await);
     })?;
-    let shrunk = came.context("no trial was run")??;
+    let shrunk = result.context("no trial was run")??;
+    // Do not overwrite an earlier result if nothing was measured.
     if shrunk.trials == 0 && file.exists() {
-        say!("no trial has ended; {} stays as it is", file.display());
+        say!("no trial completed; {} was not overwritten", file.display());
     } else {
-        write(&file, &case, &shrunk).map_err(CliError::usage)?;
+        write_suite(&file, &case, &shrunk).map_err(CliError::usage)?;
     }
     let class = match interrupted {
         true => ResultClass::Interrupted,
@@ -138,50 +140,48 @@ pub(super) fn run(args: &ShrinkArgs) -> CliResult {
     Ok(class.exit_code())
 }
 
-fn can_write(file: &Path) -> Result<(), CliError> {
+fn check_writable(file: &Path) -> Result<(), CliError> {
     let folder = file.parent().filter(|folder| *folder != Path::new(""));
-    let tried = match file.exists() {
+    let opened = match file.exists() {
         true => std::fs::File::options().append(true).open(file),
         false => tempfile::tempfile_in(folder.unwrap_or(Path::new("."))),
     };
-    let cannot = || {
+    let context = || {
         format!(
-            "cannot write {}; name another file with --to",
+            "cannot write {}; choose another file with --to",
             file.display()
         )
     };
-    tried
+    opened
         .map(drop)
-        .with_context(cannot)
+        .with_context(context)
         .map_err(CliError::usage)
 }
 
-fn write(file: &Path, case: &ReplayCase, shrunk: &ShrinkOutcome) -> anyhow::Result<()> {
+fn write_suite(file: &Path, case: &ReplayCase, shrunk: &ShrinkOutcome) -> anyhow::Result<()> {
     let (from, to) = (case.executed.len(), shrunk.plan.nemesis.schedule.len());
     let rate = match shrunk.plan.deterministic {
         _ if shrunk.rate.trials == 0 => "the recorded run".into(),
         Some(_) if shrunk.rate.hits > 0 => "every run with this seed in the same machine".into(),
-        _ => replay::rate(shrunk.rate),
+        _ => replay::format_rate(shrunk.rate),
     };
-    let (what, trials) = (&case.sought, shrunk.trials);
+    let (anomaly, trials) = (&case.sought, shrunk.trials);
     let yaml = suite::plan_to_yaml(&shrunk.plan).context("cannot write the plan as YAML")?;
     let text = format!(
         "# Made from {} by `tribunal shrink`: {from} faults → {to}, {} → {}.\n\
-         # Shows {what} in {rate}; with the recorded faults: {}.\n{yaml}",
+         # Shows {anomaly} in {rate}; with the recorded faults: {}.\n{yaml}",
         case.dir.path().display(),
         case.plan.time,
         shrunk.plan.time,
-        replay::rate(shrunk.whole),
+        replay::format_rate(shrunk.whole),
     );
-    output::save(file, &text)?;
+    output::write_file(file, &text)?;
     say!(
-        "{from} faults → {to}, which show {what} in {rate}; {trials} trials in {}",
+        "{from} faults → {to}, which show {anomaly} in {rate}; {trials} trials in {}",
         minutes(shrunk.took)
     );
     if !shrunk.is_minimal {
-        say!(
-            "not everything was tried; `tribunal shrink` with a longer --within may make it smaller"
-        );
+        say!("not every reduction was tried; a longer --within may give a smaller suite");
     }
     say!("{}", file.display());
     Ok(())

@@ -1,18 +1,19 @@
-//! Runs commands until Ctrl-C or SIGTERM, or SIGHUP when the terminal is closed.
+//! Runs commands until Ctrl-C, SIGTERM, or the SIGHUP of a closed terminal.
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use super::exit;
-pub(super) use crate::program::runtime;
+pub(super) use crate::program::new_runtime;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopRequest {
     /// SIGINT or SIGTERM.
-    ToEnd,
-    /// SIGHUP. The shell and the kernel both send it, so a second one has no effect.
-    HungUp,
+    Terminate,
+    /// SIGHUP. When a terminal closes, both the shell and the kernel send it, so a second SIGHUP
+    /// does not force an immediate exit.
+    HangUp,
 }
 
 /// The signals that ask the program to end.
@@ -25,7 +26,7 @@ pub(super) struct SignalStreams {
 }
 
 impl SignalStreams {
-    /// Must be called in a runtime.
+    /// Installs the signal handlers. Must be called in a tokio runtime.
     pub(super) fn new() -> std::io::Result<Self> {
         let hang_up = (!ignores_hang_up()).then(|| signal(SignalKind::hangup()));
         Ok(Self {
@@ -43,14 +44,15 @@ impl SignalStreams {
             }
         };
         tokio::select! {
-            _ = self.interrupt.recv() => StopRequest::ToEnd,
-            _ = self.terminate.recv() => StopRequest::ToEnd,
-            _ = hang_up => StopRequest::HungUp,
+            _ = self.interrupt.recv() => StopRequest::Terminate,
+            _ = self.terminate.recv() => StopRequest::Terminate,
+            _ = hang_up => StopRequest::HangUp,
         }
     }
 }
 
-/// Whether this process was started with SIGHUP ignored, which is the first bit of the mask.
+/// Whether this process was started with SIGHUP ignored, as under `nohup`. SIGHUP is the lowest bit
+/// of the mask of ignored signals.
 fn ignores_hang_up() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -58,25 +60,25 @@ fn ignores_hang_up() -> bool {
     mask.is_some_and(|mask| mask & 1 == 1)
 }
 
-/// Returns a value that turns true at the first signal, when `says` is printed. A second SIGINT or
-/// SIGTERM ends the program at once. Must be called in a runtime.
-pub(super) fn on_signal(says: &'static str) -> std::io::Result<watch::Receiver<bool>> {
-    on_signal_with(move || note!("stopping: {says}"))
+/// Returns a flag that turns true at the first signal, and prints `message` then. A second SIGINT
+/// or SIGTERM exits at once. Must be called in a runtime.
+pub(super) fn watch_stop_signals(message: &'static str) -> std::io::Result<watch::Receiver<bool>> {
+    watch_stop_signals_with(move || note!("stopping: {message}"))
 }
 
-/// Like [`on_signal`], but calls `tell` at the first signal.
-pub(super) fn on_signal_with(
-    tell: impl Fn() + Send + 'static,
+/// Like [`watch_stop_signals`], but calls `on_stop` at the first signal.
+pub(super) fn watch_stop_signals_with(
+    on_stop: impl Fn() + Send + 'static,
 ) -> std::io::Result<watch::Receiver<bool>> {
     let mut signals = SignalStreams::new()?;
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(async move {
         loop {
-            let asked = signals.next().await;
-            match (*stop.borrow(), asked) {
-                (true, StopRequest::ToEnd) => quit(),
-                (true, StopRequest::HungUp) => continue,
-                (false, _) => tell(),
+            let request = signals.next().await;
+            match (*stop.borrow(), request) {
+                (true, StopRequest::Terminate) => exit_immediately(),
+                (true, StopRequest::HangUp) => continue,
+                (false, _) => on_stop(),
             }
             stop.send_replace(true);
         }
@@ -84,22 +86,22 @@ pub(super) fn on_signal_with(
     Ok(stopped)
 }
 
-/// Ends the controller at once; its guard kills the nodes.
+/// Exits this process immediately, without cleanup. The separate guard process then kills the nodes.
 #[expect(
     clippy::disallowed_methods,
-    reason = "the user asked a second time to end at once"
+    reason = "exiting without cleanup is intended after a second Ctrl-C"
 )]
-fn quit() -> ! {
+fn exit_immediately() -> ! {
     std::process::exit(i32::from(exit::INTERRUPTED))
 }
 
-/// Runs `work`, which is told when the user wants to stop. Returns whether that happened.
-pub(super) fn block_on(
-    says: &'static str,
+/// Runs `work` with a flag that turns true at a stop signal. Returns whether such a signal arrived.
+pub(super) fn block_on_with_stop(
+    message: &'static str,
     work: impl AsyncFnOnce(&mut watch::Receiver<bool>),
 ) -> anyhow::Result<bool> {
-    runtime()?.block_on(async {
-        let mut stop = on_signal(says).context("cannot listen for signals")?;
+    new_runtime()?.block_on(async {
+        let mut stop = watch_stop_signals(message).context("cannot listen for signals")?;
         work(&mut stop).await;
         Ok(*stop.borrow())
     })

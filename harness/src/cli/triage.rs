@@ -11,7 +11,7 @@ use crate::campaign::recorded;
 use crate::campaign::triage::{ViolationGroup, groups, issue};
 use crate::program::terminal;
 
-/// Groups that are printed as text, at most.
+/// Maximum number of groups that are printed as text.
 const LISTED_MAX: usize = 50;
 
 #[derive(Debug, Args)]
@@ -47,36 +47,38 @@ enum TriageOutputFormat {
     IssueMd,
 }
 
-pub(super) fn triage(args: &TriageArgs) -> CliResult {
-    let found = recorded::find(&args.folders).map_err(CliError::usage)?;
-    if found.runs.is_empty() {
+pub(super) fn run_triage(args: &TriageArgs) -> CliResult {
+    let recorded = recorded::find(&args.folders).map_err(CliError::usage)?;
+    if recorded.runs.is_empty() {
         note!("there are no runs in these directories");
         return Ok(exit::INSUFFICIENT);
     }
-    let mut all = groups(&found.runs);
+    let mut selected = groups(&recorded.runs);
     if let Some(only) = &args.only {
-        all.retain(|group| group.signature == *only);
-        if all.is_empty() {
-            note!("no run here has the signature {only}");
+        selected.retain(|group| group.signature == *only);
+        if selected.is_empty() {
+            note!("no run in these directories has the signature {only}");
             return Ok(exit::INSUFFICIENT);
         }
     }
     match args.format {
-        TriageOutputFormat::Human => people(&all, found.runs.len()),
+        TriageOutputFormat::Human => print_groups(&selected, recorded.runs.len()),
         TriageOutputFormat::Json => {
-            for group in &all {
+            for group in &selected {
                 say!("{}", group.json());
             }
         }
-        TriageOutputFormat::IssueMd => terminal::results(format_args!("{}", issue(&all))),
+        TriageOutputFormat::IssueMd => {
+            terminal::print_results(format_args!("{}", issue(&selected)))
+        }
     }
-    match all.is_empty() {
+    match selected.is_empty() {
         true => Ok(exit::PASS),
         false => Ok(exit::VIOLATION),
     }
 }
 
-fn people(groups: &[ViolationGroup<'_>], runs: usize) {
+fn print_groups(groups: &[ViolationGroup<'_>], runs: usize) {
     let (bad, faint) = (output::BAD, output::FAINT);
     for group in groups.iter().take(LISTED_MAX) {
         say!("{bad}{}{bad:#}  {}", group.signature, group.how_often());

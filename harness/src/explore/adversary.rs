@@ -1,4 +1,5 @@
-//! An adversary that keeps `paxos-kv` from ever deciding, though nothing fails.
+//! A message scheduler (the adversary) that keeps `paxos-kv` from ever choosing a value, although
+//! no node fails and no message is lost.
 //!
 //! Fischer, Lynch and Paterson ("Impossibility of Distributed Consensus with One Faulty Process",
 //! JACM 1985) prove that no deterministic protocol for consensus in an asynchronous system that
@@ -22,11 +23,11 @@ use std::collections::{BTreeMap, VecDeque};
 use anyhow::Context as _;
 use serde_json::json;
 use tribunal_results::{Nanos, NodeId};
+use tribunal_targets::node::wire::{Message, MessageBody};
 use tribunal_targets::node::{Input, MILLISECOND, Machine, Outbox};
 use tribunal_targets::reference;
-use tribunal_targets::wire::{Message, MessageBody};
 
-use super::world::node_spec;
+use super::case::node_spec;
 
 earlier_names!(explore::adversary);
 
@@ -36,18 +37,18 @@ const STEP: Nanos = MILLISECOND;
 /// After this many steps, the simulation is considered stuck.
 const STEPS_MAX: u64 = 1_000_000;
 
-/// What happened until the adversary stopped, and how long the decision took afterwards.
+/// Statistics of the period in which the adversary was active, and the time to a decision afterwards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AdversaryOutcome {
     /// Ballots in which a node became the leader.
     pub leaders: u64,
     /// Messages that were delivered.
     pub delivered: u64,
-    /// Messages that were still held back; all others had arrived.
+    /// The number of messages still held back when the adversary stopped. All others were delivered.
     pub held: usize,
     /// The longest time that a message was held back, in milliseconds.
     pub held_longest: u64,
-    /// Slots that a node knew to be chosen.
+    /// The number of log slots that some node knew to be chosen.
     pub chosen: u64,
     /// Writes that were acknowledged.
     pub answered: usize,
@@ -55,36 +56,36 @@ pub struct AdversaryOutcome {
     pub decided_after_ms: u64,
 }
 
-/// Lets the adversary play until this many leaders were elected, and then stops it.
+/// Runs the adversary until `leaders` leaders have been elected, then lets the cluster decide.
 ///
 /// # Errors
-/// If a node cannot be created, or nothing happens any more.
+/// If a node cannot be created, or the simulation gets stuck.
 pub fn keep_undecided(leaders: u64) -> anyhow::Result<AdversaryOutcome> {
-    let mut stage = AdversarySimulation::new()?;
-    while stage.outcome.leaders < leaders {
-        stage.advance(true)?;
-        stage.write_at_leader();
+    let mut simulation = AdversarySimulation::new()?;
+    while simulation.outcome.leaders < leaders {
+        simulation.advance_one_step(true)?;
+        simulation.send_write_to_leaders();
     }
-    let so_far = AdversaryOutcome {
-        held: stage.under_way.len(),
-        ..stage.outcome.clone()
+    let under_attack = AdversaryOutcome {
+        held: simulation.in_flight.len(),
+        ..simulation.outcome.clone()
     };
-    let end = stage.step;
-    while stage.outcome.answered == so_far.answered {
-        stage.advance(false)?;
-        stage.write_at_leader();
+    let end = simulation.step;
+    while simulation.outcome.answered == under_attack.answered {
+        simulation.advance_one_step(false)?;
+        simulation.send_write_to_leaders();
     }
-    let decided_after_ms = stage.step - end;
+    let decided_after_ms = simulation.step - end;
     Ok(AdversaryOutcome {
         decided_after_ms,
-        ..so_far
+        ..under_attack
     })
 }
 
-/// A message that was not delivered yet, and the step in which it was sent.
+/// An undelivered message, with the step in which it was sent.
 struct MessageInFlight {
     message: Message,
-    since: u64,
+    sent_at: u64,
 }
 
 struct ScheduledNode {
@@ -93,41 +94,41 @@ struct ScheduledNode {
     /// The highest ballot of all `prepare` messages that have reached the node.
     prepared: Option<BallotNumber>,
     /// Whether it was the leader after its last input.
-    led: bool,
+    is_leader: bool,
 }
 
-/// Round and node.
+/// A Paxos ballot: the round number and the proposing node.
 type BallotNumber = (u64, NodeId);
 
 #[derive(Default)]
 struct AdversarySimulation {
-    actors: BTreeMap<NodeId, ScheduledNode>,
-    under_way: VecDeque<MessageInFlight>,
+    nodes: BTreeMap<NodeId, ScheduledNode>,
+    in_flight: VecDeque<MessageInFlight>,
     step: u64,
     timers: u64,
-    asked: u64,
+    writes_sent: u64,
     outcome: AdversaryOutcome,
 }
 
 impl AdversarySimulation {
     fn new() -> anyhow::Result<Self> {
         let ids: Vec<NodeId> = (1..=NODES).map(|n| format!("n{n}").into()).collect();
-        let mut stage = Self::default();
+        let mut simulation = Self::default();
         for id in &ids {
             let spec = node_spec(id, &ids, &json!({ "election_ms": 50 }));
             let machine = reference::machine("paxos-kv", &spec);
-            let actor = ScheduledNode {
-                machine: machine.context("no machine for the adversary's nodes")?,
+            let node = ScheduledNode {
+                machine: machine.context("cannot create the `paxos-kv` state machine")?,
                 timers: BTreeMap::new(),
                 prepared: None,
-                led: false,
+                is_leader: false,
             };
-            stage.actors.insert(id.clone(), actor);
+            simulation.nodes.insert(id.clone(), node);
         }
         for id in &ids {
-            stage.act(id, Input::Start);
+            simulation.step_node(id, Input::Start);
         }
-        Ok(stage)
+        Ok(simulation)
     }
 
     fn now(&self) -> Nanos {
@@ -135,107 +136,116 @@ impl AdversarySimulation {
     }
 
     /// Delivers all messages that may be delivered, and advances the clocks.
-    fn advance(&mut self, adversary: bool) -> anyhow::Result<()> {
-        while let Some(at) = self.next_delivery(adversary) {
-            if let Some(under_way) = self.under_way.remove(at) {
-                self.deliver(under_way);
+    fn advance_one_step(&mut self, is_adversary_active: bool) -> anyhow::Result<()> {
+        while let Some(index) = self.next_deliverable_index(is_adversary_active) {
+            if let Some(in_flight) = self.in_flight.remove(index) {
+                self.deliver(in_flight);
             }
         }
         self.step += 1;
-        anyhow::ensure!(self.step < STEPS_MAX, "nothing happens any more");
-        for id in self.actors.keys().cloned().collect::<Vec<_>>() {
+        anyhow::ensure!(
+            self.step < STEPS_MAX,
+            "the simulation is stuck: it reached its step limit"
+        );
+        for id in self.nodes.keys().cloned().collect::<Vec<_>>() {
             self.fire_timers(&id);
         }
         Ok(())
     }
 
-    /// The first message that is not held back.
-    fn next_delivery(&self, adversary: bool) -> Option<usize> {
-        let goes = |under_way: &MessageInFlight| !adversary || !self.holds_back(&under_way.message);
-        self.under_way.iter().position(goes)
+    /// The index of the first message that is not held back.
+    fn next_deliverable_index(&self, is_adversary_active: bool) -> Option<usize> {
+        let is_deliverable = |in_flight: &MessageInFlight| {
+            !is_adversary_active || !self.should_delay(&in_flight.message)
+        };
+        self.in_flight.iter().position(is_deliverable)
     }
 
-    /// Whether the message is from a leader, and its receiver knows no higher ballot yet.
-    fn holds_back(&self, message: &Message) -> bool {
-        let of_leader = matches!(message.body.kind(), "accept" | "heartbeat" | "chosen");
+    /// Whether the adversary holds the message back: true if it is from a leader, and its receiver
+    /// has not yet seen a higher ballot.
+    fn should_delay(&self, message: &Message) -> bool {
+        let is_from_leader = matches!(message.body.kind(), "accept" | "heartbeat" | "chosen");
         let ballot: Option<BallotNumber> = message.body.field("ballot").ok();
-        let actor = self.actors.get(&message.dest);
-        of_leader && actor.is_none_or(|actor| actor.prepared <= ballot)
+        let node = self.nodes.get(&message.dest);
+        // Once the receiver has promised a higher ballot, it rejects the message, so delivery
+        // can no longer cause a decision.
+        is_from_leader && node.is_none_or(|node| node.prepared <= ballot)
     }
 
-    fn deliver(&mut self, MessageInFlight { message, since }: MessageInFlight) {
+    fn deliver(&mut self, MessageInFlight { message, sent_at }: MessageInFlight) {
         let outcome = &mut self.outcome;
         outcome.delivered += 1;
-        outcome.held_longest = outcome.held_longest.max(self.step - since);
+        outcome.held_longest = outcome.held_longest.max(self.step - sent_at);
         let dest = message.dest.clone();
         if message.body.kind() == "prepare"
-            && let Some(actor) = self.actors.get_mut(&dest)
+            && let Some(node) = self.nodes.get_mut(&dest)
         {
             let ballot: Option<BallotNumber> = message.body.field("ballot").ok();
-            actor.prepared = actor.prepared.take().max(ballot);
+            node.prepared = node.prepared.take().max(ballot);
         }
-        self.act(&dest, Input::Message(message));
+        self.step_node(&dest, Input::Message(message));
     }
 
     fn fire_timers(&mut self, id: &NodeId) {
         let now = self.now();
-        while let Some(actor) = self.actors.get_mut(id)
-            && let Some(due) = actor.timers.first_entry()
+        while let Some(node) = self.nodes.get_mut(id)
+            && let Some(due) = node.timers.first_entry()
             && due.key().0 <= now
         {
             let timer = due.remove();
-            self.act(id, Input::Timer(timer));
+            self.step_node(id, Input::Timer(timer));
         }
     }
 
-    fn act(&mut self, id: &NodeId, input: Input) {
+    fn step_node(&mut self, id: &NodeId, input: Input) {
         let now = self.now();
-        let Some(actor) = self.actors.get_mut(id) else {
+        let Some(node) = self.nodes.get_mut(id) else {
             return;
         };
-        let mut out = Outbox::default();
-        actor.machine.step(input, now, &mut out);
-        let status = actor.machine.status(now);
+        let mut outbox = Outbox::default();
+        node.machine.step(input, now, &mut outbox);
+        let status = node.machine.status(now);
         let leads = status.role == "leader";
-        self.outcome.leaders += u64::from(leads && !std::mem::replace(&mut actor.led, leads));
-        actor.led = leads;
-        for (at, timer) in out.timers {
+        self.outcome.leaders += u64::from(leads && !std::mem::replace(&mut node.is_leader, leads));
+        node.is_leader = leads;
+        for (deadline, timer) in outbox.timers {
             self.timers += 1;
-            actor.timers.insert((at, self.timers), timer);
+            node.timers.insert((deadline, self.timers), timer);
         }
-        for (dest, body) in out.messages {
-            self.sent(id, dest, body);
+        for (dest, body) in outbox.messages {
+            self.route_message(id, dest, body);
         }
     }
 
-    fn sent(&mut self, src: &NodeId, dest: NodeId, body: MessageBody) {
+    fn route_message(&mut self, src: &NodeId, dest: NodeId, body: MessageBody) {
         let chosen: Option<u64> = body.field("chosen").ok();
         self.outcome.chosen = self.outcome.chosen.max(chosen.unwrap_or_default());
-        if !self.actors.contains_key(&dest) {
+        if !self.nodes.contains_key(&dest) {
             self.outcome.answered += usize::from(body.kind() == "write_ok");
             return;
         }
         let src = src.clone();
         let message = Message { src, dest, body };
-        let since = self.step;
-        self.under_way.push_back(MessageInFlight { message, since });
+        let sent_at = self.step;
+        self.in_flight
+            .push_back(MessageInFlight { message, sent_at });
     }
 
     /// Sends a write to each leader, so that there is something to decide.
-    fn write_at_leader(&mut self) {
-        let leaders = self.actors.iter().filter(|(_, actor)| actor.led);
+    fn send_write_to_leaders(&mut self) {
+        let leaders = self.nodes.iter().filter(|(_, node)| node.is_leader);
         for id in leaders.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.asked += 1;
+            self.writes_sent += 1;
             let body = MessageBody::new("write")
                 .with("key", "x")
-                .with("value", self.asked)
-                .with("msg_id", self.asked);
+                .with("value", self.writes_sent)
+                .with("msg_id", self.writes_sent);
             let message = Message {
-                src: format!("c{}", self.asked).into(),
+                src: format!("c{}", self.writes_sent).into(),
                 dest: id.clone(),
                 body,
             };
-            self.act(&id, Input::Message(message));
+            self.step_node(&id, Input::Message(message));
         }
     }
 }
@@ -247,21 +257,20 @@ mod tests {
     const LEADERS: u64 = if cfg!(debug_assertions) { 50 } else { 200 };
 
     #[test]
-    fn with_every_message_delivered_and_no_node_failed_nothing_is_decided_until_the_adversary_stops()
-     {
-        let undecided = keep_undecided(LEADERS).unwrap();
-        assert_eq!((undecided.chosen, undecided.answered), (0, 0));
-        assert!(undecided.delivered > LEADERS * 4, "{undecided:?}");
+    fn nothing_is_decided_until_the_adversary_stops() {
+        let outcome = keep_undecided(LEADERS).unwrap();
+        assert_eq!((outcome.chosen, outcome.answered), (0, 0));
+        assert!(outcome.delivered > LEADERS * 4, "{outcome:?}");
         // Only messages of the latest leaders are still held back.
-        assert!(undecided.held_longest < 1_000, "{undecided:?}");
-        assert!((undecided.held as u64) < LEADERS, "{undecided:?}");
+        assert!(outcome.held_longest < 1_000, "{outcome:?}");
+        assert!((outcome.held as u64) < LEADERS, "{outcome:?}");
         // The time of a few elections.
-        assert!(undecided.decided_after_ms < 1_000, "{undecided:?}");
+        assert!(outcome.decided_after_ms < 1_000, "{outcome:?}");
     }
 
     #[test]
     fn without_an_adversary_a_leader_decides_at_once() {
-        let undecided = keep_undecided(0).unwrap();
-        assert!(undecided.decided_after_ms < 200, "{undecided:?}");
+        let outcome = keep_undecided(0).unwrap();
+        assert!(outcome.decided_after_ms < 200, "{outcome:?}");
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde_json::json;
 use tribunal_checkers::{Budget, forbids};
-use tribunal_targets::database;
+use tribunal_targets::reference::database;
 
 use super::Case;
 
@@ -22,7 +22,7 @@ pub const LEVELS: [&str; 6] = [
     "strict-serializable",
 ];
 
-/// The anomalies in the columns, with their usual names.
+/// The anomalies that have a column in the matrix, each with its usual name in the literature.
 pub const ANOMALIES: [(&str, &str); 8] = [
     ("G0", "dirty write"),
     ("G1a", "dirty read"),
@@ -43,13 +43,13 @@ pub fn is_forbidden(level: &str, anomaly: &str) -> bool {
     forbids(&level, anomaly) != Some(false)
 }
 
-/// The workloads, with the checkers that name their anomalies.
-const LOADS: [(&str, &[&str]); 2] = [
+/// The workloads to run, each with the checkers that report its anomalies.
+const WORKLOADS: [(&str, &[&str]); 2] = [
     ("list-append", &["list-append"]),
     ("rw-register", &["rw-register", "read-atomic"]),
 ];
 
-/// How many schedules showed each anomaly, at each level.
+/// The number of schedules that showed each anomaly, per level.
 #[derive(Clone, Debug, Default)]
 pub struct AnomalyMatrix {
     /// Schedules for each level.
@@ -58,23 +58,24 @@ pub struct AnomalyMatrix {
 }
 
 impl AnomalyMatrix {
-    /// Runs this many schedules of each workload at each level.
+    /// Runs `schedules` schedules of each workload at each level.
     pub fn measure(schedules: u64) -> anyhow::Result<Self> {
         let mut matrix = Self {
-            schedules: schedules * LOADS.len() as u64,
+            schedules: schedules * WORKLOADS.len() as u64,
             ..Self::default()
         };
         for level in LEVELS {
-            for (workload, checkers) in LOADS {
+            for (workload, checkers) in WORKLOADS {
                 let workload = tribunal_workloads::find(workload);
                 let Some(workload) = workload else { continue };
                 let mut case = Case::new(&database::TARGET, workload);
-                // Many clients and slow steps make transactions overlap; many keys let most commit.
+                // Many clients and slow steps make transactions overlap. Many keys keep conflicts
+                // rare, so that most transactions commit.
                 case.options = json!({ "level": level, "step_ms": 3 });
                 case.load = json!({ "keys": 8 });
                 (case.nodes, case.clients, case.rate) = (2, 10, 400.0);
                 for seed in 0..schedules {
-                    for name in names(&case, seed, checkers)? {
+                    for name in find_anomalies(&case, seed, checkers)? {
                         *matrix.seen.entry((level, name)).or_default() += 1;
                     }
                 }
@@ -89,7 +90,8 @@ impl AnomalyMatrix {
         seen.copied().unwrap_or_default()
     }
 
-    /// Anomalies that were seen at levels that forbid them, including those without a column.
+    /// The pairs of level and anomaly for which the anomaly was seen although the level forbids it.
+    /// Includes anomalies that have no column in the matrix.
     pub fn forbidden(&self) -> Vec<(&'static str, &str)> {
         let seen = self
             .seen
@@ -101,8 +103,9 @@ impl AnomalyMatrix {
 }
 
 /// The anomalies of one schedule, whether or not the level permits them.
-fn names(case: &Case, seed: u64, checkers: &[&str]) -> anyhow::Result<BTreeSet<String>> {
+fn find_anomalies(case: &Case, seed: u64, checkers: &[&str]) -> anyhow::Result<BTreeSet<String>> {
     let mut record = case.explore(seed)?;
+    // Without an assumed level, the checkers report permitted anomalies, too.
     record.assume.isolation = None;
     let checkers = checkers.iter();
     let checkers = checkers.filter_map(|name| tribunal_checkers::find(name));
@@ -112,7 +115,7 @@ fn names(case: &Case, seed: u64, checkers: &[&str]) -> anyhow::Result<BTreeSet<S
 }
 
 impl fmt::Display for AnomalyMatrix {
-    /// For each level and anomaly: how many schedules showed it, and whether that is permitted.
+    /// Prints how many schedules showed each anomaly at each level, and whether it is permitted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:20}", "")?;
         for (_, title) in ANOMALIES {
@@ -129,6 +132,10 @@ impl fmt::Display for AnomalyMatrix {
                 write!(f, " {cell:>18}")?;
             }
         }
-        write!(f, "\nschedules that showed it, of {} each", self.schedules)
+        write!(
+            f,
+            "\neach cell counts the schedules with that anomaly, out of {}",
+            self.schedules
+        )
     }
 }

@@ -1,10 +1,10 @@
 //! Tests state machines in virtual time: thousands of schedules in one thread, in seconds.
 //!
-//! A [`Case`] runs the nodes of a target under a real workload, and the real checkers judge what its
-//! clients see. A seed decides everything that happens: messages are late, held back or lost with
-//! their connection, and where the target survives that, also dropped, duplicated and reordered;
-//! nodes pause, and crash between any two effects; clients time out. So each schedule can be
-//! replayed.
+//! A [`Case`] runs the nodes of a target under a real workload, and the real checkers judge the
+//! history. The seed determines all faults, so every schedule can be replayed. Messages are
+//! delayed, held back or lost with their connection; if the target tolerates it, they are also
+//! dropped, duplicated and reordered. Nodes pause, and crash between any two effects. Clients time
+//! out.
 //!
 //! ```
 //! use tribunal::explore::Case;
@@ -24,25 +24,27 @@
 //! ```
 //!
 //! For a protocol of your own, implement [`Machine`](tribunal_targets::node::Machine) and describe it
-//! by a [`Reference`](tribunal_targets::node::Reference), which is a target:
+//! by a [`Reference`](tribunal_targets::node::ReferenceTarget), which is a target:
 //! `harness/tests/own_machine.rs` does so for a bank.
 //!
-//! This does not replace runs of real processes over real sockets. It finds in seconds what these
-//! show once in a night.
+//! This does not replace runs of real processes over real sockets. But it finds within seconds some
+//! bugs that real runs trigger only once in many hours.
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | `case` | a target under a workload, and what its clients saw |
-//! | `world` | nodes, connections and clients in virtual time, and an adversary that watches who leads |
-//! | `trouble` | the faults of a schedule |
+//! | `case` | a target under a workload |
+//! | `simulate` | runs one schedule of a case and builds its history |
+//! | `world` | nodes, connections and clients in virtual time, and an adversary that targets leaders |
+//! | `faults` | the faults of a schedule |
 //! | [`isolation`] | each isolation level of `database` against each anomaly |
-//! | [`adversary`] | the one schedule in which consensus is never reached |
+//! | [`adversary`] | a schedule in which consensus is never reached |
 
 pub mod adversary;
 mod case;
+mod faults;
 pub mod isolation;
-mod trouble;
+mod simulate;
 mod world;
 
 pub use self::case::Case;
-pub use self::trouble::MESSAGE_FAULTS;
+pub use self::faults::MESSAGE_FAULTS;

@@ -6,74 +6,7 @@ use std::path::Path;
 use clap::ValueEnum;
 use tribunal_workloads::CHOICES;
 
-use super::{FOLDER, GeneratedFile, GitSource, NodeProgram, procfile};
-
-/// How the sample adapters describe themselves.
-const SAMPLES_SERVER: &str = "talks to the server of docs/tutorial";
-/// How the adapter of a project describes itself instead.
-const OWN_SERVER: &str = "sends GET, PUT and POST /KEY to the server under test.\n\
-    ~ Replace these with the requests of your own server";
-
-/// The language of an adapter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Language {
-    /// Python 3, with its standard library only.
-    Python,
-    /// Go, started by `go run`.
-    Go,
-    /// JavaScript, for Node.
-    Node,
-    /// Java, started from its source file.
-    Java,
-    /// Bash and curl.
-    Shell,
-}
-
-impl Language {
-    pub const fn file(self) -> &'static str {
-        match self {
-            Self::Python => "client.py",
-            Self::Go => "client.go",
-            Self::Node => "client.js",
-            Self::Java => "Client.java",
-            Self::Shell => "client.sh",
-        }
-    }
-
-    pub const fn starter(self) -> &'static [&'static str] {
-        match self {
-            Self::Python => &["python3"],
-            Self::Go => &["go", "run"],
-            Self::Node => &["node"],
-            Self::Java => &["java"],
-            Self::Shell => &["bash"],
-        }
-    }
-
-    const fn sample(self) -> &'static str {
-        match self {
-            Self::Python => include_str!("../../templates/adapters/client.py"),
-            Self::Go => include_str!("../../templates/adapters/client.go"),
-            Self::Node => include_str!("../../templates/adapters/client.js"),
-            Self::Java => include_str!("../../templates/adapters/Client.java"),
-            Self::Shell => include_str!("../../templates/adapters/client.sh"),
-        }
-    }
-
-    /// The prefix of a comment line. In Python, the description is a docstring.
-    const fn comment(self) -> &'static str {
-        match self {
-            Self::Python => "",
-            Self::Shell => "# ",
-            Self::Go | Self::Node | Self::Java => "// ",
-        }
-    }
-
-    fn adapter(self) -> String {
-        let head = OWN_SERVER.replace("~ ", self.comment());
-        self.sample().replacen(SAMPLES_SERVER, &head, 1)
-    }
-}
+use super::{FOLDER, GeneratedFile, GitSource, Language, NodeProgram, procfile, quote_for_yaml};
 
 /// The CI system to write a configuration for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -89,56 +22,56 @@ pub enum CiProvider {
 #[derive(Clone, Debug)]
 pub struct InitOptions<'a> {
     pub program: &'a NodeProgram,
-    /// They may contain variables. By default, the address and the data directory.
+    /// The program's arguments, which may contain variables. Default: address and data directory.
     pub arguments: &'a [String],
     pub language: Language,
     pub ci: CiProvider,
     /// Where CI installs Tribunal from, if known.
     pub source: Option<&'a GitSource>,
-    /// Of suites.
+    /// The JSON schema of suites.
     pub schema: &'a str,
 }
 
-/// All files, with their paths within the project.
-pub fn files(request: &InitOptions<'_>) -> Vec<GeneratedFile> {
-    let language = request.language;
+/// Generates all files, with paths relative to the project.
+pub fn files(options: &InitOptions<'_>) -> Vec<GeneratedFile> {
+    let language = options.language;
     let within = |name: &str| Path::new(FOLDER).join(name);
-    let mut all = vec![
+    let mut generated = vec![
         GeneratedFile {
             path: within("suite.yaml"),
             about: "the tests: your server, the load and the faults",
-            text: suite(request),
+            text: render_suite(options),
             executable: false,
         },
         GeneratedFile {
             path: within(language.file()),
             about: "the adapter: sends the operations to your server",
-            text: language.adapter(),
+            text: language.adapter_source(),
             executable: language != Language::Go && language != Language::Java,
         },
         GeneratedFile {
             path: within("suite.schema.json"),
             about: "completion and checks for suites in editors",
-            text: format!("{}\n", request.schema),
+            text: format!("{}\n", options.schema),
             executable: false,
         },
     ];
-    all.extend(ci(request));
-    all
+    generated.extend(ci_files(options));
+    generated
 }
 
-fn ci(request: &InitOptions<'_>) -> Vec<GeneratedFile> {
+fn ci_files(options: &InitOptions<'_>) -> Vec<GeneratedFile> {
     let file = |path: &str, about, text: &str| GeneratedFile {
         path: path.into(),
         about,
-        text: match request.source {
-            Some(source) => source.put_into(text),
+        text: match options.source {
+            Some(source) => source.substitute_into(text),
             None => text.to_owned(),
         },
         executable: false,
     };
     let profiles = file(".tribunal.yaml", "the profiles for CI", PROFILES);
-    match request.ci {
+    match options.ci {
         CiProvider::None => Vec::new(),
         CiProvider::Github => vec![
             profiles,
@@ -149,7 +82,7 @@ fn ci(request: &InitOptions<'_>) -> Vec<GeneratedFile> {
             ),
             file(
                 ".github/actions/tribunal/action.yml",
-                "the steps of both jobs",
+                "the steps shared by the workflow's jobs",
                 include_str!("../../templates/ci/action.yml"),
             ),
             file(
@@ -178,57 +111,61 @@ profiles:
   nightly: { <<: *pr, for: 20m, until-fail: true }
 ";
 
-fn suite(request: &InitOptions<'_>) -> String {
-    let language = request.language;
-    let starter = language.starter().iter().map(|word| quoted(word));
+fn render_suite(options: &InitOptions<'_>) -> String {
+    let language = options.language;
+    let starter = language.starter().iter().map(|word| quote_for_yaml(word));
     let adapter: Vec<String> = starter
-        .chain([quoted(&format!("{{{{suite.dir}}}}/{}", language.file()))])
+        .chain([quote_for_yaml(&format!(
+            "{{{{suite.dir}}}}/{}",
+            language.file()
+        ))])
         .collect();
-    let environment = request.program.python_path.as_ref().map(|path| {
-        let path = in_project(&path.display().to_string());
-        format!("\n      env: {{ PYTHONPATH: {} }}", quoted(&path))
+    let environment = options.program.python_path.as_ref().map(|path| {
+        let path = suite_relative_path(&path.display().to_string());
+        format!("\n      env: {{ PYTHONPATH: {} }}", quote_for_yaml(&path))
     });
-    if request.program.is_compose {
+    // The template describes a single command. Compose and Procfile projects replace that section.
+    if options.program.is_compose {
         let (start, end) = (
             "      # The command that starts a node",
             "      # The adapter sends",
         );
         let single = SUITE.find(start).zip(SUITE.find(end));
         let single = single.map(|(from, to)| &SUITE[from..to]);
-        let file = in_project(&request.program.file.display().to_string());
+        let file = suite_relative_path(&options.program.file.display().to_string());
         return SUITE
             .replace(single.unwrap_or_default(), COMPOSE)
             .replace("type: command", "type: compose")
-            .replace("@FILE@", &quoted(&file))
+            .replace("@FILE@", &quote_for_yaml(&file))
             .replace(NODES, "")
-            .replace("@CHOICES@", &choices())
+            .replace("@CHOICES@", &workload_hints())
             .replace("@ADAPTER@", &adapter.join(", "));
     }
-    let processes = &request.program.processes;
-    if let Some(accessed) = procfile::accessed(processes) {
+    let processes = &options.program.processes;
+    if let Some(client_group) = procfile::client_process(processes) {
         let (start, end) = ("      # The command that starts a node", "@ENVIRONMENT@\n");
         let single = SUITE.find(start).zip(SUITE.find(end));
         let single = single.map(|(from, to)| &SUITE[from..to + end.len()]);
         return SUITE
             .replace(single.unwrap_or_default(), GROUPS)
-            .replace("@GROUPS@", &procfile::groups(processes))
+            .replace("@GROUPS@", &procfile::render_groups(processes))
             .replace(
                 "client:\n",
-                &format!("client:\n        group: {accessed}\n"),
+                &format!("client:\n        group: {client_group}\n"),
             )
             .replace(NODES, "")
-            .replace("@CHOICES@", &choices())
+            .replace("@CHOICES@", &workload_hints())
             .replace("@ADAPTER@", &adapter.join(", "));
     }
     SUITE
-        .replace("@COMMAND@", &command(request))
+        .replace("@COMMAND@", &render_command(options))
         .replace("@ENVIRONMENT@", &environment.unwrap_or_default())
-        .replace("@CHOICES@", &choices())
+        .replace("@CHOICES@", &workload_hints())
         .replace("@ADAPTER@", &adapter.join(", "))
 }
 
 /// Workloads for other kinds of systems, as comments.
-fn choices() -> String {
+fn workload_hints() -> String {
     let others = CHOICES
         .iter()
         .filter(|choice| choice.workload != "register");
@@ -236,27 +173,27 @@ fn choices() -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// A path of the project, relative to the suite.
-fn in_project(path: &str) -> String {
+/// Converts a path in the project to one that starts at `{{suite.dir}}`.
+fn suite_relative_path(path: &str) -> String {
     format!("{{{{suite.dir}}}}/../{path}")
 }
 
 /// The command that starts a node, as a list in YAML's flow style.
-fn command(request: &InitOptions<'_>) -> String {
+fn render_command(options: &InitOptions<'_>) -> String {
     let NodeProgram {
         interpreter, file, ..
-    } = request.program;
+    } = options.program;
     let path = file.display();
-    let file = match request.program.in_path || file.is_absolute() {
+    let file = match options.program.in_path || file.is_absolute() {
         true => path.to_string(),
-        false => in_project(&path.to_string()),
+        false => suite_relative_path(&path.to_string()),
     };
     let interpreter = interpreter.iter().map(|word| match word.contains('/') {
-        true => in_project(word),
+        true => suite_relative_path(word),
         false => word.clone(),
     });
     let defaults = ["{{node.addr}}", "{{data_dir}}"].map(str::to_owned);
-    let arguments = match request.arguments {
+    let arguments = match options.arguments {
         [] => &defaults[..],
         given => given,
     };
@@ -265,22 +202,13 @@ fn command(request: &InitOptions<'_>) -> String {
     for (at, word) in words.enumerate() {
         let comma = if at == 0 { "" } else { ", " };
         // Writing to a string cannot fail.
-        let _infallible = write!(list, "{comma}{}", quoted(&word));
+        let _infallible = write!(list, "{comma}{}", quote_for_yaml(&word));
     }
     list
 }
 
-/// Quotes a word for YAML, which reads strings of JSON. Simple words stay as they are.
-pub(super) fn quoted(word: &str) -> String {
-    let letters = |c: char| c.is_ascii_alphabetic() || c == '_';
-    let plain = word.starts_with(letters) && word.chars().all(|c| letters(c) || c.is_ascii_digit());
-    match plain && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"].contains(&word) {
-        true => word.to_owned(),
-        false => serde_json::Value::from(word).to_string(),
-    }
-}
-
-/// In a suite of a Compose project, instead of the command and the way to see that a node is ready.
+/// The text that replaces the command and the readiness check in the suite template, for a Compose
+/// project.
 const COMPOSE: &str = r#"      # The project as it is: each service runs from its image, in a network of its own, and is ready
       # when its health check says so. Its nodes are called after it: web.n1, db.n1. `groups` adds to
       # what the file says, for example `groups: { db: { count: 3 } }`.
@@ -289,14 +217,15 @@ const COMPOSE: &str = r#"      # The project as it is: each service runs from it
       # `group: NAME` in `client`.
 "#;
 
-/// In a suite with several programs, instead of the command.
+/// Replaces the command in a suite with several programs.
 const GROUPS: &str = r#"      # The programs of the Procfile. Each has nodes of its own, one unless `count` says otherwise, and
       # must listen on {{node.host}} and {{node.port}}. `needs: [NAME]` starts it after another one,
       # whose addresses are {{NAME}}. {{data_dir}} is the directory for a node's data.
       @GROUPS@
 "#;
 
-/// Groups say themselves how many nodes they have.
+/// The line of the suite template that sets the number of nodes. It is removed from suites with
+/// node groups, which set their own counts.
 const NODES: &str =
     "  nodes: 1          # if your server replicates, use 3 or 5, and add the fault partition\n";
 
@@ -360,7 +289,7 @@ runs:
 mod tests {
     use super::*;
 
-    fn request_of(program: &NodeProgram, arguments: &[String]) -> Vec<GeneratedFile> {
+    fn generate_files(program: &NodeProgram, arguments: &[String]) -> Vec<GeneratedFile> {
         files(&InitOptions {
             program,
             arguments,
@@ -386,20 +315,6 @@ mod tests {
     }
 
     #[test]
-    fn each_adapter_is_its_sample_with_another_head() {
-        for language in Language::value_variants() {
-            let (sample, adapter) = (language.sample(), language.adapter());
-            assert_eq!(sample.matches(SAMPLES_SERVER).count(), 1, "{language:?}");
-            let differing = adapter
-                .lines()
-                .filter(|line| !sample.lines().any(|l| l == *line));
-            let heads: Vec<&str> = differing.collect();
-            assert_eq!(heads.len(), 2, "{heads:?}");
-            assert!(heads[1].starts_with(language.comment()), "{heads:?}");
-        }
-    }
-
-    #[test]
     fn words_of_a_command_survive_yaml() {
         let arguments = [
             "--listen",
@@ -410,8 +325,8 @@ mod tests {
             "{x}, y: z",
         ];
         let arguments = arguments.map(str::to_owned);
-        let all = request_of(&program("bin/kv"), &arguments);
-        let yaml: serde_json::Value = serde_yaml::from_str(&all[0].text).unwrap();
+        let generated = generate_files(&program("bin/kv"), &arguments);
+        let yaml: serde_json::Value = serde_yaml::from_str(&generated[0].text).unwrap();
         let command = &yaml["defaults"]["target"]["options"]["command"];
         let mut expected = vec!["{{suite.dir}}/../bin/kv".to_owned()];
         expected.extend(arguments);
@@ -420,9 +335,9 @@ mod tests {
 
     #[test]
     fn a_program_outside_the_project_keeps_its_path() {
-        let all = request_of(&program("/opt/kv/server"), &[]);
+        let generated = generate_files(&program("/opt/kv/server"), &[]);
         assert!(
-            all[0]
+            generated[0]
                 .text
                 .contains(r#"["/opt/kv/server", "{{node.addr}}", "{{data_dir}}"]"#)
         );

@@ -6,24 +6,25 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tribunal_targets::custom::compose::FILES;
-use tribunal_targets::program;
+use tribunal_targets::target::program;
 
 use super::Language;
 use super::procfile::{self, ProcfileEntry};
 
-/// Entries of a folder that are examined, at most.
+/// Maximum number of entries that are examined per folder.
 const ENTRIES_MAX: usize = 1000;
-/// Usual names of servers in scripting languages, the most usual first.
-const STEMS: [&str; 4] = ["server", "main", "app", "index"];
-/// Usual names of scripts that are no servers.
-const NO_SERVERS: [&str; 5] = ["setup", "conftest", "noxfile", "fabfile", "gulpfile"];
-/// Extensions that Node runs (TypeScript since 22.18), or one of the programs below.
-const SCRIPTS_OF_NODE: [&str; 6] = ["js", "mjs", "cjs", "ts", "mts", "cts"];
-const TYPESCRIPT: [&str; 2] = ["tsx", "ts-node"];
+/// Conventional names of server scripts, the most common first.
+const SERVER_STEMS: [&str; 4] = ["server", "main", "app", "index"];
+/// Conventional names of scripts that are not servers.
+const NON_SERVER_STEMS: [&str; 5] = ["setup", "conftest", "noxfile", "fabfile", "gulpfile"];
+/// File extensions of scripts that Node can run. TypeScript needs Node 22.18, or one of
+/// `TYPESCRIPT_RUNNERS`.
+const NODE_EXTENSIONS: [&str; 6] = ["js", "mjs", "cjs", "ts", "mts", "cts"];
+const TYPESCRIPT_RUNNERS: [&str; 2] = ["tsx", "ts-node"];
 /// Usual folders of virtual environments for Python.
-const VIRTUAL: [&str; 3] = [".venv", "venv", "env"];
-/// Parts of the names of archives that are not the program.
-const NO_PROGRAMS: [&str; 5] = ["-sources", "-javadoc", "-tests", "-plain", "original-"];
+const VIRTUAL_ENVIRONMENTS: [&str; 3] = [".venv", "venv", "env"];
+/// Name fragments of JAR files that do not contain the program.
+const NON_PROGRAM_JARS: [&str; 5] = ["-sources", "-javadoc", "-tests", "-plain", "original-"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeProgram {
@@ -31,90 +32,94 @@ pub struct NodeProgram {
     pub interpreter: Vec<String>,
     /// The folder with the Python modules, relative to the project.
     pub python_path: Option<PathBuf>,
-    /// Relative to the project if it lies within it.
+    /// The path of the program, relative to the project if it lies within the project.
     pub file: PathBuf,
-    /// Whether `file` is a name in `PATH`, or a Python module.
+    /// Whether `file` is not a path, but the name of a program in `PATH` or of a Python module.
     pub in_path: bool,
-    /// For messages.
+    /// How the program was found, for messages.
     pub found_by: String,
     /// The command that builds it, if it does not exist yet.
     pub build: Option<String>,
-    /// The processes of its Procfile, which run instead, if there are several.
+    /// The processes of the project's Procfile, if it has several. They are then run instead of
+    /// `file`.
     pub processes: Vec<ProcfileEntry>,
-    /// Whether `file` is a Compose file, whose services run instead.
+    /// Whether `file` is a Compose file rather than a program. Its services are then run as the
+    /// nodes.
     pub is_compose: bool,
     pub language: Language,
 }
 
-/// For the error message.
+/// Lists what [`NodeProgram::find`] looks for, for the error message.
 pub const LOOKED_FOR: &str = "a Compose file, Procfile, Cargo.toml, go.mod, package.json, a .jar in target/ or build/libs/, \
                               server.py (main, app, index; .py or .js), a Python package with \
                               __main__.py or server.py, here or in src/, a single script, a single \
                               executable file here or in bin/";
 
 impl NodeProgram {
-    /// The program with the given path, or name in `PATH`.
+    /// Finds the program given by `--bin`: a path, or a name in `PATH`.
     pub fn named(project: &Path, name: &str) -> Result<Self, String> {
         let given = Path::new(name);
         let found_by = format!("--bin {name}");
-        let near = [given.to_owned(), project.join(given)];
-        let Some(path) = near.iter().find(|path| path.is_file()) else {
+        let candidates = [given.to_owned(), project.join(given)];
+        let Some(path) = candidates.iter().find(|path| path.is_file()) else {
             if name.contains('/') {
                 return Err(format!(
-                    "there is no {name}; build it first, or correct --bin"
+                    "{name} does not exist; build it first, or correct --bin"
                 ));
             }
             program::find(name)?;
-            let bare = Self::of_file(given.to_owned(), found_by);
+            let bare = Self::from_file(given.to_owned(), found_by);
             return Ok(Self {
                 in_path: true,
                 interpreter: Vec::new(),
                 ..bare
             });
         };
-        let whole = |path: &Path| path.canonicalize().map_err(|e| format!("{name}: {e}"));
-        let (path, project) = (whole(path)?, whole(project)?);
+        let canonical = |path: &Path| path.canonicalize().map_err(|e| format!("{name}: {e}"));
+        let (path, project) = (canonical(path)?, canonical(project)?);
         let file = path
             .strip_prefix(&project)
             .map_or(path.clone(), Path::to_owned);
-        Ok(Self::of_file(file, found_by).with_environment(&project))
+        Ok(Self::from_file(file, found_by).with_local_interpreter(&project))
     }
 
     /// The programs of a project's Procfile, if there are several.
     pub fn several(project: &Path) -> Option<Self> {
-        let processes = procfile::entries(project);
+        let processes = procfile::read_entries(project);
         let names: Vec<&str> = processes.iter().map(|it| it.name.as_str()).collect();
-        let program = Self::of_file("Procfile".into(), names.join(", "));
+        let program = Self::from_file("Procfile".into(), names.join(", "));
         (!processes.is_empty()).then_some(Self {
             processes,
             ..program
         })
     }
 
+    /// Detects the project's server program; see [`LOOKED_FOR`].
     pub fn find(project: &Path) -> Option<Self> {
-        let ways = [
-            cargo,
-            go,
-            node,
-            jar,
-            usual_script,
-            python_package,
-            only_script,
-            executable,
+        // Build manifests are the strongest evidence, so they come before guesses by file name.
+        let finders = [
+            find_cargo_binary,
+            find_go_program,
+            find_node_script,
+            find_jar,
+            find_conventional_script,
+            find_python_package,
+            find_only_script,
+            find_only_executable,
         ];
-        let found = ways.iter().find_map(|way| way(project))?;
-        Some(found.with_environment(project))
+        let found = finders.iter().find_map(|finder| finder(project))?;
+        Some(found.with_local_interpreter(project))
     }
 
     /// Uses the interpreter that is installed in the project: the Python of a virtual environment,
     /// which has the required packages, or a program that runs TypeScript.
-    fn with_environment(mut self, project: &Path) -> Self {
+    fn with_local_interpreter(mut self, project: &Path) -> Self {
         let extension = self.file.extension().and_then(OsStr::to_str).unwrap_or("");
         let installed = match self.interpreter.first().map(String::as_str) {
-            Some("python3") => VIRTUAL
+            Some("python3") => VIRTUAL_ENVIRONMENTS
                 .map(|folder| format!("{folder}/bin/python"))
                 .to_vec(),
-            Some("node") if extension.ends_with("ts") => TYPESCRIPT
+            Some("node") if extension.ends_with("ts") => TYPESCRIPT_RUNNERS
                 .map(|name| format!("node_modules/.bin/{name}"))
                 .to_vec(),
             _ => Vec::new(),
@@ -128,11 +133,11 @@ impl NodeProgram {
         self
     }
 
-    fn of_file(file: PathBuf, found_by: String) -> Self {
+    fn from_file(file: PathBuf, found_by: String) -> Self {
         let extension = file.extension().and_then(OsStr::to_str).unwrap_or("");
         let (interpreter, language): (&[&str], _) = match extension {
             "py" => (&["python3"], Language::Python),
-            _ if SCRIPTS_OF_NODE.contains(&extension) => (&["node"], Language::Node),
+            _ if NODE_EXTENSIONS.contains(&extension) => (&["node"], Language::Node),
             "jar" => (&["java", "-jar"], Language::Java),
             "sh" => (&["bash"], Language::Shell),
             _ => (&[], Language::Python),
@@ -158,7 +163,7 @@ impl NodeProgram {
             true => "docker compose build",
             false => "docker compose pull",
         };
-        let program = Self::of_file(name.into(), "a Compose project".to_owned());
+        let program = Self::from_file(name.into(), "a Compose project".to_owned());
         Some(Self {
             is_compose: true,
             build: Some(build.to_owned()),
@@ -166,18 +171,20 @@ impl NodeProgram {
         })
     }
 
-    fn built_by(project: &Path, file: PathBuf, found_by: String, build: String) -> Self {
+    fn with_build_command(project: &Path, file: PathBuf, found_by: String, build: String) -> Self {
         let missing = !project.join(&file).exists();
         Self {
             build: missing.then_some(build),
-            ..Self::of_file(file, found_by)
+            ..Self::from_file(file, found_by)
         }
     }
 }
 
-/// A Rust package: its first binary, of the debug build only if there is no release build.
-fn cargo(project: &Path) -> Option<NodeProgram> {
+/// Finds the first binary of a Rust package. Prefers the release build, and uses the debug build
+/// only if no release build exists.
+fn find_cargo_binary(project: &Path) -> Option<NodeProgram> {
     let manifest = fs::read_to_string(project.join("Cargo.toml")).ok()?;
+    // A line-based scan is enough to find `name`, and avoids a dependency on a TOML parser.
     let name_in = |section: &str| {
         let mut lines = manifest
             .lines()
@@ -190,17 +197,18 @@ fn cargo(project: &Path) -> Option<NodeProgram> {
         });
         names.next()
     };
-    let in_bin = || stem_of_first(&project.join("src/bin"), "rs");
+    let in_bin = || first_file_stem(&project.join("src/bin"), "rs");
     let in_main = || {
         let main = project.join("src/main.rs").exists();
         main.then(|| name_in("[package]")).flatten()
     };
     let name = name_in("[[bin]]").or_else(in_main).or_else(in_bin)?;
-    let of = |profile: &str| Path::new("target").join(profile).join(&name);
-    let debug_only = !project.join(of("release")).exists() && project.join(of("debug")).exists();
-    let file = of(if debug_only { "debug" } else { "release" });
+    let path_for = |profile: &str| Path::new("target").join(profile).join(&name);
+    let debug_only =
+        !project.join(path_for("release")).exists() && project.join(path_for("debug")).exists();
+    let file = path_for(if debug_only { "debug" } else { "release" });
     let build = "cargo build --release".to_owned();
-    Some(NodeProgram::built_by(
+    Some(NodeProgram::with_build_command(
         project,
         file,
         format!("Cargo.toml, binary {name}"),
@@ -208,8 +216,9 @@ fn cargo(project: &Path) -> Option<NodeProgram> {
     ))
 }
 
-/// A Go module: its root if that is a program, else the first folder in `cmd`.
-fn go(project: &Path) -> Option<NodeProgram> {
+/// Finds the program of a Go module: the module's root if that holds the package `main`, or else
+/// the first folder in `cmd`.
+fn find_go_program(project: &Path) -> Option<NodeProgram> {
     let module = fs::read_to_string(project.join("go.mod")).ok()?;
     let path = module
         .lines()
@@ -217,18 +226,19 @@ fn go(project: &Path) -> Option<NodeProgram> {
     let (name, package) = if is_go_program(project) {
         (path.trim().rsplit('/').next()?.to_owned(), ".".to_owned())
     } else {
-        let mut folders = entries(&project.join("cmd")).into_iter();
+        let mut folders = sorted_entries(&project.join("cmd")).into_iter();
         let folder = folders.find(|folder| is_go_program(folder))?;
         let name = folder.file_name()?.to_str()?.to_owned();
         (name.clone(), format!("./cmd/{name}"))
     };
-    // The name of the program may be taken by a package.
+    // The built program needs another file name if a package folder already has its name.
     let file = match project.join(&name).is_dir() {
         true => Path::new("bin").join(&name),
         false => PathBuf::from(&name),
     };
     let build = format!("go build -o {} {package}", file.display());
-    let program = NodeProgram::built_by(project, file, format!("go.mod, program {name}"), build);
+    let program =
+        NodeProgram::with_build_command(project, file, format!("go.mod, program {name}"), build);
     Some(NodeProgram {
         language: Language::Go,
         ..program
@@ -237,28 +247,28 @@ fn go(project: &Path) -> Option<NodeProgram> {
 
 /// Whether a folder holds the package `main`.
 fn is_go_program(folder: &Path) -> bool {
-    entries(folder).iter().any(|file| {
+    sorted_entries(folder).iter().any(|file| {
         let is_source = file.extension() == Some(OsStr::new("go"));
         let text = is_source.then(|| fs::read_to_string(file).unwrap_or_default());
         text.is_some_and(|text| text.lines().any(|line| line.trim_end() == "package main"))
     })
 }
 
-/// A Node package: the script that `start` runs, its `main`, or a file with a usual name. If the
-/// file is missing, such as JavaScript made from TypeScript, the script `build` makes it.
-fn node(project: &Path) -> Option<NodeProgram> {
+/// Finds a Node package's script: the one that `start` runs, its `main`, or a conventional name. If
+/// the file does not exist yet, sets `npm run build` as the build command.
+fn find_node_script(project: &Path) -> Option<NodeProgram> {
     let text = fs::read_to_string(project.join("package.json")).ok()?;
     let package: serde_json::Value = serde_json::from_str(&text).ok()?;
     let text_at = |pointer| package.pointer(pointer).and_then(|text| text.as_str());
     let started = text_at("/scripts/start").and_then(|start| {
         let is_script = |word: &&str| {
             let extension = word.rsplit_once('.').map(|(_, extension)| extension);
-            extension.is_some_and(|extension| SCRIPTS_OF_NODE.contains(&extension))
+            extension.is_some_and(|extension| NODE_EXTENSIONS.contains(&extension))
         };
         let mut words = start.split_whitespace().skip_while(|word| *word == "npx");
         let runs_node = words
             .next()
-            .is_some_and(|word| word == "node" || TYPESCRIPT.contains(&word));
+            .is_some_and(|word| word == "node" || TYPESCRIPT_RUNNERS.contains(&word));
         runs_node.then(|| words.find(is_script))?
     });
     let named = [started, text_at("/main")].into_iter().flatten();
@@ -266,18 +276,19 @@ fn node(project: &Path) -> Option<NodeProgram> {
     let named = Vec::from_iter(named);
     let usual = |extension: &str| {
         let files = ["", "src"].into_iter().flat_map(|folder| {
-            STEMS.map(|stem| Path::new(folder).join(format!("{stem}.{extension}")))
+            SERVER_STEMS.map(|stem| Path::new(folder).join(format!("{stem}.{extension}")))
         });
         Vec::from_iter(files)
     };
-    let is_here = |file: &&PathBuf| project.join(file).is_file();
+    let exists = |file: &&PathBuf| project.join(file).is_file();
     let is_built = text_at("/scripts/build").is_some();
-    let file = (named.iter().find(is_here).cloned())
-        .or_else(|| usual("js").iter().find(is_here).cloned())
+    let file = (named.iter().find(exists).cloned())
+        .or_else(|| usual("js").iter().find(exists).cloned())
         .or_else(|| named.first().filter(|_| is_built).cloned())
-        .or_else(|| usual("ts").iter().find(is_here).cloned())?;
+        .or_else(|| usual("ts").iter().find(exists).cloned())?;
     let found_by = format!("package.json, {}", file.display());
-    let program = NodeProgram::built_by(project, file, found_by, "npm run build".to_owned());
+    let program =
+        NodeProgram::with_build_command(project, file, found_by, "npm run build".to_owned());
     Some(NodeProgram {
         interpreter: vec!["node".into()],
         language: Language::Node,
@@ -285,58 +296,59 @@ fn node(project: &Path) -> Option<NodeProgram> {
     })
 }
 
-/// An archive of Maven or Gradle: the largest one, since it contains the dependencies.
-fn jar(project: &Path) -> Option<NodeProgram> {
+/// Finds the largest JAR of Maven or Gradle, which is the one that contains the dependencies.
+fn find_jar(project: &Path) -> Option<NodeProgram> {
     let is_program = |file: &PathBuf| {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        name.ends_with(".jar") && !NO_PROGRAMS.iter().any(|part| name.contains(part))
+        name.ends_with(".jar") && !NON_PROGRAM_JARS.iter().any(|part| name.contains(part))
     };
     ["target", "build/libs"].iter().find_map(|folder| {
-        let files = entries(&project.join(folder)).into_iter();
+        let files = sorted_entries(&project.join(folder)).into_iter();
         let size = |file: &PathBuf| file.metadata().map_or(0, |file| file.len());
         let largest = files.filter(is_program).max_by_key(size)?;
         let file = Path::new(folder).join(largest.file_name()?);
-        Some(NodeProgram::of_file(
+        Some(NodeProgram::from_file(
             file.clone(),
             file.display().to_string(),
         ))
     })
 }
 
-fn usual_script(project: &Path) -> Option<NodeProgram> {
-    let names = STEMS
+fn find_conventional_script(project: &Path) -> Option<NodeProgram> {
+    let names = SERVER_STEMS
         .iter()
         .flat_map(|stem| ["py", "js"].map(|kind| format!("{stem}.{kind}")));
     let mut names = names.map(PathBuf::from);
     let file = names.find(|name| project.join(name).is_file())?;
     let found_by = file.display().to_string();
-    Some(NodeProgram::of_file(file, found_by))
+    Some(NodeProgram::from_file(file, found_by))
 }
 
-fn only_script(project: &Path) -> Option<NodeProgram> {
+fn find_only_script(project: &Path) -> Option<NodeProgram> {
     let is_script = |file: &PathBuf| {
         let extension = file.extension().and_then(OsStr::to_str);
         let stem = file.file_stem().and_then(OsStr::to_str).unwrap_or_default();
-        let is_server = !NO_SERVERS.contains(&stem) && !stem.ends_with(".config");
+        let is_server = !NON_SERVER_STEMS.contains(&stem) && !stem.ends_with(".config");
         matches!(extension, Some("py" | "js")) && is_server && file.is_file()
     };
-    let mut scripts = entries(project).into_iter().filter(is_script);
+    let mut scripts = sorted_entries(project).into_iter().filter(is_script);
+    // If there are several scripts, it is unclear which is the server, so choose none.
     let (only, None) = (scripts.next()?, scripts.next()) else {
         return None;
     };
     let file = PathBuf::from(only.file_name()?);
     let found_by = file.display().to_string();
-    Some(NodeProgram::of_file(file, found_by))
+    Some(NodeProgram::from_file(file, found_by))
 }
 
-/// A Python package that can be run as a module. As a file, it could not import the others.
-fn python_package(project: &Path) -> Option<NodeProgram> {
+/// Finds a Python package to run as a module. Run as a file, it could not import its siblings.
+fn find_python_package(project: &Path) -> Option<NodeProgram> {
     ["src", ""].iter().find_map(|folder| {
-        let packages = entries(&project.join(folder)).into_iter();
+        let packages = sorted_entries(&project.join(folder)).into_iter();
         packages.filter(|it| it.is_dir()).find_map(|package| {
             let name = package.file_name()?.to_str()?;
             let is_package = package.join("__init__.py").is_file();
-            let stems = ["__main__"].into_iter().chain(STEMS);
+            let stems = ["__main__"].into_iter().chain(SERVER_STEMS);
             let mut stems = stems.filter(|stem| package.join(format!("{stem}.py")).is_file());
             let stem = stems
                 .next()
@@ -346,7 +358,7 @@ fn python_package(project: &Path) -> Option<NodeProgram> {
                 _ => format!("{name}.{stem}"),
             };
             let found_by = Path::new(folder).join(name).join(format!("{stem}.py"));
-            let script = NodeProgram::of_file(found_by.clone(), found_by.display().to_string());
+            let script = NodeProgram::from_file(found_by.clone(), found_by.display().to_string());
             Some(NodeProgram {
                 interpreter: vec!["python3".into(), "-m".into()],
                 python_path: Some(folder.into()),
@@ -359,35 +371,37 @@ fn python_package(project: &Path) -> Option<NodeProgram> {
 }
 
 /// The only executable file of the directory, or of its `bin`.
-fn executable(project: &Path) -> Option<NodeProgram> {
+fn find_only_executable(project: &Path) -> Option<NodeProgram> {
     ["", "bin"].iter().find_map(|folder| {
-        let mut files = entries(&project.join(folder)).into_iter().filter(|file| {
-            let meta = file.metadata();
-            meta.is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
-        });
+        let mut files = sorted_entries(&project.join(folder))
+            .into_iter()
+            .filter(|file| {
+                let meta = file.metadata();
+                meta.is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
+            });
         let (file, None) = (files.next()?, files.next()) else {
             return None;
         };
         let file = Path::new(folder).join(file.file_name()?);
-        Some(NodeProgram::of_file(
+        Some(NodeProgram::from_file(
             file.clone(),
             format!("the only executable, {}", file.display()),
         ))
     })
 }
 
-fn stem_of_first(folder: &Path, extension: &str) -> Option<String> {
-    let mut files = entries(folder).into_iter();
+fn first_file_stem(folder: &Path, extension: &str) -> Option<String> {
+    let mut files = sorted_entries(folder).into_iter();
     let first = files.find(|file| file.extension() == Some(OsStr::new(extension)))?;
     first.file_stem()?.to_str().map(str::to_owned)
 }
 
-/// Sorted; empty if the folder cannot be read.
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    let all = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut all: Vec<PathBuf> = all.take(ENTRIES_MAX).map(|entry| entry.path()).collect();
-    all.sort();
-    all
+/// Lists a folder in sorted order; empty if it cannot be read.
+fn sorted_entries(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = paths.take(ENTRIES_MAX).map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
 }
 
 #[cfg(test)]
@@ -395,7 +409,7 @@ mod tests {
     use super::*;
 
     /// The program that is found in a project with these files.
-    fn found(files: &[(&str, &str)]) -> Option<NodeProgram> {
+    fn find_in(files: &[(&str, &str)]) -> Option<NodeProgram> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let file = dir.path().join(name);
@@ -412,54 +426,54 @@ mod tests {
     #[test]
     fn a_rust_packages_binary_is_found_built_or_not() {
         let main = ("src/main.rs", "");
-        let program = found(&[PACKAGE, main]).unwrap();
+        let program = find_in(&[PACKAGE, main]).unwrap();
         assert_eq!(program.file, Path::new("target/release/kv"));
         assert_eq!(program.build.as_deref(), Some("cargo build --release"));
-        let program = found(&[PACKAGE, main, ("target/debug/kv", "#!")]).unwrap();
+        let program = find_in(&[PACKAGE, main, ("target/debug/kv", "#!")]).unwrap();
         assert_eq!(
             (program.file.to_str(), program.build),
             (Some("target/debug/kv"), None)
         );
-        let program = found(&[PACKAGE, ("src/bin/node.rs", ""), ("src/lib.rs", "")]).unwrap();
+        let program = find_in(&[PACKAGE, ("src/bin/node.rs", ""), ("src/lib.rs", "")]).unwrap();
         assert_eq!(program.file, Path::new("target/release/node"));
         let named = (
             "Cargo.toml",
             "[package]\nname = \"kv\"\n[[bin]]\nname = \"kvd\"\n",
         );
         assert_eq!(
-            found(&[named]).unwrap().file,
+            find_in(&[named]).unwrap().file,
             Path::new("target/release/kvd")
         );
         // A library is no server.
-        assert_eq!(found(&[PACKAGE, ("src/lib.rs", "")]), None);
+        assert_eq!(find_in(&[PACKAGE, ("src/lib.rs", "")]), None);
     }
 
     #[test]
     fn a_go_modules_program_is_found_at_its_root_or_in_cmd() {
         let module = ("go.mod", "module example.org/x/kv\n\ngo 1.24\n");
         let main = "// A server.\npackage main\n";
-        let program = found(&[module, ("serve.go", main)]).unwrap();
+        let program = find_in(&[module, ("serve.go", main)]).unwrap();
         assert_eq!(program.file, Path::new("kv"));
         assert_eq!(program.language, Language::Go);
         let library = ("kv.go", "package kv\n");
-        let program = found(&[module, library, ("cmd/kvd/main.go", main)]).unwrap();
+        let program = find_in(&[module, library, ("cmd/kvd/main.go", main)]).unwrap();
         assert_eq!(program.build.as_deref(), Some("go build -o kvd ./cmd/kvd"));
         let package = ("kv/store.go", "package kv\n");
-        let program = found(&[module, package, ("main.go", main)]).unwrap();
+        let program = find_in(&[module, package, ("main.go", main)]).unwrap();
         assert_eq!(program.build.as_deref(), Some("go build -o bin/kv ."));
     }
 
     #[test]
     fn scripts_archives_and_executables_are_found_with_what_starts_them() {
-        let program = found(&[
+        let program = find_in(&[
             ("package.json", r#"{"main":"lib/kv.js"}"#),
             ("lib/kv.js", ""),
         ]);
         let program = program.unwrap();
         assert_eq!(program.interpreter, ["node"]);
         assert_eq!(program.file, Path::new("lib/kv.js"));
-        assert_eq!(found(&[("app.py", "")]).unwrap().interpreter, ["python3"]);
-        let program = found(&[
+        assert_eq!(find_in(&[("app.py", "")]).unwrap().interpreter, ["python3"]);
+        let program = find_in(&[
             ("target/kv-1.0.jar", "classes"),
             ("target/kv-1.0-sources.jar", "many sources"),
             ("target/kv-1.0-all.jar", "classes and more"),
@@ -468,26 +482,26 @@ mod tests {
         assert_eq!(program.file, Path::new("target/kv-1.0-all.jar"));
         assert_eq!(program.interpreter, ["java", "-jar"]);
         assert_eq!(
-            found(&[("bin/kv", "#!")]).unwrap().file,
+            find_in(&[("bin/kv", "#!")]).unwrap().file,
             Path::new("bin/kv")
         );
-        let only = found(&[("minikv.py", ""), ("README", "")]);
+        let only = find_in(&[("minikv.py", ""), ("README", "")]);
         assert_eq!(only.unwrap().file, Path::new("minikv.py"));
         // Two scripts are ambiguous.
-        assert_eq!(found(&[("one.py", ""), ("two.py", "")]), None);
-        assert_eq!(found(&[("one", "#!"), ("two", "#!")]), None);
-        assert_eq!(found(&[("README", "")]), None);
+        assert_eq!(find_in(&[("one.py", ""), ("two.py", "")]), None);
+        assert_eq!(find_in(&[("one", "#!"), ("two", "#!")]), None);
+        assert_eq!(find_in(&[("README", "")]), None);
     }
 
     #[test]
     fn a_node_package_is_what_it_starts_built_or_not() {
         let typescript = r#"{"main":"./dist/kv.js","scripts":{"build":"tsc"}}"#;
-        let program = found(&[("package.json", typescript), ("src/kv.ts", "")]).unwrap();
+        let program = find_in(&[("package.json", typescript), ("src/kv.ts", "")]).unwrap();
         assert_eq!(program.file, Path::new("dist/kv.js"));
         assert_eq!(program.build.as_deref(), Some("npm run build"));
         let starts =
             r#"{"main":"index.js","scripts":{"start":"node --enable-source-maps bin/kv.mjs"}}"#;
-        let program = found(&[
+        let program = find_in(&[
             ("package.json", starts),
             ("bin/kv.mjs", ""),
             ("index.js", ""),
@@ -495,12 +509,12 @@ mod tests {
         assert_eq!(program.unwrap().file, Path::new("bin/kv.mjs"));
         let starts = r#"{"scripts":{"start":"npx tsx watch src/kv.ts"}}"#;
         let tsx = ("node_modules/.bin/tsx", "#!");
-        let program = found(&[("package.json", starts), ("src/kv.ts", ""), tsx]).unwrap();
+        let program = find_in(&[("package.json", starts), ("src/kv.ts", ""), tsx]).unwrap();
         assert_eq!(program.interpreter, ["node_modules/.bin/tsx"]);
         assert_eq!(program.file, Path::new("src/kv.ts"));
         // Nothing says what to run.
         assert_eq!(
-            found(&[("package.json", "{}"), ("jest.config.js", "")]),
+            find_in(&[("package.json", "{}"), ("jest.config.js", "")]),
             None
         );
     }
@@ -509,15 +523,15 @@ mod tests {
     fn a_python_package_is_run_as_a_module_by_the_projects_python() {
         let setup = ("setup.py", "");
         let package = ("src/kv/__init__.py", "");
-        let program = found(&[setup, package, ("src/kv/server.py", "")]).unwrap();
+        let program = find_in(&[setup, package, ("src/kv/server.py", "")]).unwrap();
         assert_eq!(program.interpreter, ["python3", "-m"]);
         assert_eq!(program.file, Path::new("kv.server"));
         assert_eq!(program.python_path.as_deref(), Some(Path::new("src")));
         let python = (".venv/bin/python", "#!");
-        let program = found(&[setup, python, ("kv/__main__.py", "")]).unwrap();
+        let program = find_in(&[setup, python, ("kv/__main__.py", "")]).unwrap();
         assert_eq!(program.interpreter, [".venv/bin/python", "-m"]);
         assert_eq!(program.file, Path::new("kv"));
-        let program = found(&[python, ("server.py", "")]).unwrap();
+        let program = find_in(&[python, ("server.py", "")]).unwrap();
         assert_eq!(program.interpreter, [".venv/bin/python"]);
     }
 

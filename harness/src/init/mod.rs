@@ -1,12 +1,14 @@
 //! `tribunal init`: writes the first files for a test of your own system.
 //!
-//! The adapters and CI files are those under `docs/`; only their heads change.
+//! The adapters and CI files are those under `docs/`; only their header comments change.
 
-// A part of the command line: tests in Rust need none of these files.
+// Hidden from the documentation, since only the command line uses this module. Tests written in
+// Rust need none of the generated files.
 #![doc(hidden)]
 
 mod files;
 mod find;
+mod language;
 mod procfile;
 
 use std::fs::{self, OpenOptions};
@@ -15,8 +17,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub use files::{CiProvider, InitOptions, Language, files};
+pub use files::{CiProvider, InitOptions, files};
 pub use find::{LOOKED_FOR, NodeProgram};
+pub use language::Language;
 pub use procfile::ProcfileEntry;
 
 /// The folder of the test within a project.
@@ -26,18 +29,19 @@ pub const FOLDER: &str = "tribunal";
 pub struct GeneratedFile {
     /// Relative to the project.
     pub path: PathBuf,
-    /// One line for people.
+    /// A one-line description for the user.
     pub about: &'static str,
     pub text: String,
     pub executable: bool,
 }
 
+/// Returns the paths of those `files` that already exist in the project.
 pub fn in_the_way<'a>(project: &Path, files: &'a [GeneratedFile]) -> Vec<&'a Path> {
     let paths = files.iter().map(|file| file.path.as_path());
     paths.filter(|path| project.join(path).exists()).collect()
 }
 
-/// Replaces existing files only with `force`. Returns the path of the first file that fails.
+/// Writes the files; replaces existing ones only with `force`. An error names the failing path.
 pub fn write(
     project: &Path,
     files: &[GeneratedFile],
@@ -45,11 +49,11 @@ pub fn write(
 ) -> Result<(), (PathBuf, io::Error)> {
     files.iter().try_for_each(|file| {
         let path = project.join(&file.path);
-        write_one(&path, file, force).map_err(|error| (path, error))
+        write_file(&path, file, force).map_err(|error| (path, error))
     })
 }
 
-fn write_one(path: &Path, file: &GeneratedFile, force: bool) -> io::Result<()> {
+fn write_file(path: &Path, file: &GeneratedFile, force: bool) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
@@ -58,25 +62,26 @@ fn write_one(path: &Path, file: &GeneratedFile, force: bool) -> io::Result<()> {
     }
     let mode = if file.executable { 0o755 } else { 0o644 };
     let mut options = OpenOptions::new();
+    // `create_new` never overwrites a file that appeared after the check for conflicts.
     let mut opened = options.write(true).create_new(true).mode(mode).open(path)?;
     opened.write_all(file.text.as_bytes())
 }
 
-/// Stands for an unknown source in the CI files.
+/// The placeholder for the repository's URL in the CI files.
 pub const EXAMPLE: &str = "https://git.example/tribunal.git";
 
 /// The repository that CI installs Tribunal from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GitSource {
-    /// Without credentials.
+    /// The URL of the repository, without credentials.
     pub url: String,
-    /// The commit of this program, if the repository is known to have it.
+    /// The commit from which this executable was built, if the repository is known to contain it.
     pub revision: Option<String>,
 }
 
 impl GitSource {
-    /// The source of this program: as `.ci/release` built it in, as noted by `cargo install`, or the
-    /// remote of its clone.
+    /// Finds the repository of this program: from the release build, from the record of `cargo
+    /// install`, or from the remote of its clone.
     pub fn find() -> Option<Self> {
         if let Some(url) = option_env!("TRIBUNAL_REPOSITORY").filter(|url| !url.is_empty()) {
             return Some(Self {
@@ -86,23 +91,23 @@ impl GitSource {
         }
         let program = std::env::current_exe().ok()?;
         let folder = program.parent()?;
-        let noted = fs::read_to_string(folder.parent()?.join(".crates.toml"));
-        Self::noted(&noted.unwrap_or_default()).or_else(|| Self::of_clone(folder))
+        let installed = fs::read_to_string(folder.parent()?.join(".crates.toml"));
+        Self::from_crates_toml(&installed.unwrap_or_default()).or_else(|| Self::from_clone(folder))
     }
 
-    /// Cargo's line is `"tribunal VERSION (git+URL?QUERY#COMMIT)" = […]`.
-    fn noted(crates: &str) -> Option<Self> {
+    /// Parses Cargo's install record: `"tribunal VERSION (git+URL?QUERY#COMMIT)" = […]`.
+    fn from_crates_toml(crates: &str) -> Option<Self> {
         let mut lines = crates.lines();
         let line = lines.find(|line| line.starts_with("\"tribunal "))?;
         let (_, from) = line.split_once("(git+")?;
         let (url, revision) = from.split_once(')')?.0.rsplit_once('#')?;
         Some(Self {
-            url: without_password(url.split('?').next().unwrap_or(url)),
+            url: strip_credentials(url.split('?').next().unwrap_or(url)),
             revision: Some(revision.to_owned()),
         })
     }
 
-    fn of_clone(folder: &Path) -> Option<Self> {
+    fn from_clone(folder: &Path) -> Option<Self> {
         let git = |arguments: &[&str]| {
             let mut command = Command::new("git");
             let output = command.current_dir(folder).args(arguments).output().ok()?;
@@ -110,16 +115,17 @@ impl GitSource {
             output.status.success().then(|| text.trim().to_owned())
         };
         let top = git(&["rev-parse", "--show-toplevel"])?;
-        // The program may lie in the repository of another project.
-        let ours = Path::new(&top).join("harness/src/init/mod.rs").exists();
-        let url = git(&["config", "--get", "remote.origin.url"]).filter(|_| ours)?;
+        // This executable may be located in the clone of another project, so check that the clone
+        // is Tribunal's.
+        let is_tribunal = Path::new(&top).join("harness/src/init/mod.rs").exists();
+        let url = git(&["config", "--get", "remote.origin.url"]).filter(|_| is_tribunal)?;
         Some(Self {
-            url: without_password(&url),
+            url: strip_credentials(&url),
             revision: None,
         })
     }
 
-    fn put_into(&self, text: &str) -> String {
+    fn substitute_into(&self, text: &str) -> String {
         let revision = self.revision.as_deref().unwrap_or("");
         text.replace(EXAMPLE, &self.url)
             .replace("default: \"\"", &format!("default: \"{revision}\""))
@@ -130,8 +136,8 @@ impl GitSource {
     }
 }
 
-/// `https://name:password@host/path` without name and password.
-fn without_password(url: &str) -> String {
+/// Removes name and password from `https://name:password@host/path`.
+fn strip_credentials(url: &str) -> String {
     match url.split_once("://") {
         Some((scheme @ ("http" | "https"), rest)) => {
             let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -142,26 +148,40 @@ fn without_password(url: &str) -> String {
     }
 }
 
+/// Quotes a word for YAML as a JSON string, unless it is a simple identifier.
+fn quote_for_yaml(word: &str) -> String {
+    let letters = |c: char| c.is_ascii_alphabetic() || c == '_';
+    let plain = word.starts_with(letters) && word.chars().all(|c| letters(c) || c.is_ascii_digit());
+    match plain && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"].contains(&word) {
+        true => word.to_owned(),
+        false => serde_json::Value::from(word).to_string(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_cargo_noted_is_read_without_its_password() {
-        let noted = |from: &str| {
+    fn the_source_from_cargo_is_read_without_credentials() {
+        let installed = |from: &str| {
             let line = format!(
                 "[v1]\n\"other 1.0.0 (git+https://x#1)\" = []\n\"tribunal 0.1.0 ({from})\" = [\"tribunal\"]\n"
             );
-            GitSource::noted(&line)
+            GitSource::from_crates_toml(&line)
         };
-        let source = noted("git+https://me:secret@git.example/a/b.git?branch=main#abc123").unwrap();
+        let source =
+            installed("git+https://me:secret@git.example/a/b.git?branch=main#abc123").unwrap();
         assert_eq!(source.url, "https://git.example/a/b.git");
         assert_eq!(source.revision.as_deref(), Some("abc123"));
-        assert_eq!(noted("git+file:///srv/t#1").unwrap().url, "file:///srv/t");
         assert_eq!(
-            noted("registry+https://github.com/rust-lang/crates.io-index"),
+            installed("git+file:///srv/t#1").unwrap().url,
+            "file:///srv/t"
+        );
+        assert_eq!(
+            installed("registry+https://github.com/rust-lang/crates.io-index"),
             None
         );
-        assert_eq!(noted("path+file:///srv/t"), None);
+        assert_eq!(installed("path+file:///srv/t"), None);
     }
 }

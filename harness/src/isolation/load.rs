@@ -1,4 +1,5 @@
-//! The anomalies under load: random transactions of many clients, judged by the checkers.
+//! Searches for anomalies under load: many clients run random transactions, and checkers judge the
+//! history.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -7,13 +8,14 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 use tribunal_checkers::{Budget, find};
-use tribunal_results::{Reason, ResultClass, RunRecord, Validity, Verdict, journal};
+use tribunal_results::history::journal;
+use tribunal_results::{Reason, ResultClass, RunRecord, Validity, Verdict};
 use tribunal_targets::systems::database::SqlLevel;
 
 use super::cases::ANOMALIES;
 use crate::test::{Test, TestOutcome};
 
-/// The workloads, each with the checker that names what it finds.
+/// Each of these workloads has a checker of the same name.
 const WORKLOADS: [&str; 2] = ["list-append", "phantoms"];
 
 /// Random transactions against a database.
@@ -24,14 +26,14 @@ pub(crate) struct Load {
     pub(crate) clients: usize,
     /// How long each workload runs.
     pub(crate) time: Duration,
-    /// What the names of its tables begin with.
+    /// The prefix of the table names.
     pub(crate) tables: String,
-    /// A command that disturbs the database, and one that mends it.
+    /// The commands that inject and heal a fault.
     pub(crate) fault: Option<[String; 2]>,
     pub(crate) out: PathBuf,
 }
 
-/// What a workload found.
+/// The result of running one workload at one isolation level.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct LoadRun {
     pub(super) workload: &'static str,
@@ -40,37 +42,37 @@ pub(super) struct LoadRun {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) other_anomalies: BTreeSet<String>,
     pub(super) transactions: u64,
-    /// Its page, as seen from the report of all levels.
+    /// The path of its report, relative to the report of all levels.
     pub(super) report: PathBuf,
-    /// Why it says less than it could.
+    /// Why the run is inconclusive, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unclear: Option<String>,
 }
 
 impl Load {
     /// Runs each workload at a level, and adds its result to `runs`.
-    pub(super) async fn run(
+    pub(super) async fn run_workloads(
         &self,
         level: &SqlLevel,
         runs: &mut Vec<LoadRun>,
     ) -> Result<(), Reason> {
         for workload in WORKLOADS {
-            let failed = |e: anyhow::Error| Reason::new("harness-error", format!("{e:#}"));
+            let harness_error = |e: anyhow::Error| Reason::new("harness-error", format!("{e:#}"));
             let outcome = self
-                .test(level, workload)
+                .build_test(level, workload)
                 .run_async()
                 .await
-                .map_err(failed)?;
+                .map_err(harness_error)?;
             if outcome.class() == ResultClass::HarnessError {
                 let text = format!("{} under {workload}: {}", level.name, outcome.verdict.claim);
                 return Err(Reason::new("harness-error", text));
             }
-            runs.push(self.summarize(workload, &outcome));
+            runs.push(self.summarize_run(workload, &outcome));
         }
         Ok(())
     }
 
-    fn test(&self, level: &SqlLevel, workload: &'static str) -> Test {
+    fn build_test(&self, level: &SqlLevel, workload: &'static str) -> Test {
         let options = json!({
             "database": self.address,
             "isolation": level.name,
@@ -100,25 +102,30 @@ impl Load {
         }
     }
 
-    fn beside(&self, report: PathBuf) -> PathBuf {
-        let directory = self.out.parent().and_then(|it| it.canonicalize().ok());
+    fn relative_report_path(&self, report: PathBuf) -> PathBuf {
+        let directory = self
+            .out
+            .parent()
+            .and_then(|parent| parent.canonicalize().ok());
         let report = report.canonicalize().unwrap_or(report);
-        let inner =
+        let relative =
             directory.and_then(|directory| Some(report.strip_prefix(directory).ok()?.to_owned()));
-        inner.unwrap_or(report)
+        relative.unwrap_or(report)
     }
 
-    fn summarize(&self, workload: &'static str, outcome: &TestOutcome) -> LoadRun {
+    fn summarize_run(&self, workload: &'static str, outcome: &TestOutcome) -> LoadRun {
         let verdicts = &outcome.verdict.verdicts;
-        let own = verdicts.iter().find(|verdict| verdict.checker == workload);
-        let mut types = own.map(anomaly_types).unwrap_or_default();
-        // Any result but a pass or an anomaly of the workload means that the run proves less.
+        let workload_verdict = verdicts.iter().find(|verdict| verdict.checker == workload);
+        let mut types = workload_verdict.map(anomaly_types).unwrap_or_default();
+        // The run is conclusive only if it passed, or if the workload's checker found an anomaly.
         let is_decided = outcome.class() == ResultClass::Pass || !types.is_empty();
-        let mut unclear = own
+        let mut unclear = workload_verdict
             .and_then(|verdict| Some(verdict.unknown.as_ref()?.text.clone()))
             .or_else(|| (!is_decided).then(|| outcome.verdict.claim.clone()));
+        // A serializability violation counts as a phantom only if it also violates snapshot
+        // isolation.
         if workload == "phantoms" && !types.is_empty() {
-            match check_snapshots(outcome) {
+            match check_snapshot_isolation(outcome) {
                 Some(Validity::Valid) => {}
                 Some(Validity::Invalid) => types.push("phantom".to_owned()),
                 _ => unclear = Some("the history could not be checked for phantoms".to_owned()),
@@ -127,7 +134,7 @@ impl Load {
         let (mut found, mut other_anomalies) = (Vec::new(), BTreeSet::from_iter(types));
         for (anomaly, name) in ANOMALIES {
             if [anomaly, name]
-                .map(|it| other_anomalies.remove(it))
+                .map(|alias| other_anomalies.remove(alias))
                 .contains(&true)
             {
                 found.push(anomaly);
@@ -138,13 +145,13 @@ impl Load {
             found,
             other_anomalies,
             transactions: outcome.evidence().total.ok,
-            report: self.beside(outcome.report()),
+            report: self.relative_report_path(outcome.report()),
             unclear,
         }
     }
 }
 
-/// The names of what a verdict found, without the order of sessions or of real time.
+/// The anomaly types in a verdict.
 fn anomaly_types(verdict: &Verdict) -> Vec<String> {
     let listed = verdict
         .figures
@@ -161,8 +168,9 @@ fn anomaly_types(verdict: &Verdict) -> Vec<String> {
     listed.chain(named).map(str::to_owned).collect()
 }
 
-/// Checks that the rows that selects found come from snapshots; `None` if the history is unreadable.
-fn check_snapshots(outcome: &TestOutcome) -> Option<Validity> {
+/// Checks whether every predicate read in the run's history is consistent with snapshot isolation.
+/// Returns `None` if the history is unreadable.
+fn check_snapshot_isolation(outcome: &TestOutcome) -> Option<Validity> {
     let file = std::fs::File::open(outcome.directory.history()).ok()?;
     let history = journal::read(std::io::BufReader::new(file)).ok()?;
     let mut record = RunRecord::from(history.history);

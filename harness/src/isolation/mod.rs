@@ -1,13 +1,13 @@
-//! What the isolation levels of a SQL database really prevent.
+//! Measures which anomalies the isolation levels of a SQL database prevent.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | `cases` | the anomalies, each with the statements of two or three sessions |
-//! | `script` | plays a case, and tells lock waits from delays |
-//! | `trace` | the record of one play |
-//! | `load` | looks for the same anomalies with random transactions of many clients |
-//! | `table` | the result as a table in a terminal |
-//! | `page` | the same as a page, with every statement |
+//! | `script` | plays a case, and distinguishes lock waits from delays |
+//! | `trace` | the record of one execution of a case |
+//! | `load` | searches for the same anomalies with random transactions of many clients |
+//! | `table` | renders the result as a table for the terminal |
+//! | `page` | renders the result as an HTML page, with every statement |
 
 mod cases;
 mod load;
@@ -27,15 +27,16 @@ use tribunal_targets::systems::database::{OwnedTables, RunningDatabase, SqlDatab
 
 use cases::{ANOMALIES, CASES, Case, CaseKind};
 pub(crate) use load::Load;
-pub(crate) use page::write as write_page;
-use script::Stage;
+pub(crate) use page::write_report;
+use script::CaseRunner;
 use trace::Trace;
 
-/// The limit for finding out whether a SQLite file is empty.
-const INSPECT_WITHIN: Duration = Duration::from_secs(3);
+/// The timeout for checking whether a SQLite file is empty.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After so many cases in which a session got no answer, the rest is not tried. Each takes seconds.
-const SILENT_MAX: usize = 3;
+/// The test stops once this many cases of one isolation level have had a statement that got no
+/// response, because each such case takes seconds to time out.
+const UNANSWERED_MAX: usize = 3;
 
 /// Whether a level prevents an anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -43,17 +44,17 @@ const SILENT_MAX: usize = 3;
 pub(crate) enum Protection {
     Prevented,
     Possible,
-    /// Only where the transactions write nothing by a condition.
+    /// Prevented unless a transaction does a predicate write.
     ForReads,
-    /// In some cases.
+    /// Prevented in some cases only.
     Partly,
     /// Prevented in every scripted case, and found under load.
     FoundUnderLoad,
-    /// A case is undecided, and no other showed the anomaly.
+    /// At least one case of this anomaly is undecided, and no other case showed the anomaly.
     Unknown,
 }
 
-/// A case at a level.
+/// The result of one case at one level.
 #[derive(Clone, Debug, Serialize)]
 struct PlayedCase {
     anomaly: &'static str,
@@ -69,7 +70,7 @@ struct PlayedCase {
     trace: Trace,
 }
 
-/// A row of the table.
+/// The results of one isolation level, which form one row of the result table.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct LevelResult {
     pub(crate) level: String,
@@ -80,31 +81,31 @@ pub(crate) struct LevelResult {
     load: Vec<load::LoadRun>,
 }
 
-/// Whether a level keeps what another one promises.
+/// Whether a database's level gives the guarantees of a standard level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Expectation {
     Holds,
-    /// It allows this anomaly.
+    /// The level allows the named anomaly, which the standard level forbids.
     Broken(String),
-    /// Something is undecided.
+    /// The comparison is inconclusive, because a relevant scripted case or load run is undecided.
     Open,
 }
 
-/// What was found out about a database.
+/// The results for all levels of a database.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct IsolationResult {
     pub(crate) database: String,
-    /// The table of the scripted cases.
+    /// The name of the SQL table that the scripted cases use.
     table: String,
     pub(crate) levels: Vec<LevelResult>,
-    /// Why it is not complete.
+    /// Why the test stopped early, if it did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stopped: Option<String>,
 }
 
-/// What is asked of a database.
+/// The database and the levels to test.
 #[derive(Debug)]
-pub(crate) struct IsolationQuestion {
+pub(crate) struct IsolationTest {
     pub(crate) database: SqlDatabase,
     pub(crate) name: Option<String>,
     pub(crate) levels: Vec<SqlLevel>,
@@ -117,18 +118,21 @@ pub(crate) struct IsolationQuestion {
     pub(crate) is_new_file: bool,
 }
 
-impl IsolationQuestion {
-    /// Plays all cases, and shows each level when it is done. The table is dropped again.
+impl IsolationTest {
+    /// Runs the scripted cases, and the load if there is one, at each level. Fills in `result`, and
+    /// calls `on_level_done` as each level is finished. Drops the table at the end.
     ///
     /// # Errors
-    /// There is no session, or no table can be created.
-    pub(crate) async fn answer(
+    /// If no session can be opened, or the table cannot be created.
+    pub(crate) async fn run_all_levels(
         &self,
         result: &mut IsolationResult,
-        show: impl Fn(&IsolationResult, usize),
+        on_level_done: impl Fn(&IsolationResult, usize),
     ) -> Result<(), Reason> {
-        let mut stage = Stage::open(&self.database, &self.table).await?;
-        let version = stage.run(self.database.version_query()).await;
+        let mut runner = CaseRunner::open(&self.database, &self.table).await?;
+        let version = runner
+            .run_admin_statement(self.database.version_query())
+            .await;
         let version = version
             .ok()
             .and_then(|rows| rows.into_iter().flatten().flatten().next());
@@ -143,15 +147,15 @@ impl IsolationQuestion {
             .create(&self.database, &self.table, columns)
             .await?;
         let is_last = self.load.is_none();
-        let played = self.play(&mut stage, result, |result, at| {
+        let played = self.play_levels(&mut runner, result, |result, index| {
             if is_last {
-                show(result, at);
+                on_level_done(result, index);
             }
         });
         played.await?;
-        stage.run("drop table {t}").await?;
+        runner.run_admin_statement("drop table {t}").await?;
         self.created.release();
-        drop(stage);
+        drop(runner);
         // An interrupted load cannot drop its own tables.
         for name in self
             .load
@@ -160,19 +164,20 @@ impl IsolationQuestion {
         {
             self.created.reserve(&self.database, &name).await?;
         }
-        // Only one program may have the files of some databases.
+        // Some databases allow only one process to open their files.
         self.database.close().await;
         let Some(load) = &self.load else {
             return Ok(());
         };
-        for (at, level) in self.levels.iter().enumerate() {
-            if let Some(row) = result.levels.get_mut(at) {
-                let outcome = load.run(level, &mut row.load).await;
-                row.conclude();
-                // A run drops the tables that it created. Any other belongs to somebody else.
+        for (index, level) in self.levels.iter().enumerate() {
+            if let Some(row) = result.levels.get_mut(index) {
+                let outcome = load.run_workloads(level, &mut row.load).await;
+                row.classify_anomalies();
+                // A load run drops its own tables, so a table that still exists belongs to another
+                // program and must not be dropped.
                 outcome.inspect_err(|_| self.created.release())?;
             }
-            show(result, at);
+            on_level_done(result, index);
         }
         self.created.release();
         Ok(())
@@ -185,11 +190,11 @@ impl IsolationQuestion {
         let file = self
             .database
             .file()
-            .filter(|it| self.is_new_file && it.exists());
+            .filter(|path| self.is_new_file && path.exists());
         // Another run or program may have begun to use the file.
         let is_unused = file.is_some() && {
             let objects = self.database.run("select name from sqlite_master");
-            matches!(timeout(INSPECT_WITHIN, objects).await, Ok(Ok(rows)) if rows.is_empty())
+            matches!(timeout(INSPECT_TIMEOUT, objects).await, Ok(Ok(rows)) if rows.is_empty())
         };
         self.database.close().await;
         if let Some(file) = file.filter(|_| is_unused) {
@@ -199,43 +204,48 @@ impl IsolationQuestion {
         remaining
     }
 
-    async fn play(
+    async fn play_levels(
         &self,
-        stage: &mut Stage<'_>,
+        runner: &mut CaseRunner<'_>,
         result: &mut IsolationResult,
-        show: impl Fn(&IsolationResult, usize),
+        on_level_done: impl Fn(&IsolationResult, usize),
     ) -> Result<(), Reason> {
-        for (at, level) in self.levels.iter().enumerate() {
+        for (index, level) in self.levels.iter().enumerate() {
             result.levels.push(LevelResult {
                 level: level.name.clone(),
                 begin: level.begin.clone(),
                 ..LevelResult::default()
             });
             for case in CASES {
-                let played = played(stage, level, case).await?;
-                let silence = played.silence();
+                let played = play_case(runner, level, case).await?;
+                let unanswered_reason = played.unanswered_reason();
                 if let Some(row) = result.levels.last_mut() {
                     row.cases.push(played);
-                    row.conclude();
-                    let silent = row.cases.iter().filter(|case| case.silence().is_some());
-                    if let Some(why) = silence.filter(|_| silent.count() >= SILENT_MAX) {
-                        return Err(Reason::new("no-answer", why));
+                    row.classify_anomalies();
+                    let unanswered = row
+                        .cases
+                        .iter()
+                        .filter(|case| case.unanswered_reason().is_some());
+                    if let Some(reason) =
+                        unanswered_reason.filter(|_| unanswered.count() >= UNANSWERED_MAX)
+                    {
+                        return Err(Reason::new("no-answer", reason));
                     }
                 }
             }
-            show(result, at);
+            on_level_done(result, index);
         }
         Ok(())
     }
 }
 
-async fn played(
-    stage: &mut Stage<'_>,
+async fn play_case(
+    runner: &mut CaseRunner<'_>,
     level: &SqlLevel,
     case: &'static Case,
 ) -> Result<PlayedCase, Reason> {
-    let (trace, unclear) = stage.play(level, case).await?;
-    let occurred = (case.shows)(&trace);
+    let (trace, unclear) = runner.play_until_decided(level, case).await?;
+    let occurred = (case.has_anomaly)(&trace);
     Ok(PlayedCase {
         anomaly: case.anomaly,
         title: case.title,
@@ -247,17 +257,22 @@ async fn played(
 }
 
 impl PlayedCase {
-    /// Why it is not known whether the anomaly can occur, if a session got no answer.
-    fn silence(&self) -> Option<String> {
-        self.trace.silence().filter(|_| self.occurred.is_none())
+    /// Why the case is undecided, if the cause is an unanswered statement.
+    fn unanswered_reason(&self) -> Option<String> {
+        self.trace
+            .unanswered_reason()
+            .filter(|_| self.occurred.is_none())
     }
 }
 
 impl Protection {
-    /// Sums up the cases of one anomaly. It is prevented only if every case was decided.
-    fn from_cases<'a>(cases: impl Iterator<Item = &'a PlayedCase>, is_under_load: bool) -> Self {
-        let (writes, reads): (Vec<_>, Vec<_>) = cases.partition(|it| it.kind == CaseKind::Writes);
-        let has = |cases: &[&PlayedCase], outcome| cases.iter().any(|it| it.occurred == outcome);
+    /// Decides whether an anomaly is prevented, from the results of its scripted cases and from
+    /// whether a load run found it. It counts as prevented only if every case was decided.
+    fn from_cases<'a>(cases: impl Iterator<Item = &'a PlayedCase>, found_under_load: bool) -> Self {
+        let (writes, reads): (Vec<_>, Vec<_>) =
+            cases.partition(|case| case.kind == CaseKind::Writes);
+        let has =
+            |cases: &[&PlayedCase], outcome| cases.iter().any(|case| case.occurred == outcome);
         if has(&reads, Some(true)) || has(&writes, Some(true)) {
             return match has(&reads, Some(false)) {
                 false => Self::Possible,
@@ -265,7 +280,7 @@ impl Protection {
                 true => Self::ForReads,
             };
         }
-        match (has(&reads, None) || has(&writes, None), is_under_load) {
+        match (has(&reads, None) || has(&writes, None), found_under_load) {
             (false, false) => Self::Prevented,
             (false, true) => Self::FoundUnderLoad,
             (true, false) => Self::Unknown,
@@ -275,57 +290,63 @@ impl Protection {
 }
 
 impl LevelResult {
-    /// Sums the cases up for each anomaly.
-    fn conclude(&mut self) {
+    /// Records whether this level prevents each anomaly, for those anomalies whose scripted cases
+    /// have all been played.
+    fn classify_anomalies(&mut self) {
         for (anomaly, _) in ANOMALIES {
-            let those = self.cases.iter().filter(|case| case.anomaly == anomaly);
-            let all = CASES.iter().filter(|case| case.anomaly == anomaly);
-            if those.clone().count() < all.count() {
+            let played = self.cases.iter().filter(|case| case.anomaly == anomaly);
+            let scripted = CASES.iter().filter(|case| case.anomaly == anomaly);
+            if played.clone().count() < scripted.count() {
                 continue;
             }
             let is_under_load = self.load.iter().any(|run| run.found.contains(&anomaly));
-            let protection = Protection::from_cases(those, is_under_load);
+            let protection = Protection::from_cases(played, is_under_load);
             self.anomalies.insert(anomaly, protection);
         }
     }
 
-    /// Whether a cell or a run under load is undecided.
+    /// Whether the result for any anomaly, or of any load run, is undecided at this level.
     pub(crate) fn is_undecided(&self) -> bool {
-        self.anomalies.values().any(|it| *it == Protection::Unknown)
+        self.anomalies
+            .values()
+            .any(|protection| *protection == Protection::Unknown)
             || self.load.iter().any(|run| run.unclear.is_some())
     }
 
-    /// Why cases or runs under load are undecided, and findings that the table does not show.
-    pub(crate) fn doubts(&self) -> Vec<String> {
-        let mut untried: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    /// Notes that explain each undecided case or load run, and list anomalies that the table does
+    /// not show.
+    pub(crate) fn explanatory_notes(&self) -> Vec<String> {
+        let mut undecided: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for case in &self.cases {
-            if let Some(why) = &case.unclear {
-                untried.entry(why).or_default().insert(case.anomaly);
+            if let Some(reason) = &case.unclear {
+                undecided.entry(reason).or_default().insert(case.anomaly);
             }
         }
-        let untried = untried.into_iter().map(|(why, anomalies)| {
+        let undecided = undecided.into_iter().map(|(reason, anomalies)| {
             let names: Vec<&str> = anomalies.into_iter().collect();
-            format!("{}, {}: {why}", self.level, names.join(" "))
+            format!("{}, {}: {reason}", self.level, names.join(" "))
         });
-        let open = self.load.iter().filter_map(|run| {
-            let why = run.unclear.as_ref()?;
-            Some(format!("{} under {}: {why}", self.level, run.workload))
+        let undecided_runs = self.load.iter().filter_map(|run| {
+            let reason = run.unclear.as_ref()?;
+            Some(format!("{} under {}: {reason}", self.level, run.workload))
         });
         let unlisted = self.load.iter().filter(|run| run.found.is_empty());
         let unlisted = unlisted.flat_map(|run| {
             let place = format!("{} under {}", self.level, run.workload);
             (run.other_anomalies.iter()).map(move |name| format!("{place}: found {name}"))
         });
-        untried.chain(open).chain(unlisted).collect()
+        undecided.chain(undecided_runs).chain(unlisted).collect()
     }
 
-    /// Whether it prevents what a level of the checkers forbids.
+    /// Checks that this level prevents every anomaly that the standard level `level` forbids.
     pub(crate) fn compare_with_level(&self, level: &str) -> Expectation {
         let forbids = |name: &str| stance(tabled(level), name) == Some(LevelStance::Forbids);
-        // Adya's PL-2.99 forbids G-single only on items.
+        // Repeatable read (Adya's PL-2.99) forbids G-single only for reads of single items, not for
+        // predicate reads.
         let permits_phantoms = tabled(level) == "repeatable-read";
-        let mut is_open = self.cases.iter().all(|case| case.occurred.is_none());
-        // Each session of a case has one transaction, so the order of sessions adds nothing.
+        let mut is_undecided = self.cases.iter().all(|case| case.occurred.is_none());
+        // Each session of a case runs only one transaction, so session order adds no constraint,
+        // and a level is equivalent to its strong-session variant.
         let with_sessions = format!("strong-session-{level}");
         let forbids_case = |name: &str| {
             forbids(name) || stance(&with_sessions, name) == Some(LevelStance::Forbids)
@@ -337,16 +358,17 @@ impl LevelResult {
             let is_under_load = self.load.iter().any(|run| run.found.contains(anomaly));
             match Protection::from_cases(cases, is_under_load) {
                 Protection::Prevented => {}
-                Protection::Unknown => is_open = true,
+                Protection::Unknown => is_undecided = true,
                 _ => return Expectation::Broken((*anomaly).to_owned()),
             }
         }
-        // The load is judged for serializability, so that level forbids all that it finds.
+        // Load runs are checked for serializability, so the level `serializable` forbids every
+        // anomaly that they report.
         let mut others = self.load.iter().flat_map(|run| &run.other_anomalies);
         if let Some(anomaly) = others.find(|name| level == "serializable" || forbids(name)) {
             return Expectation::Broken(anomaly.clone());
         }
-        match is_open || self.load.iter().any(|run| run.unclear.is_some()) {
+        match is_undecided || self.load.iter().any(|run| run.unclear.is_some()) {
             true => Expectation::Open,
             false => Expectation::Holds,
         }
@@ -371,7 +393,7 @@ mod tests {
             cases: cases.collect(),
             ..LevelResult::default()
         };
-        level.conclude();
+        level.classify_anomalies();
         level
     }
 

@@ -1,4 +1,4 @@
-//! The result as a page: each cell opens what every session asked and got.
+//! Renders the result as an HTML page, in which each cell links to its statements and results.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ struct LevelSection<'a> {
 
 struct Cell {
     anomaly: &'static str,
-    /// `None` if its cases were not played.
+    /// Whether the level prevents this anomaly. `None` if the anomaly's cases were not played.
     protection: Option<Protection>,
 }
 
@@ -42,13 +42,14 @@ struct CaseDrawing<'a> {
     last: String,
 }
 
-/// What comes before every case, to type by hand.
-const SET_UP: &str = "create table {t} (id integer not null primary key, v integer);
+/// The statements that set up a case, for users who replay it by hand.
+const SETUP_SQL: &str = "create table {t} (id integer not null primary key, v integer);
 insert into {t} (id, v) values (1, 10);
 insert into {t} (id, v) values (2, 20);
 ";
 
-/// A statement in the column of its session. It is as high as the statements that came meanwhile.
+/// A statement as it is drawn in its session's column. The box extends down past all statements
+/// that other sessions sent while this statement was waiting.
 struct StepBox<'a> {
     step: &'a StepTrace,
     column: usize,
@@ -70,11 +71,14 @@ impl Protection {
 }
 
 impl<'a> StepBox<'a> {
-    fn of((at, step): (usize, &'a StepTrace), steps: &[StepTrace]) -> Self {
+    fn new((index, step): (usize, &'a StepTrace), steps: &[StepTrace]) -> Self {
         let (class, answer) = match &step.end {
             StepEnd::Refused(reason) | StepEnd::Failed(reason) => ("refused", reason.clone()),
             StepEnd::Skipped => ("skipped", "not sent: its transaction had ended".to_owned()),
-            StepEnd::Unanswered => ("refused", "waited until the case was given up".to_owned()),
+            StepEnd::Unanswered => (
+                "refused",
+                "still waiting when the case timed out".to_owned(),
+            ),
             StepEnd::Rows(rows) if step.sql.starts_with("select") => {
                 let cell = |cell: &Option<String>| cell.clone().unwrap_or_else(|| "null".into());
                 let row = |row: &Vec<Option<String>>| {
@@ -87,19 +91,19 @@ impl<'a> StepBox<'a> {
             }
             StepEnd::Rows(_) => ("answered", "done".to_owned()),
         };
-        // The session's next statement was sent, too, and waited for this one.
-        let mut later = steps.iter().skip(at + 1);
+        // The box ends at the session's next statement, which was queued behind this one.
+        let mut later = steps.iter().skip(index + 1);
         let next = later.position(|later| later.session == step.session);
-        let next = next.map_or(steps.len(), |next| at + 1 + next);
+        let next = next.map_or(steps.len(), |next| index + 1 + next);
         let end = match step.waited {
             true => step.ended_after.map_or(next, |end| end.min(next)),
-            false => at + 1,
+            false => index + 1,
         };
         Self {
             step,
             column: step.session,
-            from: at + 2,
-            to: end.max(at + 1) + 2,
+            from: index + 2,
+            to: end.max(index + 1) + 2,
             class,
             answer,
         }
@@ -107,15 +111,15 @@ impl<'a> StepBox<'a> {
 }
 
 impl<'a> CaseDrawing<'a> {
-    fn of(case: &'a PlayedCase, begin: &[String], table: &str) -> Self {
-        let all = &case.trace.steps;
-        let count = all.iter().map(|step| step.session).max().unwrap_or(0);
-        let mut begun = vec![false; count + 1];
-        let mut script = format!("{}\n", SET_UP.replace("{t}", table));
-        for step in all {
-            let is_first = begun
+    fn new(case: &'a PlayedCase, begin: &[String], table: &str) -> Self {
+        let traces = &case.trace.steps;
+        let count = traces.iter().map(|step| step.session).max().unwrap_or(0);
+        let mut has_started = vec![false; count + 1];
+        let mut script = format!("{}\n", SETUP_SQL.replace("{t}", table));
+        for step in traces {
+            let is_first = has_started
                 .get_mut(step.session)
-                .is_some_and(|it| !std::mem::replace(it, true));
+                .is_some_and(|started| !std::mem::replace(started, true));
             for sql in begin.iter().filter(|_| is_first).chain([&step.sql]) {
                 script += &format!("{sql}; -- session {}\n", step.session);
             }
@@ -125,15 +129,15 @@ impl<'a> CaseDrawing<'a> {
         Self {
             case,
             verdict: match case.occurred {
-                Some(true) => "It occurred",
-                Some(false) => "It did not occur",
-                None => "It is undecided",
+                Some(true) => "The anomaly occurred",
+                Some(false) => "The anomaly did not occur",
+                None => "The result is undecided",
             },
             sessions: (1..=count).collect(),
-            steps: all
+            steps: traces
                 .iter()
                 .enumerate()
-                .map(|step| StepBox::of(step, all))
+                .map(|step| StepBox::new(step, traces))
                 .collect(),
             script,
             last: last.collect::<Vec<_>>().join(", "),
@@ -141,28 +145,28 @@ impl<'a> CaseDrawing<'a> {
     }
 }
 
-/// Writes the page and the same for programs into a directory.
+/// Writes `report.html` and `isolation.json` to a directory.
 ///
 /// # Errors
-/// They cannot be written.
-pub(crate) fn write(result: &IsolationResult, directory: &Path) -> anyhow::Result<()> {
-    let level = |level| LevelSection::of(level, &result.table);
+/// If a file cannot be written.
+pub(crate) fn write_report(result: &IsolationResult, directory: &Path) -> anyhow::Result<()> {
+    let level = |level| LevelSection::new(level, &result.table);
     let page = IsolationPage {
         style: STYLE,
         result,
-        legend: table::legend(result),
+        legend: table::format_legend(result),
         columns: ANOMALIES.iter().map(|(anomaly, _)| *anomaly).collect(),
         levels: result.levels.iter().map(level).collect(),
     };
-    let wrong = || format!("cannot write to {}", directory.display());
-    std::fs::create_dir_all(directory).with_context(wrong)?;
-    std::fs::write(directory.join("report.html"), page.render()?).with_context(wrong)?;
+    let context = || format!("cannot write to {}", directory.display());
+    std::fs::create_dir_all(directory).with_context(context)?;
+    std::fs::write(directory.join("report.html"), page.render()?).with_context(context)?;
     let json = serde_json::to_string_pretty(result)?;
-    std::fs::write(directory.join("isolation.json"), json).with_context(wrong)
+    std::fs::write(directory.join("isolation.json"), json).with_context(context)
 }
 
 impl<'a> LevelSection<'a> {
-    fn of(level: &'a LevelResult, table: &str) -> Self {
+    fn new(level: &'a LevelResult, table: &str) -> Self {
         let cells = ANOMALIES.iter().map(|(anomaly, _)| Cell {
             anomaly,
             protection: level.anomalies.get(anomaly).copied(),
@@ -175,7 +179,7 @@ impl<'a> LevelSection<'a> {
                 .replace(|c: char| !c.is_ascii_alphanumeric(), "-"),
             cells: cells.collect(),
             cases: cases
-                .map(|case| CaseDrawing::of(case, &level.begin, table))
+                .map(|case| CaseDrawing::new(case, &level.begin, table))
                 .collect(),
         }
     }

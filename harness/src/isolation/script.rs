@@ -1,15 +1,16 @@
 //! Plays a case, and decides whether its outcome is due to the database.
 //!
-//! An anomaly that occurs is a fact, whatever the timing. So is its absence if each statement was
-//! answered before the next was sent. But a wait or an error may come from the network or a pooler.
-//! It counts as the database's concurrency control only if all of this holds:
+//! An anomaly that occurs is conclusive, whatever the timing. Its absence is conclusive if each
+//! statement was answered before the next one was sent. But a wait or an error may be caused by the
+//! network or by a connection pooler. It is attributed to the database's concurrency control only
+//! if all of these rules hold:
 //!
 //! 1. An error is a conflict, and the connection survives it.
 //! 2. Meanwhile a new session is served, so no pool is exhausted and the server is not stalled.
 //! 3. The statements succeed when the transactions run one after the other. This also measures
 //!    their latency, which the grace period must exceed.
 //! 4. A wait ends when another transaction ends.
-//! 5. The same happens again with a longer grace period. No fixed delay satisfies 4 both times.
+//! 5. The same happens again with a longer grace period. No fixed delay satisfies rule 4 twice.
 
 use std::time::Duration;
 
@@ -20,29 +21,31 @@ use tribunal_results::Reason;
 use tribunal_targets::systems::database::{SqlConnection, SqlDatabase, SqlLevel, SqlRow};
 use tribunal_targets::target::Failure;
 
-use super::cases::{ALL, Case};
-use super::trace::{StepEnd, StepInterval, StepTrace, Trace, numbers};
+use super::cases::{Case, SELECT_ALL};
+use super::trace::{StepEnd, StepInterval, StepTrace, Trace, parse_rows};
 use crate::program::clock::RunClock;
 
-/// The grace period is the time for which a statement may be unanswered before the case goes on.
+/// The shortest grace period. The grace period is how long a statement may go unanswered before the
+/// next statement is sent.
 const GRACE_MIN: Duration = Duration::from_millis(100);
 const GRACE_MAX: Duration = Duration::from_secs(20);
 /// The factor by which the grace period grows with each replay.
 const GRACE_GROWTH: u32 = 3;
-/// The limit for a statement that waits for nobody, and for sessions that wait for each other.
-const STUCK_AFTER: Duration = Duration::from_secs(6);
-/// The limit for the first statement, before which a program must start.
-const START_WITHIN: Duration = Duration::from_secs(20);
+/// How long to wait for a statement that needs no contended lock, and for deadlocked sessions to be
+/// resolved.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(6);
+/// The timeout for the first statement, which may have to wait for a program to start.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A statement that needs a connection to the database, but no lock.
 const PROBE: &str = "select 1";
 /// The probe's timeout, in addition to the grace period.
-const PROBE_WITHIN: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Conflicts that clients do not call definite: PostgreSQL's lock timeout; MySQL's lock timeout and
-/// `nowait`; Galera's deadlock and changed record; the certification of Group Replication; TiDB's
-/// write conflicts.
-const CONFLICTS: [&str; 9] = [
+/// Conflict errors that our clients treat as indeterminate: PostgreSQL's lock timeout; MySQL's lock
+/// timeout and `nowait`; Galera's deadlock and changed record; Group Replication's certification
+/// failure; TiDB's write conflicts.
+const CONFLICT_CODES: [&str; 9] = [
     "55P03", "1205", "3572", "1213", "1020", "3101", "8002", "8022", "9007",
 ];
 
@@ -54,14 +57,14 @@ fn elapsed(clock: RunClock) -> Duration {
     Duration::from_nanos(clock.now())
 }
 
-fn no_answer() -> Reason {
-    Reason::new("timeout", "the server does not answer")
+fn timeout_reason() -> Reason {
+    Reason::new("timeout", "the server does not respond")
 }
 
-fn classify(failure: Failure) -> StepEnd {
+fn classify_failure(failure: Failure) -> StepEnd {
     let is_conflict = match &failure {
         Failure::Refused(reason) => reason.code != "not-sent",
-        Failure::Unknown(reason) => CONFLICTS.contains(&reason.code.as_str()),
+        Failure::Unknown(reason) => CONFLICT_CODES.contains(&reason.code.as_str()),
     };
     match is_conflict {
         true => StepEnd::Refused(failure.reason().text),
@@ -69,12 +72,15 @@ fn classify(failure: Failure) -> StepEnd {
     }
 }
 
-/// Checks that the database serves a connection. If it does not know the probe's syntax, a rejection
-/// is an answer, too.
-async fn probe(connection: &mut dyn SqlConnection, knows_probe: bool) -> Result<(), String> {
-    match connection.run(PROBE).await.map_err(classify) {
+/// Checks that the database responds on a connection. If the database does not support the probe's
+/// syntax, a rejection also counts as a response.
+async fn probe_connection(
+    connection: &mut dyn SqlConnection,
+    supports_probe: bool,
+) -> Result<(), String> {
+    match connection.run(PROBE).await.map_err(classify_failure) {
         Err(StepEnd::Failed(reason)) => Err(reason),
-        Err(StepEnd::Refused(reason)) if knows_probe => Err(reason),
+        Err(StepEnd::Refused(reason)) if supports_probe => Err(reason),
         _ => Ok(()),
     }
 }
@@ -82,29 +88,30 @@ async fn probe(connection: &mut dyn SqlConnection, knows_probe: bool) -> Result<
 /// One session of a case.
 struct CaseSession {
     connection: Box<dyn SqlConnection>,
-    /// The statements that must still precede the next one.
+    /// The statements that begin the transaction. Empty once they have run.
     begin: Vec<String>,
-    knows_probe: bool,
+    supports_probe: bool,
 }
 
 impl CaseSession {
-    /// Runs the statements. After an error it skips the rest.
-    async fn serve(
+    /// Runs each requested statement and sends back its result. After an error, skips the remaining
+    /// statements.
+    async fn serve_statements(
         mut self,
         clock: RunClock,
         mut requests: mpsc::Receiver<StepRequest>,
         answers: mpsc::Sender<StepAnswer>,
     ) {
         let mut has_failed = false;
-        while let Some((at, statement)) = requests.recv().await {
+        while let Some((index, statement)) = requests.recv().await {
             let start = elapsed(clock);
             let outcome = match has_failed {
                 true => StepEnd::Skipped,
-                false => self.run(&statement).await,
+                false => self.run_or_roll_back(&statement).await,
             };
             has_failed = !matches!(outcome, StepEnd::Rows(_));
             let end = elapsed(clock);
-            let answer = (at, outcome, StepInterval { start, end });
+            let answer = (index, outcome, StepInterval { start, end });
             if answers.send(answer).await.is_err() {
                 return;
             }
@@ -112,27 +119,28 @@ impl CaseSession {
     }
 
     /// Runs a statement, and rolls back after an error.
-    async fn run(&mut self, statement: &str) -> StepEnd {
-        let end = match self.query(statement).await {
-            Ok(rows) if statement.starts_with("select") && numbers(&rows).len() < rows.len() => {
+    async fn run_or_roll_back(&mut self, statement: &str) -> StepEnd {
+        let end = match self.run_in_transaction(statement).await {
+            Ok(rows) if statement.starts_with("select") && parse_rows(&rows).len() < rows.len() => {
                 StepEnd::Failed(format!("`{statement}` returned {rows:?}"))
             }
             Ok(rows) => return StepEnd::Rows(rows),
-            Err(failure) => classify(failure),
+            Err(failure) => classify_failure(failure),
         };
         // Some servers have rolled back already, and reject this.
         let _done = self.connection.run("rollback").await;
         let StepEnd::Refused(reason) = end else {
             return end;
         };
-        // A program may report a lost connection like any other error.
-        match probe(&mut *self.connection, self.knows_probe).await {
+        // An external client program may report a lost connection like any other error, so check
+        // that the connection still works.
+        match probe_connection(&mut *self.connection, self.supports_probe).await {
             Ok(()) => StepEnd::Refused(reason),
             Err(_) => StepEnd::Failed(reason),
         }
     }
 
-    async fn query(&mut self, statement: &str) -> Result<Vec<SqlRow>, Failure> {
+    async fn run_in_transaction(&mut self, statement: &str) -> Result<Vec<SqlRow>, Failure> {
         for begin in std::mem::take(&mut self.begin) {
             self.connection.run(&begin).await?;
         }
@@ -140,7 +148,7 @@ impl CaseSession {
     }
 }
 
-/// A play in progress.
+/// The state of a case while it is played.
 struct CasePlay {
     trace: Trace,
     answers: mpsc::Receiver<StepAnswer>,
@@ -148,95 +156,109 @@ struct CasePlay {
 }
 
 impl CasePlay {
-    /// Records the next answer. Returns false if none arrives in time.
-    async fn receive(&mut self, limit: Duration) -> bool {
-        let Ok(Some((at, end, interval))) = timeout(limit, self.answers.recv()).await else {
+    /// Records the next statement result in the trace. Returns false if none arrives within `limit`.
+    async fn receive_result(&mut self, limit: Duration) -> bool {
+        let Ok(Some((index, end, interval))) = timeout(limit, self.answers.recv()).await else {
             return false;
         };
         let sent = self.trace.steps.len();
-        if let Some(step) = self.trace.steps.get_mut(at) {
+        if let Some(step) = self.trace.steps.get_mut(index) {
             (step.end, step.ended_after, step.interval) = (end, Some(sent), interval);
             step.is_blocked |= interval.duration() > self.grace;
         }
         true
     }
 
-    /// Waits for the answer to the last statement. If that ends a transaction, also waits for the
-    /// statements that it may have released.
-    async fn settle(&mut self) {
+    /// Waits for the result of the most recently sent statement. If that statement ends a
+    /// transaction, also waits for the statements that may have been blocked by the transaction's
+    /// locks.
+    async fn await_results(&mut self) {
         while let Some(last) = self.trace.steps.last() {
-            let is_pending = match last.ends_transaction() {
-                true => self.trace.steps.iter().any(StepTrace::is_open),
-                false => last.is_open(),
+            let should_wait = match last.ends_transaction() {
+                true => self.trace.steps.iter().any(StepTrace::is_pending),
+                false => last.is_pending(),
             };
-            if !is_pending || !self.receive(self.grace).await {
+            if !should_wait || !self.receive_result(self.grace).await {
                 return;
             }
         }
     }
 }
 
-/// Where cases are played.
-pub(super) struct Stage<'a> {
+/// Plays cases against one table of a database.
+pub(super) struct CaseRunner<'a> {
     database: &'a SqlDatabase,
-    /// A session for what comes before and after a case.
-    own: Box<dyn SqlConnection>,
+    /// The session that sets up each case and reads its final rows.
+    admin: Box<dyn SqlConnection>,
     table: String,
-    knows_probe: bool,
+    supports_probe: bool,
     /// The highest recent latency of a statement that waited for no other session.
     latency: Duration,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> CaseRunner<'a> {
     pub(super) async fn open(database: &'a SqlDatabase, table: &str) -> Result<Self, Reason> {
-        let mut own = database.open().await?;
-        let answer = timeout(START_WITHIN, own.run(PROBE)).await;
-        let knows_probe = match answer.map_err(|_| no_answer())?.map_err(classify) {
+        let mut admin = database.open().await?;
+        let answer = timeout(START_TIMEOUT, admin.run(PROBE)).await;
+        let supports_probe = match answer
+            .map_err(|_| timeout_reason())?
+            .map_err(classify_failure)
+        {
             Err(StepEnd::Failed(text)) => return Err(Reason::new("no-connection", text)),
             answer => answer.is_ok(),
         };
         Ok(Self {
             database,
-            own,
+            admin,
             table: table.to_owned(),
-            knows_probe,
+            supports_probe,
             latency: Duration::ZERO,
         })
     }
 
-    pub(super) async fn run(&mut self, statement: &str) -> Result<Vec<SqlRow>, Reason> {
+    pub(super) async fn run_admin_statement(
+        &mut self,
+        statement: &str,
+    ) -> Result<Vec<SqlRow>, Reason> {
         let statement = statement.replace("{t}", &self.table);
         let clock = RunClock::start();
-        let answer = timeout(STUCK_AFTER, self.own.run(&statement)).await;
+        let answer = timeout(STATEMENT_TIMEOUT, self.admin.run(&statement)).await;
         self.latency = self.latency.max(elapsed(clock));
-        answer.map_err(|_| no_answer())?.map_err(Failure::reason)
+        answer
+            .map_err(|_| timeout_reason())?
+            .map_err(Failure::reason)
     }
 
     /// Plays a case until its outcome is certain. Returns the last trace, and the reason if the
     /// case remains undecided.
-    pub(super) async fn play(
+    pub(super) async fn play_until_decided(
         &mut self,
         level: &SqlLevel,
         case: &Case,
     ) -> Result<(Trace, Option<String>), Reason> {
-        // One stall must not slow down all later cases.
+        // Decay the latency estimate, so that one stall does not slow down all later cases.
         self.latency = self.latency * 3 / 4;
         let mut grace = GRACE_MIN.max(self.latency * 2);
-        let (mut previous, mut is_rehearsed) = (None, false);
+        let (mut previous, mut has_run_serially) = (None, false);
         loop {
             let trace = self.play_once(level, case.steps, grace).await?;
-            let obstacles = trace.obstacles();
-            if (case.shows)(&trace) {
+            let obstacles = trace.blocked_or_failed_steps();
+            // An anomaly that occurred needs no confirmation.
+            if (case.has_anomaly)(&trace) {
                 return Ok((trace, None));
             }
-            let mut defect = trace.defect();
-            if defect.is_none() && !obstacles.is_empty() && !is_rehearsed {
-                defect = self.rehearse(level, case).await?;
-                is_rehearsed = true;
+            let mut undecided_reason = trace.undecided_reason();
+            // Rule 3 (see the module documentation): the statements must succeed when the
+            // transactions run one after the other.
+            if undecided_reason.is_none() && !obstacles.is_empty() && !has_run_serially {
+                undecided_reason = self.play_serially(level, case).await?;
+                has_run_serially = true;
             }
-            if defect.is_some() || obstacles.is_empty() {
-                return Ok((trace, defect));
+            if undecided_reason.is_some() || obstacles.is_empty() {
+                return Ok((trace, undecided_reason));
             }
+            // Rules 4 and 5: each wait must end when another transaction ends, and this must hold
+            // in two consecutive plays.
             let is_plausible = grace >= self.latency * 2 && !trace.has_unexplained_wait(grace);
             let is_repeated = previous.is_some_and(|before| obstacles.is_subset(&before));
             if is_plausible && is_repeated {
@@ -252,20 +274,26 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs the transactions one after the other, and returns the reason if that fails.
-    async fn rehearse(&mut self, level: &SqlLevel, case: &Case) -> Result<Option<String>, Reason> {
+    async fn play_serially(
+        &mut self,
+        level: &SqlLevel,
+        case: &Case,
+    ) -> Result<Option<String>, Reason> {
         let mut steps = case.steps.to_vec();
         steps.sort_by_key(|step| step.0);
-        let trace = self.play_once(level, &steps, STUCK_AFTER).await?;
-        Ok(trace.rehearsal_defect())
+        let trace = self.play_once(level, &steps, STATEMENT_TIMEOUT).await?;
+        Ok(trace.serial_failure())
     }
 
     async fn reset_table(&mut self) -> Result<(), Reason> {
-        self.run("delete from {t}").await?;
-        self.run("insert into {t} (id, v) values (1, 10)").await?;
-        self.run("insert into {t} (id, v) values (2, 20)").await?;
-        let found = self.run(ALL).await?;
-        if numbers(&found) != [(1, 10), (2, 20)] {
-            let text = format!("two rows were inserted, and `{ALL}` returned {found:?}");
+        self.run_admin_statement("delete from {t}").await?;
+        self.run_admin_statement("insert into {t} (id, v) values (1, 10)")
+            .await?;
+        self.run_admin_statement("insert into {t} (id, v) values (2, 20)")
+            .await?;
+        let rows = self.run_admin_statement(SELECT_ALL).await?;
+        if parse_rows(&rows) != [(1, 10), (2, 20)] {
+            let text = format!("two rows were inserted, but `{SELECT_ALL}` returned {rows:?}");
             return Err(Reason::new(
                 "wrong-answer",
                 text.replace("{t}", &self.table),
@@ -290,9 +318,9 @@ impl<'a> Stage<'a> {
             let session = CaseSession {
                 connection: self.database.open().await?,
                 begin: level.begin.clone(),
-                knows_probe: self.knows_probe,
+                supports_probe: self.supports_probe,
             };
-            sessions.spawn(session.serve(clock, requests, answer_sender.clone()));
+            sessions.spawn(session.serve_statements(clock, requests, answer_sender.clone()));
             senders.push(sender);
         }
         let mut play = CasePlay {
@@ -300,82 +328,87 @@ impl<'a> Stage<'a> {
             answers,
             grace,
         };
-        for (at, (session, sql)) in steps.iter().enumerate() {
+        for (index, (session, sql)) in steps.iter().enumerate() {
             let sql = sql.replace("{t}", &self.table);
             if let Some(sender) = senders.get(session - 1) {
                 // The session lives until its sender is dropped.
-                let _sent = sender.send((at, sql.clone())).await;
+                let _sent = sender.send((index, sql.clone())).await;
             }
-            self.follow(&mut play, StepTrace::new(*session, sql)).await;
+            self.await_step(&mut play, StepTrace::new(*session, sql))
+                .await;
         }
         drop((senders, answer_sender));
-        while play.receive(STUCK_AFTER).await {}
-        // Closes sessions that wait for each other without end.
+        while play.receive_result(STATEMENT_TIMEOUT).await {}
+        // Closes sessions that are deadlocked.
         sessions.shutdown().await;
         let mut trace = play.trace;
         let mut waiting = Vec::new();
         for step in &mut trace.steps {
-            // A session's first open statement is blocked, even if it was queued at first.
-            if step.is_open() && !waiting.contains(&step.session) {
+            // A session's first unanswered statement counts as blocked by the database, even if it
+            // was initially queued behind an earlier statement of that session.
+            if step.is_pending() && !waiting.contains(&step.session) {
                 step.is_blocked = true;
                 waiting.push(step.session);
             }
             trace.numbers.push(match &step.end {
-                StepEnd::Rows(rows) => numbers(rows),
+                StepEnd::Rows(rows) => parse_rows(rows),
                 _ => Vec::new(),
             });
         }
-        if trace.obstacles().is_empty() {
+        if trace.blocked_or_failed_steps().is_empty() {
             let latencies = trace.steps.iter().map(|step| step.interval.duration());
             self.latency = latencies.fold(self.latency, Duration::max);
         }
-        trace.last = numbers(&self.run(ALL).await?);
+        trace.last = parse_rows(&self.run_admin_statement(SELECT_ALL).await?);
         Ok(trace)
     }
 
-    /// Follows a statement that was just sent, until it is answered or appears to wait for a lock.
-    async fn follow(&self, play: &mut CasePlay, step: StepTrace) {
+    /// Waits until the statement that was just sent is answered or appears to wait for a lock.
+    async fn await_step(&self, play: &mut CasePlay, step: StepTrace) {
         let mut earlier = play.trace.steps.iter();
-        let is_queued = earlier.any(|it| it.session == step.session && it.is_open());
+        let is_queued = earlier.any(|other| other.session == step.session && other.is_pending());
         play.trace.steps.push(step);
         if !is_queued {
-            play.settle().await;
+            play.await_results().await;
             let last = play.trace.steps.last();
-            let is_suspect = last.is_some_and(|it| it.is_open() || it.is_obstacle());
+            let is_suspect =
+                last.is_some_and(|other| other.is_pending() || other.is_blocked_or_failed());
             if is_suspect && play.trace.congestion.is_none() {
-                let congestion = self.check_capacity(play.grace).await.err();
-                // A pool may have admitted the statement just before the probe.
-                play.settle().await;
+                let congestion = self.check_accepts_session(play.grace).await.err();
+                // A connection pool may have admitted the waiting statement just before the probe,
+                // so check again for its result.
+                play.await_results().await;
                 let last = play.trace.steps.last();
-                let is_answered = last.is_some_and(|it| matches!(it.end, StepEnd::Rows(_)));
+                let is_answered = last.is_some_and(|other| matches!(other.end, StepEnd::Rows(_)));
                 play.trace.congestion = congestion.filter(|_| !is_answered);
             }
         }
         if let Some(step) = play.trace.steps.last_mut() {
-            step.waited = step.is_open();
+            step.waited = step.is_pending();
             step.is_blocked |= step.waited && !is_queued;
         }
     }
 
-    /// Checks that the database serves one more session. It must be a new one: a pooler may have
-    /// given an older session a server connection of its own.
-    async fn check_capacity(&self, grace: Duration) -> Result<(), String> {
+    /// Checks that the database can serve one more session. The check opens a new session, because
+    /// a pooler may already have assigned a server connection to an existing one.
+    async fn check_accepts_session(&self, grace: Duration) -> Result<(), String> {
         let outcome = match self.database.open().await {
             Ok(mut connection) => {
                 let probing = async {
-                    // A pooler may send a lone select to a replica, and transactions elsewhere. Where
-                    // `begin` is unknown, the probe decides alone.
-                    let _begun = connection.run("begin").await;
-                    probe(&mut *connection, self.knows_probe).await
+                    // Probe inside a transaction, since a pooler may route a standalone `select` to
+                    // a replica. If the database does not support `begin`, the probe runs without a
+                    // transaction.
+                    let _ignored = connection.run("begin").await;
+                    probe_connection(&mut *connection, self.supports_probe).await
                 };
-                let answer = timeout(PROBE_WITHIN + grace, probing).await;
+                let answer = timeout(PROBE_TIMEOUT + grace, probing).await;
                 answer.unwrap_or_else(|_| Err(format!("no answer to `{PROBE}`")))
             }
             Err(reason) => Err(reason.text),
         };
         outcome.map_err(|reason| {
             format!(
-                "the sessions may not have overlapped: one more was not served meanwhile \
+                "the sessions may not have overlapped: an additional session was not served \
                  ({reason}). Connect without a pooler, or allow 5 connections"
             )
         })

@@ -21,9 +21,9 @@ impl Protection {
         match self {
             Self::Prevented => "prevented",
             Self::Possible => "possible",
-            Self::ForReads => "prevented, unless a transaction writes by a condition",
+            Self::ForReads => "prevented, except for predicate writes",
             Self::Partly => "prevented in some cases",
-            Self::FoundUnderLoad => "prevented with two careful sessions, possible under load",
+            Self::FoundUnderLoad => "prevented in the scripted cases, possible under load",
             Self::Unknown => "undecided",
         }
     }
@@ -31,22 +31,22 @@ impl Protection {
 
 const LEVEL_WIDTH: usize = 27;
 
-/// A line with what all levels have in common.
-pub(super) fn header(result: &IsolationResult) -> String {
+/// The header line: the database and the anomalies.
+pub(super) fn format_header(result: &IsolationResult) -> String {
     let names = ANOMALIES.iter().map(|(anomaly, _)| *anomaly);
-    line(&result.database, names)
+    format_line(&result.database, names)
 }
 
-/// The line of a level.
-pub(super) fn row(level: &LevelResult) -> String {
+/// Formats the table row of one isolation level.
+pub(super) fn format_row(level: &LevelResult) -> String {
     let cells = ANOMALIES.iter().map(|(anomaly, _)| {
         let protection = level.anomalies.get(anomaly);
         protection.map_or("", |protection| protection.symbol())
     });
-    line(&level.level, cells)
+    format_line(&level.level, cells)
 }
 
-fn line<'a>(first: &str, cells: impl Iterator<Item = &'a str>) -> String {
+fn format_line<'a>(first: &str, cells: impl Iterator<Item = &'a str>) -> String {
     let mut line = format!("{first:<LEVEL_WIDTH$}");
     for ((anomaly, _), cell) in ANOMALIES.iter().zip(cells) {
         let width = anomaly.chars().count().max(3);
@@ -56,9 +56,9 @@ fn line<'a>(first: &str, cells: impl Iterator<Item = &'a str>) -> String {
     line.trim_end().to_owned()
 }
 
-/// What the symbols of a result mean.
-pub(super) fn legend(result: &IsolationResult) -> String {
-    let all = [
+/// Explains the symbols that occur in a result.
+pub(super) fn format_legend(result: &IsolationResult) -> String {
+    let protections = [
         Protection::Prevented,
         Protection::Possible,
         Protection::ForReads,
@@ -68,41 +68,51 @@ pub(super) fn legend(result: &IsolationResult) -> String {
     ];
     let occurs = |wanted: &Protection| {
         let mut levels = result.levels.iter();
-        levels.any(|level| level.anomalies.values().any(|it| it == wanted))
+        levels.any(|level| {
+            level
+                .anomalies
+                .values()
+                .any(|protection| protection == wanted)
+        })
     };
-    let told = all.into_iter().filter(occurs);
-    let told = told.map(|it| format!("{} {}", it.symbol(), it.meaning()));
-    told.collect::<Vec<_>>().join(" · ")
+    let entries = protections.into_iter().filter(occurs);
+    let entries =
+        entries.map(|protection| format!("{} {}", protection.symbol(), protection.meaning()));
+    entries.collect::<Vec<_>>().join(" · ")
 }
 
-/// What a server says of its version, without where and how it was built.
-pub(super) fn short_version(said: &str) -> String {
-    let version = said.split([' ', ',']).next().unwrap_or(said);
-    if !said.starts_with(|c: char| c.is_ascii_digit()) {
-        let words: Vec<&str> = said.split_whitespace().take(2).collect();
+/// Shortens a server's version string to its name and number.
+pub(super) fn short_version(full_version: &str) -> String {
+    let version = full_version
+        .split([' ', ','])
+        .next()
+        .unwrap_or(full_version);
+    if !full_version.starts_with(|c: char| c.is_ascii_digit()) {
+        let words: Vec<&str> = full_version.split_whitespace().take(2).collect();
         return words.join(" ").trim_end_matches(',').to_owned();
     }
     let number = version.split('-').next().unwrap_or(version);
     let name = ["MariaDB", "TiDB"]
         .into_iter()
-        .find(|name| said.contains(name));
+        .find(|name| full_version.contains(name));
     format!("{} {number}", name.unwrap_or("MySQL"))
 }
 
 impl IsolationResult {
-    /// The line of a level, after the header if it is the first.
-    pub(crate) fn lines(&self, at: usize) -> Option<String> {
-        let level = self.levels.get(at);
-        let row = row(level.filter(|level| !level.anomalies.is_empty())?);
-        Some(match at {
-            0 => format!("{}\n{row}", header(self)),
+    /// Formats the row of the level at `index`, preceded by the header if it is the first. `None`
+    /// if the level has no results yet.
+    pub(crate) fn format_level(&self, index: usize) -> Option<String> {
+        let level = self.levels.get(index);
+        let row = format_row(level.filter(|level| !level.anomalies.is_empty())?);
+        Some(match index {
+            0 => format!("{}\n{row}", format_header(self)),
             _ => row,
         })
     }
 
-    /// What the symbols mean.
+    /// Explains the symbols in the table.
     pub(crate) fn legend(&self) -> String {
-        legend(self)
+        format_legend(self)
     }
 }
 
@@ -111,8 +121,8 @@ mod tests {
     use super::short_version;
 
     #[test]
-    fn a_version_is_told_in_two_words() {
-        for (said, short) in [
+    fn a_version_is_shortened_to_two_words() {
+        for (full_version, short) in [
             (
                 "PostgreSQL 15.18 (Debian 15.18-0+deb12u1) on x86_64-pc-linux-gnu",
                 "PostgreSQL 15.18",
@@ -121,7 +131,7 @@ mod tests {
             ("8.4.3", "MySQL 8.4.3"),
             ("SQLite 3.40.1", "SQLite 3.40.1"),
         ] {
-            assert_eq!(short_version(said), short);
+            assert_eq!(short_version(full_version), short);
         }
     }
 }

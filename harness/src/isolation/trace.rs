@@ -1,4 +1,4 @@
-//! The record of one play of a case, and what it proves.
+//! The record of one execution of a case, and the conclusions that it allows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use serde::Serialize;
 use tribunal_targets::systems::database::SqlRow;
 
 /// The statements that end a transaction.
-const ENDS: [&str; 2] = ["commit", "rollback"];
+const END_STATEMENTS: [&str; 2] = ["commit", "rollback"];
 
 /// How a statement ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -18,13 +18,13 @@ pub(super) enum StepEnd {
     Refused(String),
     /// An error that says nothing about isolation, such as a lost connection or a timeout.
     Failed(String),
-    /// Its transaction had ended before.
+    /// The statement was not sent, because its transaction had already ended.
     Skipped,
-    /// It was still waiting when the case was given up.
+    /// It was still waiting when the case timed out.
     Unanswered,
 }
 
-/// When a session began to run a statement and when it had the answer, since the start of the play.
+/// When a statement was sent and answered, relative to the start of the case.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StepInterval {
     pub(super) start: Duration,
@@ -37,14 +37,14 @@ impl StepInterval {
     }
 }
 
-/// What a session asked and got.
+/// A statement of a session, and its result.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct StepTrace {
     pub(super) session: usize,
     pub(super) sql: String,
     /// Whether it was unanswered when the next statement was sent.
     pub(super) waited: bool,
-    /// The number of statements that had been sent when it ended, if it did.
+    /// How many statements of the case had been sent when this one ended. `None` if it never ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ended_after: Option<usize>,
     #[serde(flatten)]
@@ -69,29 +69,30 @@ impl StepTrace {
         }
     }
 
-    pub(super) const fn is_open(&self) -> bool {
+    pub(super) const fn is_pending(&self) -> bool {
         matches!(self.end, StepEnd::Unanswered)
     }
 
     pub(super) fn ends_transaction(&self) -> bool {
         match self.end {
-            StepEnd::Rows(_) => ENDS.contains(&self.sql.as_str()),
+            StepEnd::Rows(_) => END_STATEMENTS.contains(&self.sql.as_str()),
             StepEnd::Refused(_) | StepEnd::Failed(_) => true,
             StepEnd::Skipped | StepEnd::Unanswered => false,
         }
     }
 
-    /// Whether it kept the case from running as scripted.
-    pub(super) const fn is_obstacle(&self) -> bool {
+    /// Whether the statement was blocked, rejected or failed, so that the case did not run as
+    /// scripted.
+    pub(super) const fn is_blocked_or_failed(&self) -> bool {
         self.is_blocked || matches!(self.end, StepEnd::Refused(_) | StepEnd::Failed(_))
     }
 }
 
-/// All that happened in a case.
+/// The statements and results of one execution of a case.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Trace {
     pub(super) steps: Vec<StepTrace>,
-    /// The rows after the case.
+    /// The rows of the table after the case has finished.
     pub(super) last: Vec<(i64, i64)>,
     /// The rows that each step returned.
     #[serde(skip)]
@@ -102,14 +103,17 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// Whether all statements of these sessions succeeded, with their commits.
-    pub(super) fn committed(&self, sessions: &[usize]) -> bool {
+    /// Whether every statement of these sessions succeeded, including the commits.
+    pub(super) fn has_committed(&self, sessions: &[usize]) -> bool {
         let mut steps = self.steps.iter();
         steps.all(|step| !sessions.contains(&step.session) || matches!(step.end, StepEnd::Rows(_)))
     }
 
-    /// What each `select` of a session returned.
-    pub(super) fn reads(&self, session: usize) -> impl Iterator<Item = &[(i64, i64)]> + Clone {
+    /// The rows that each successful `select` of a session returned, in order.
+    pub(super) fn select_results(
+        &self,
+        session: usize,
+    ) -> impl Iterator<Item = &[(i64, i64)]> + Clone {
         let steps = self.steps.iter().zip(&self.numbers);
         let selects = steps.filter(move |(step, _)| {
             let is_read = step.sql.starts_with("select") && matches!(step.end, StepEnd::Rows(_));
@@ -119,34 +123,35 @@ impl Trace {
     }
 
     /// The positions of the steps that were blocked or rejected.
-    pub(super) fn obstacles(&self) -> BTreeSet<usize> {
+    pub(super) fn blocked_or_failed_steps(&self) -> BTreeSet<usize> {
         let steps = self.steps.iter().enumerate();
-        let obstacles = steps.filter(|(_, step)| step.is_obstacle());
-        obstacles.map(|(at, _)| at).collect()
+        let obstacles = steps.filter(|(_, step)| step.is_blocked_or_failed());
+        obstacles.map(|(index, _)| index).collect()
     }
 
-    /// Why this play cannot show that an anomaly is prevented, however patient it was.
-    pub(super) fn defect(&self) -> Option<String> {
+    /// The reason why this execution cannot prove that the anomaly is prevented, if there is a
+    /// reason that a longer grace period would not remove.
+    pub(super) fn undecided_reason(&self) -> Option<String> {
         let failure = self.steps.iter().find_map(|step| match &step.end {
             StepEnd::Failed(reason) => Some(format!("a session failed: {reason}")),
             _ => None,
         });
         failure
-            .or_else(|| self.silence())
+            .or_else(|| self.unanswered_reason())
             .or_else(|| self.congestion.clone())
     }
 
-    /// Why a play without concurrency did not run as scripted.
-    pub(super) fn rehearsal_defect(&self) -> Option<String> {
-        let step = self.steps.iter().find(|step| step.is_obstacle())?;
+    /// The reason why a serial execution failed or was slow; `None` if it ran as scripted.
+    pub(super) fn serial_failure(&self) -> Option<String> {
+        let step = self.steps.iter().find(|step| step.is_blocked_or_failed())?;
         Some(match &step.end {
             StepEnd::Refused(reason) | StepEnd::Failed(reason) => reason.clone(),
             _ => format!("`{}` is slow even without another transaction", step.sql),
         })
     }
 
-    /// Whether a statement was blocked in a way that no lock explains. A lock wait ends when another
-    /// transaction ends: not before, and at most `tolerance` later.
+    /// Whether a statement was blocked in a way that no lock explains. A lock wait must end when
+    /// another transaction ends, or at most `tolerance` later.
     pub(super) fn has_unexplained_wait(&self, tolerance: Duration) -> bool {
         let is_released = |step: &StepTrace| {
             let StepInterval { start, end } = step.interval;
@@ -158,36 +163,42 @@ impl Trace {
             })
         };
         let mut steps = self.steps.iter();
-        steps.any(|it| it.is_blocked && matches!(it.end, StepEnd::Rows(_)) && !is_released(it))
+        steps.any(|blocked| {
+            blocked.is_blocked && matches!(blocked.end, StepEnd::Rows(_)) && !is_released(blocked)
+        })
     }
 
-    /// Why it is not known what would have happened: a session got no answer, and not because several
-    /// that had locks waited for each other.
-    pub(super) fn silence(&self) -> Option<String> {
+    /// Describes a statement that got no answer, unless a deadlock explains it.
+    pub(super) fn unanswered_reason(&self) -> Option<String> {
         let mut sessions = BTreeSet::new();
-        let is_open = |step: &&StepTrace| step.is_open();
-        let open = (self.steps.iter().filter(is_open)).filter(|it| sessions.insert(it.session));
-        let open: Vec<&StepTrace> = open.collect();
-        let is_locked = |step: &StepTrace| {
-            let mut answered = self.steps.iter().filter(|it| !is_open(it));
-            !ENDS.contains(&step.sql.as_str()) && answered.any(|it| it.session == step.session)
+        let is_pending = |step: &&StepTrace| step.is_pending();
+        let pending =
+            (self.steps.iter().filter(is_pending)).filter(|other| sessions.insert(other.session));
+        let pending: Vec<&StepTrace> = pending.collect();
+        let may_be_deadlocked = |step: &StepTrace| {
+            let mut answered = self.steps.iter().filter(|other| !is_pending(other));
+            !END_STATEMENTS.contains(&step.sql.as_str())
+                && answered.any(|other| other.session == step.session)
         };
-        let (locked, others): (Vec<&StepTrace>, _) = open.into_iter().partition(|it| is_locked(it));
+        let (locked, others): (Vec<&StepTrace>, _) = pending
+            .into_iter()
+            .partition(|other| may_be_deadlocked(other));
+        // A deadlock needs at least two sessions.
         let step = match locked.as_slice() {
             [alone] => others.first().unwrap_or(alone),
             _ => others.first()?,
         };
         Some(format!(
-            "session {} got no answer to `{}`. While one session waits for another, all others must \
-             be answered",
+            "session {} got no answer to `{}`. The database must keep serving other sessions \
+             while one waits for a lock",
             step.session, step.sql
         ))
     }
 }
 
 /// Parses rows of two integers, and leaves out all others.
-pub(super) fn numbers(rows: &[SqlRow]) -> Vec<(i64, i64)> {
-    let cell = |row: &SqlRow, at: usize| row.get(at)?.as_deref()?.parse().ok();
+pub(super) fn parse_rows(rows: &[SqlRow]) -> Vec<(i64, i64)> {
+    let cell = |row: &SqlRow, index: usize| row.get(index)?.as_deref()?.parse().ok();
     let pair = |row| Some((cell(row, 0)?, cell(row, 1)?));
     rows.iter().filter_map(pair).collect()
 }

@@ -1,4 +1,8 @@
 //! The judging process: started by [`in_child`], it runs the checkers and prints their verdicts.
+#![expect(
+    unused_qualifications,
+    reason = "the short names are compatibility aliases"
+)]
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt as _;
@@ -9,26 +13,27 @@ use std::process::{ExitStatus, Stdio};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
-use tribunal_checkers::{Budget, Checker, FaultsAndLeaders, evidence};
+use tribunal_checkers::run::evidence;
+use tribunal_checkers::{Budget, Checker, FaultsAndLeaders};
 use tribunal_results::assertion::AssertionLine;
-use tribunal_results::journal::Journal;
-use tribunal_results::reasons::LOST_EVIDENCE;
+use tribunal_results::history::journal::Journal;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Evidence, NodeLog, RunRecord, Validity, Verdict};
 use tribunal_workloads::ReadBackGoal;
 
 use super::logs::read_node_log;
 use crate::program::child::die_with_parent;
-use crate::record::client_log;
+use crate::record::{self, client_log};
 use crate::suite::catalogue::ALWAYS;
 use crate::suite::plan::{JudgePlan, Plan};
 
 earlier_names!(judge::child);
 
-/// The variable that tells the judging process how much memory it may use, in MiB.
+/// The environment variable with the memory limit of the judging process, in MiB.
 pub const MEMORY_VARIABLE: &str = "TRIBUNAL_JUDGE_MEMORY_MIB";
 
-const OF_MESSAGES: [&str; 2] = ["lamport-clocks", "vector-clocks"];
+const MESSAGE_CHECKERS: [&str; 2] = ["lamport-clocks", "vector-clocks"];
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Judgement {
@@ -38,18 +43,18 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    pub(super) fn add(&mut self, message: JudgeMessage) {
+    pub(super) fn apply_message(&mut self, message: JudgeMessage) {
         match message {
             JudgeMessage::Evidence(evidence) => self.evidence = *evidence,
             JudgeMessage::Verdict(verdict) => self.verdicts.push(*verdict),
-            JudgeMessage::Error(error) => self.fail(error),
+            JudgeMessage::Error(error) => self.record_error(error),
             // Only the live check reports progress, and it builds no `Judgement`.
             JudgeMessage::Followed(_) => {}
         }
     }
 
-    /// Keeps the first error only.
-    pub(super) fn fail(&mut self, error: String) {
+    /// Stores the error, unless an earlier one is already stored.
+    pub(super) fn record_error(&mut self, error: String) {
         self.error.get_or_insert(error);
     }
 }
@@ -75,41 +80,44 @@ impl JudgeMessage {
     }
 }
 
-/// The checkers of a plan, by name, in the order in which they judge.
+/// The names of a plan's checkers, in the order in which they run.
 pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
     let workload = plan.parts.workload(&plan.workload.workload);
-    let of_workload = workload.map_or(&[][..], |w| w.judges(&plan.workload.options));
+    let workload_checkers = workload.map_or(&[][..], |w| w.judges(&plan.workload.options));
     let assume = plan.assume();
-    // Without a known waiting time, no request can be called late.
+    // The `wakeup` checker needs the configured waiting time to decide whether a request was woken
+    // too late.
     let applies = |name: &&str| *name != "wakeup" || assume.wait_ms.is_some();
     let has_protocol = assume.protocol.is_some();
-    // Nodes with a protocol of their own do not stamp their messages.
-    let of_messages = OF_MESSAGES
+    // Nodes that use their own wire protocol attach no logical clocks to their messages, which the
+    // message checkers need.
+    let message_checkers = MESSAGE_CHECKERS
         .into_iter()
         .filter(|_| plan.messages && !has_protocol);
-    let of_workload = of_workload.iter().copied().filter(applies);
+    let workload_checkers = workload_checkers.iter().copied().filter(applies);
     let goal = plan.read_back_goal();
-    of_workload
+    workload_checkers
         .chain((goal == Some(ReadBackGoal::Visible)).then_some("durability"))
-        .chain(of_messages)
+        .chain(message_checkers)
         .chain(has_protocol.then_some("protocol"))
         .chain(ALWAYS)
         .chain(goal.map(|_| "read-back"))
         .collect()
 }
 
-/// Judges a run in a child process, within the plan's limits. Who does not finish says unknown.
+/// Judges a run in a child process, within the plan's limits. A checker that does not finish gets
+/// the verdict `Unknown`.
 pub async fn in_child(dir: &RunDir, plan: &Plan) -> Judgement {
     if plan.parts.judge_here() {
         return judge_in_thread(dir, plan).await;
     }
     let mut judgement = Judgement::default();
     let memory = plan.judge.memory_mib.to_string();
-    let started = plan.parts.program().and_then(|program| {
-        let mut command = command(&program, dir.path());
+    let spawned = plan.parts.program().and_then(|program| {
+        let mut command = judge_command(&program, dir.path());
         Ok(command.env(MEMORY_VARIABLE, memory).spawn()?)
     });
-    let mut process = match started {
+    let mut process = match spawned {
         Ok(process) => process,
         Err(e) => {
             judgement.error = Some(format!("cannot start the judging process: {e}"));
@@ -117,83 +125,87 @@ pub async fn in_child(dir: &RunDir, plan: &Plan) -> Judgement {
         }
     };
     let limit = plan.judge.time.0;
-    let ended = tokio::time::timeout(limit, read_verdicts(&mut process, &mut judgement)).await;
-    let cause = match ended {
+    let result = tokio::time::timeout(limit, read_verdicts(&mut process, &mut judgement)).await;
+    let cause = match result {
         Ok(Ok(status)) if status.success() => None,
         Ok(Ok(status)) if status.signal().is_some() => {
-            Some(("budget-memory", over_memory(plan, &status)))
+            Some(("budget-memory", describe_memory_limit(plan, &status)))
         }
         Ok(Ok(status)) => {
-            judgement.fail(format!(
+            judgement.record_error(format!(
                 "the judging process failed ({status}); see its message on standard error"
             ));
             None
         }
         Ok(Err(e)) => {
-            judgement.fail(format!("the judging process was lost: {e}"));
+            judgement.record_error(format!("cannot read from the judging process: {e}"));
             None
         }
         Err(_) => {
             if let Err(e) = process.kill().await {
-                tracing::warn!("cannot end the judging process: {e}");
+                tracing::warn!("cannot kill the judging process: {e}");
             }
-            Some(too_long(plan))
+            Some(timeout_reason(plan))
         }
     };
     if judgement.error.is_none() {
-        let is_counted = judgement.evidence != Evidence::default();
-        // What was done is known even if nobody could judge it.
+        let has_evidence = judgement.evidence != Evidence::default();
+        // The report shows the operation counts even if the child died before it sent them.
         if cause.is_some()
-            && !is_counted
-            && let Ok(journal) = history(&dir.history())
+            && !has_evidence
+            && let Ok(journal) = record::history(&dir.history())
         {
-            judgement.evidence = evidence::gather(&record_of(journal, plan));
+            judgement.evidence = evidence::gather(&build_record(journal, plan));
         }
-        let again = |(code, text): (&'static str, String)| {
+        let add_retry_hint = |(code, text): (&'static str, String)| {
             let dir = dir.path().display();
-            let more = match code {
+            let flags = match code {
                 "budget-memory" => "--memory 8GiB",
                 _ => "--time 10m",
             };
             (
                 code,
-                format!("{text}; `tribunal check {dir} {more}` judges it again"),
+                format!("{text}; retry with `tribunal check {dir} {flags}`"),
             )
         };
-        mark_unfinished(&mut judgement, plan, cause.map(again));
+        mark_unfinished(&mut judgement, plan, cause.map(add_retry_hint));
     }
     judgement
 }
 
-fn too_long(plan: &Plan) -> (&'static str, String) {
-    let shown = plan.judge.time;
-    let text = format!("judging took longer than {shown} (`judge: time`)");
+fn timeout_reason(plan: &Plan) -> (&'static str, String) {
+    let limit = plan.judge.time;
+    let text = format!("judging took longer than {limit} (`judge: time`)");
     ("budget-time", text)
 }
 
-/// Judges with checkers that only this process knows. A thread cannot be ended from outside: one
-/// that takes too long goes on, and its verdicts are ignored.
+/// Runs checkers that exist only in this process. A thread cannot be killed, so after a timeout it
+/// keeps running, and its verdicts are ignored.
 async fn judge_in_thread(dir: &RunDir, plan: &Plan) -> Judgement {
     let mut judgement = Judgement::default();
-    let (messages, mut found) = tokio::sync::mpsc::unbounded_channel();
+    let (messages, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let (judged_dir, judged_plan) = (dir.clone(), plan.clone());
     let judge = move || {
-        // This fails only if the receiver has given up.
-        let _late = judge_with(&judged_dir, &judged_plan, |it| Ok(messages.send(it)?));
+        // Sending fails only if the receiver has timed out, and then the verdicts are ignored anyway.
+        let _late = judge_and_report(&judged_dir, &judged_plan, |it| Ok(messages.send(it)?));
     };
     let thread = std::thread::Builder::new().name("judge".into());
     if let Err(e) = thread.spawn(judge) {
-        judgement.fail(format!("cannot start the judging thread: {e}"));
+        judgement.record_error(format!("cannot start the judging thread: {e}"));
         return judgement;
     }
     let listen = async {
-        while let Some(message) = found.recv().await {
-            judgement.add(message);
+        while let Some(message) = receiver.recv().await {
+            judgement.apply_message(message);
         }
     };
-    let ended = tokio::time::timeout(plan.judge.time.0, listen).await;
+    let result = tokio::time::timeout(plan.judge.time.0, listen).await;
     if judgement.error.is_none() {
-        mark_unfinished(&mut judgement, plan, ended.err().map(|_| too_long(plan)));
+        mark_unfinished(
+            &mut judgement,
+            plan,
+            result.err().map(|_| timeout_reason(plan)),
+        );
     }
     judgement
 }
@@ -206,26 +218,28 @@ async fn read_verdicts(
         let mut lines = BufReader::new(output).lines();
         while let Some(line) = lines.next_line().await? {
             match serde_json::from_str(&line) {
-                Ok(message) => judgement.add(message),
-                Err(e) => judgement.fail(format!("the judging process said {line:?}: {e}")),
+                Ok(message) => judgement.apply_message(message),
+                Err(e) => judgement.record_error(format!(
+                    "cannot parse the judging process's output {line:?}: {e}"
+                )),
             }
         }
     }
     child.wait().await
 }
 
-fn over_memory(plan: &Plan, status: &ExitStatus) -> String {
+fn describe_memory_limit(plan: &Plan, status: &ExitStatus) -> String {
     let limit = plan.judge.memory_mib;
     format!(
-        "the judging process ended early ({status}), most likely at its memory limit of \
+        "the judging process exited early ({status}), most likely at its memory limit of \
          {limit} MiB (`judge: memory_mib`)"
     )
 }
 
-/// Gives each checker that did not finish the verdict unknown: the first was at work, the others had
-/// not begun.
+/// Gives each unfinished checker the verdict `Unknown`. `cause` is the reason code and text for the
+/// first unfinished checker. Checkers run in order, so the later ones are reported as not started.
 fn mark_unfinished(judgement: &mut Judgement, plan: &Plan, cause: Option<(&str, String)>) {
-    let mut reason = cause.unwrap_or(("not-judged", "the checker said nothing".into()));
+    let mut reason = cause.unwrap_or(("not-judged", "the checker returned no verdict".into()));
     for name in checkers_of(plan) {
         let mut verdicts = judgement.verdicts.iter();
         if verdicts.any(|verdict| verdict.checker == name) {
@@ -236,14 +250,15 @@ fn mark_unfinished(judgement: &mut Judgement, plan: &Plan, cause: Option<(&str, 
         judgement.verdicts.push(verdict);
         reason = (
             "not-judged",
-            format!("not begun: {name} did not finish before"),
+            format!("not started, because {name} did not finish"),
         );
     }
 }
 
-/// The command that judges a run directory in a child process. That ends with its controller, which
-/// bounds its time. Ctrl-C does not reach it, since the controller still wants a verdict.
-pub(super) fn command(program: &Path, dir: &Path) -> Command {
+/// Builds the command that judges a run directory in a child process. The child is killed if the
+/// controller exits, since the controller enforces the child's time limit. The child has its own
+/// process group, so that Ctrl-C does not reach it and an interrupted run still gets a verdict.
+pub(super) fn judge_command(program: &Path, dir: &Path) -> Command {
     let mut command = Command::new(program);
     die_with_parent(&mut command);
     command
@@ -257,16 +272,16 @@ pub(super) fn command(program: &Path, dir: &Path) -> Command {
     command
 }
 
-/// Judges runs in which something was asserted.
+/// The checker that is added if a run has assertion records.
 pub(super) const ASSERTIONS_CHECKER: &str = "assertions";
 
-/// Judges a run directory and prints the verdicts, or the damage of a record, line by line.
+/// Judges a run directory and prints each verdict, or an error, as a JSON line.
 pub fn judge(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyhow::Result<()> {
-    judge_with(dir, plan, |message| message.print(output))
+    judge_and_report(dir, plan, |message| message.print(output))
 }
 
 /// Judges a run directory and passes each message to `report`, until that fails.
-pub(super) fn judge_with(
+pub(super) fn judge_and_report(
     dir: &RunDir,
     plan: &Plan,
     mut report: impl FnMut(JudgeMessage) -> anyhow::Result<()>,
@@ -276,86 +291,96 @@ pub(super) fn judge_with(
         Err(e) => return report(JudgeMessage::Error(format!("{e:#}"))),
     };
     report(JudgeMessage::Evidence(Box::new(evidence::gather(&record))))?;
-    let circumstances = FaultsAndLeaders::of(&record.history);
-    let asserts = |log: &NodeLog| {
+    let fault_timeline = FaultsAndLeaders::of(&record.history);
+    let has_assertions = |log: &NodeLog| {
         log.lines
             .iter()
             .any(|line| AssertionLine::of(line).is_some())
     };
-    let asserts = record.logs.iter().any(asserts);
+    let has_assertions = record.logs.iter().any(has_assertions);
     let checkers = checkers_of(plan).into_iter();
-    for name in checkers.chain(asserts.then_some(ASSERTIONS_CHECKER)) {
+    for name in checkers.chain(has_assertions.then_some(ASSERTIONS_CHECKER)) {
         let mut message = match plan.parts.checker(name) {
-            Some(checker) => run_checker(checker, &record, budget(&plan.judge)),
+            Some(checker) => run_checker(checker, &record, search_budget(&plan.judge)),
             None => JudgeMessage::Error(format!("unknown checker {name}")),
         };
         if let JudgeMessage::Verdict(verdict) = &mut message {
+            // The incomplete last line of the history could hide a violation, so the run must not
+            // pass.
             if is_torn && name == "evidence" && verdict.validity == Validity::Valid {
                 let text = "the last line of the history is incomplete";
                 **verdict = Verdict::unknown(name, LOST_EVIDENCE, text);
             }
-            circumstances.tell(verdict);
+            fault_timeline.annotate(verdict);
         }
         report(message)?;
     }
     Ok(())
 }
 
-/// A checker that panics gives an error, not a verdict.
+/// Runs a checker, and turns a panic into a harness error.
 fn run_checker(checker: &'static dyn Checker, record: &RunRecord, budget: Budget) -> JudgeMessage {
     match catch_unwind(AssertUnwindSafe(|| {
         tribunal_checkers::judge(checker, record, budget)
     })) {
         Ok(verdict) => {
-            let verdict = with_options(verdict, "`judge: time` and `memory`");
+            let verdict = add_budget_hint(verdict, "`judge: time` and `memory`");
             JudgeMessage::Verdict(Box::new(verdict))
         }
         Err(_) => JudgeMessage::Error(format!("checker {} panicked", checker.name())),
     }
 }
 
-/// The budget of each search within the limits of a process.
-pub(crate) fn budget(limits: &JudgePlan) -> Budget {
-    /// There are several checkers, and some search more than once.
+/// The time and memory budget of one search by a checker, derived from the limits of the whole
+/// judging process.
+pub(crate) fn search_budget(limits: &JudgePlan) -> Budget {
+    /// The number of searches among which the time limit is divided. There are several checkers,
+    /// and some search more than once.
     const SEARCHES: u32 = 6;
     Budget {
-        // Half of the process's memory (`<< 19` is half a MiB): the record needs room, too.
+        // A search gets half of the process's memory, since the run's record also needs memory. `<<
+        // 19` converts MiB to bytes and halves the result.
         bytes: limits.memory_mib << 19,
         ..Budget::lasting(limits.time.0 / SEARCHES)
     }
 }
 
-/// The verdict, which names the options that allow more if the budget ran out.
-pub(crate) fn with_options(mut verdict: Verdict, options: &str) -> Verdict {
+/// If the checker ran out of budget, appends a hint to the verdict's reason. `options` lists the
+/// settings that raise the limit.
+pub(crate) fn add_budget_hint(mut verdict: Verdict, options: &str) -> Verdict {
     if let Some(reason) = verdict.unknown.as_mut().filter(|it| it.code == "budget") {
-        reason.text = format!("{} ({options} allow more)", reason.text);
+        reason.text = format!("{} (raise the limit with {options})", reason.text);
         verdict.summary.clone_from(&reason.text);
     }
     verdict
 }
 
-/// Returns the record, and whether the last line of its history is torn.
+/// Reads the record of a run. Also returns whether the last line of its history is incomplete.
 fn read_record(dir: &RunDir, plan: &Plan) -> anyhow::Result<(RunRecord, bool)> {
-    let journal = history(&dir.history())?;
+    let journal = record::history(&dir.history())?;
     let is_torn = journal.truncated;
     let nodes = journal.header.nodes.iter();
     let logs = nodes.map(|node| read_node_log(dir, node, &journal.header.assume));
     let logs = logs.chain(client_log(dir)).collect();
     let record = RunRecord {
         logs,
-        messages: messages_of(dir)?,
-        ..record_of(journal, plan)
+        messages: record::messages_of(dir)?,
+        ..build_record(journal, plan)
     };
     Ok((record, is_torn))
 }
 
-/// The record without logs and messages.
-fn record_of(journal: Journal, plan: &Plan) -> RunRecord {
+/// Builds the record, without logs and messages.
+fn build_record(journal: Journal, plan: &Plan) -> RunRecord {
     RunRecord {
         history: journal.history,
         assume: journal.header.assume,
         floor: plan.evidence.clone(),
-        faults: plan.faults().kinds().map(str::to_owned).collect(),
+        faults: plan
+            .faults_including_forks()
+            .kinds()
+            .map(str::to_owned)
+            .collect(),
         recovery: u64::try_from(plan.recovery.0.as_nanos()).ok(),
         is_run: true,
         ..RunRecord::default()

@@ -1,19 +1,21 @@
-//! Derives the result class and the claim of a run from its verdicts, and from how it ended.
+//! Derives the result class of a run and its claim (the sentence that summarizes the result) from
+//! the checkers' verdicts and from how the run ended.
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::gates::{self, GateOutcome};
-use tribunal_results::reasons::{LOST_EVIDENCE, TOO_LITTLE};
 use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::LIVENESS;
+use tribunal_results::verdict::gates::{self, GateOutcome};
+use tribunal_results::verdict::reasons::{LOST_EVIDENCE, TOO_LITTLE};
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
 
 use super::child::Judgement;
 use crate::suite::plan::Plan;
 
-/// The reasons for an unknown verdict that explain why other checkers had too little to judge.
+/// Reason codes of an unknown verdict that are root causes: they also explain why other checkers
+/// had too little evidence.
 const ROOT_CAUSES: [&str; 3] = ["machine-stood-still", "disk-full", LOST_EVIDENCE];
 
-/// How the part of a run that touches processes ended.
+/// How the execution of a run ended, before judging.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutionOutcome {
     pub error: Option<String>,
@@ -30,19 +32,20 @@ pub struct FrozenRun {
     pub nodes: Vec<(String, u32)>,
 }
 
-pub fn conclude(plan: &Plan, judgement: &Judgement, ending: &ExecutionOutcome) -> RunVerdict {
+pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome) -> RunVerdict {
     let gates = gates::judge(&plan.gates, &judgement.evidence);
-    let conclusion = match conclusion(plan, judgement, ending) {
-        // A run that expects an anomaly may be cut short by it, so its figures mean little.
+    let conclusion = match classify_run(plan, judgement, execution) {
+        // Gates are skipped if the run expects an anomaly: the anomaly may end the run early, which
+        // makes the measured figures meaningless.
         passed if passed.class == ResultClass::Pass && plan.expect.is_empty() => {
-            missed_gate(&gates).unwrap_or(passed)
+            check_gates(&gates).unwrap_or(passed)
         }
         other => other,
     };
     let mut verdict = RunVerdict {
         class: conclusion.class,
         reason: conclusion.reason,
-        claim: with_caveats(&conclusion.claim, conclusion.class, judgement),
+        claim: append_caveats(&conclusion.claim, conclusion.class, judgement),
         expected: plan.expect.clone(),
         verdicts: judgement.verdicts.clone(),
         evidence: judgement.evidence.clone(),
@@ -55,8 +58,8 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, ending: &ExecutionOutcome) -
     verdict
 }
 
-/// Appends to the first line of a claim what limits its value.
-fn with_caveats(claim: &str, class: ResultClass, judgement: &Judgement) -> String {
+/// Appends caveats to the first line of a claim.
+fn append_caveats(claim: &str, class: ResultClass, judgement: &Judgement) -> String {
     let (first, rest) = claim.split_at(claim.find('\n').unwrap_or(claim.len()));
     let mut parts = vec![first.to_owned()];
     let (info, total) = (
@@ -76,24 +79,27 @@ fn with_caveats(claim: &str, class: ResultClass, judgement: &Judgement) -> Strin
     parts.join("; ") + rest
 }
 
-/// The conclusion if a gate was missed, or could not be judged, which may hide anything.
-fn missed_gate(gates: &[GateOutcome]) -> Option<Conclusion> {
-    let words = |met: Option<bool>| {
-        let such = gates.iter().filter(|gate| gate.met == met);
-        let words: Vec<String> = such.map(GateOutcome::words).collect();
-        (!words.is_empty()).then(|| words.join("; "))
+/// Returns a conclusion if a gate (a threshold on a measured figure) failed or could not be
+/// measured. An unmeasured gate takes precedence over a failed one.
+fn check_gates(gates: &[GateOutcome]) -> Option<Conclusion> {
+    let describe = |met: Option<bool>| {
+        let matching = gates.iter().filter(|gate| gate.met == met);
+        let details: Vec<String> = matching.map(GateOutcome::words).collect();
+        (!details.is_empty()).then(|| details.join("; "))
     };
-    if let Some(words) = words(None) {
+    if let Some(details) = describe(None) {
         return Some(Conclusion {
             class: ResultClass::Insufficient,
             reason: "gate-not-measured".into(),
-            claim: format!("nothing is wrong, but a gate cannot be judged: {words}"),
+            claim: format!(
+                "no violation was found, but the metric of a gate was not measured: {details}"
+            ),
         });
     }
-    words(Some(false)).map(|words| Conclusion {
+    describe(Some(false)).map(|details| Conclusion {
         class: ResultClass::Regression,
         reason: "gate-missed".into(),
-        claim: format!("nothing is wrong, but a gate was missed: {words}"),
+        claim: format!("no violation was found, but a gate was missed: {details}"),
     })
 }
 
@@ -103,65 +109,69 @@ struct Conclusion {
     claim: String,
 }
 
-fn conclusion(plan: &Plan, judgement: &Judgement, ending: &ExecutionOutcome) -> Conclusion {
-    let of = |class, reason: &str, claim: String| Conclusion {
+fn classify_run(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome) -> Conclusion {
+    let conclusion = |class, reason: &str, claim: String| Conclusion {
         class,
         reason: reason.into(),
         claim,
     };
-    let found: Vec<&Anomaly> = judgement
+    let anomalies: Vec<&Anomaly> = judgement
         .verdicts
         .iter()
         .flat_map(|v| &v.anomalies)
         .collect();
-    let expected = found.iter().find(|a| plan.expect.contains(&a.name));
-    // A violation counts whatever else went wrong.
-    if let (None, Some(anomaly)) = (expected, found.first()) {
+    let expected = anomalies.iter().find(|a| plan.expect.contains(&a.name));
+    // A violation decides the result, even if the run also had errors or was interrupted.
+    if let (None, Some(anomaly)) = (expected, anomalies.first()) {
         let (reason, claim) = if plan.expect.is_empty() {
-            (anomaly.name.as_str(), claim_of(anomaly, judgement))
+            (anomaly.name.as_str(), violation_claim(anomaly, judgement))
         } else {
-            ("expected-anomaly-missing", not_found(plan, &found))
+            (
+                "expected-anomaly-missing",
+                missing_anomaly_claim(plan, &anomalies),
+            )
         };
-        return of(ResultClass::Violation, reason, claim);
+        return conclusion(ResultClass::Violation, reason, claim);
     }
-    if let Some(error) = ending.error.as_ref().or(judgement.error.as_ref()) {
-        return of(ResultClass::HarnessError, "harness-error", error.clone());
+    if let Some(error) = execution.error.as_ref().or(judgement.error.as_ref()) {
+        return conclusion(ResultClass::HarnessError, "harness-error", error.clone());
     }
-    if let (Some(frozen), true) = (&ending.frozen, found.is_empty()) {
+    if let (Some(frozen), true) = (&execution.frozen, anomalies.is_empty()) {
         let claim = format!(
-            "the run was frozen at an anomaly that the checkers do not confirm, please report this: {}",
+            "the final check does not confirm the anomaly that froze the run; please report this bug: {}",
             frozen.finding
         );
-        return of(ResultClass::HarnessError, "self-check", claim);
+        return conclusion(ResultClass::HarnessError, "self-check", claim);
     }
     if let Some(anomaly) = expected {
         let claim = format!("found the expected {}: {}", anomaly.name, anomaly.sentence);
-        return of(ResultClass::Pass, "expected-anomaly", claim);
+        return conclusion(ResultClass::Pass, "expected-anomaly", claim);
     }
-    if ending.interrupted {
-        let claim = "stopped before its end; nothing was found until then".into();
-        return of(ResultClass::Interrupted, "interrupted", claim);
+    if execution.interrupted {
+        let claim = "the run was interrupted; no violation was found up to that point".into();
+        return conclusion(ResultClass::Interrupted, "interrupted", claim);
     }
-    if let Some((class, verdict)) = worst_unknown(&judgement.verdicts) {
+    if let Some((class, verdict)) = decisive_unknown(&judgement.verdicts) {
         let reason = verdict
             .unknown
             .as_ref()
             .map_or("unknown", |reason| &reason.code);
-        return of(
+        return conclusion(
             class,
             reason,
             format!("{}: {}", verdict.checker, verdict.summary),
         );
     }
     if !plan.expect.is_empty() {
-        let claim = not_found(plan, &found);
-        return of(ResultClass::Violation, "expected-anomaly-missing", claim);
+        let claim = missing_anomaly_claim(plan, &anomalies);
+        return conclusion(ResultClass::Violation, "expected-anomaly-missing", claim);
     }
-    of(ResultClass::Pass, "valid", claim_of_pass(plan, judgement))
+    conclusion(ResultClass::Pass, "valid", pass_claim(plan, judgement))
 }
 
-/// The claim of a violation. If only liveness is violated, it says so first.
-fn claim_of(anomaly: &Anomaly, judgement: &Judgement) -> String {
+/// The one-line summary of a violation. If only liveness properties are violated, the summary
+/// mentions that.
+fn violation_claim(anomaly: &Anomaly, judgement: &Judgement) -> String {
     let invalid = judgement
         .verdicts
         .iter()
@@ -173,8 +183,9 @@ fn claim_of(anomaly: &Anomaly, judgement: &Judgement) -> String {
     }
 }
 
-/// The unknown verdict that decides the result, with its class.
-fn worst_unknown(verdicts: &[Verdict]) -> Option<(ResultClass, &Verdict)> {
+/// Among the unknown verdicts, selects the one that determines the run's result, and returns it
+/// with the result class.
+fn decisive_unknown(verdicts: &[Verdict]) -> Option<(ResultClass, &Verdict)> {
     let class = |verdict: &Verdict| {
         let code = verdict.unknown.as_ref().map_or("", |reason| &reason.code);
         if TOO_LITTLE.iter().any(|reason| reason.code == code) {
@@ -187,8 +198,8 @@ fn worst_unknown(verdicts: &[Verdict]) -> Option<(ResultClass, &Verdict)> {
         .iter()
         .filter(|verdict| verdict.validity == Validity::Unknown);
     let code = |verdict: &Verdict| verdict.unknown.as_ref().map(|reason| reason.code.clone());
-    // A cause decides before its consequences: a stalled machine, unparsable answers, or a kind of operation that never
-    // succeeded (`stats`), explains why other checkers had too little to judge.
+    // Report a cause rather than its consequences. A stalled machine, unparsable replies, or a kind
+    // of operation that never succeeded (`stats`) explains why other checkers lacked evidence.
     let is_root_cause =
         |verdict: &Verdict| code(verdict).is_some_and(|code| ROOT_CAUSES.contains(&code.as_str()));
     let is_consequence = |verdict: &Verdict| {
@@ -202,9 +213,9 @@ fn worst_unknown(verdicts: &[Verdict]) -> Option<(ResultClass, &Verdict)> {
         })
 }
 
-fn not_found(plan: &Plan, found: &[&Anomaly]) -> String {
+fn missing_anomaly_claim(plan: &Plan, anomalies: &[&Anomaly]) -> String {
     let expected = plan.expect.join(" or ");
-    match found.first() {
+    match anomalies.first() {
         None => format!("expected {expected}, but no checker found a violation"),
         Some(other) => {
             format!(
@@ -215,10 +226,10 @@ fn not_found(plan: &Plan, found: &[&Anomaly]) -> String {
     }
 }
 
-/// What the claim of a pass begins with.
-pub(crate) const NOTHING_WRONG: &str = "nothing wrong in";
+/// The prefix of the claim of a passing run.
+pub(crate) const PASS_CLAIM_PREFIX: &str = "nothing wrong in";
 
-fn claim_of_pass(plan: &Plan, judgement: &Judgement) -> String {
+fn pass_claim(plan: &Plan, judgement: &Judgement) -> String {
     let workload: Vec<&str> = plan
         .parts
         .workload(&plan.workload.workload)
@@ -245,13 +256,15 @@ fn claim_of_pass(plan: &Plan, judgement: &Judgement) -> String {
         true => String::new(),
         false => format!(" ({})", properties.join(", ")),
     };
-    format!("{NOTHING_WRONG} {operations} acknowledged operations of {subject} {under}{checked}")
+    format!(
+        "{PASS_CLAIM_PREFIX} {operations} acknowledged operations of {subject} {under}{checked}"
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tribunal_results::gates::Gate;
+    use tribunal_results::verdict::gates::Gate;
 
     use crate::suite::{self, Catalogue, Overrides, SuiteSource};
 
@@ -279,30 +292,37 @@ mod tests {
         Verdict::invalid("some", vec![anomaly], 1)
     }
 
-    fn class(plan: &Plan, verdicts: Vec<Verdict>, ending: &ExecutionOutcome) -> ResultClass {
+    fn class(plan: &Plan, verdicts: Vec<Verdict>, execution: &ExecutionOutcome) -> ResultClass {
         let judgement = Judgement {
             verdicts,
             ..Judgement::default()
         };
-        conclude(plan, &judgement, ending).class
+        conclude(plan, &judgement, execution).class
     }
 
     fn endings() -> [ExecutionOutcome; 3] {
-        let of = |error: Option<&str>, interrupted| ExecutionOutcome {
+        let outcome = |error: Option<&str>, interrupted| ExecutionOutcome {
             frozen: None,
             error: error.map(str::to_owned),
             interrupted,
         };
-        [of(None, false), of(Some("no disk"), false), of(None, true)]
+        [
+            outcome(None, false),
+            outcome(Some("no disk"), false),
+            outcome(None, true),
+        ]
     }
 
     #[test]
     fn a_violation_counts_however_the_run_ended() {
-        let open = Verdict::unknown("other", "budget-time", "too long");
-        for ending in &endings() {
+        let unknown = Verdict::unknown("other", "budget-time", "too long");
+        for execution in &endings() {
             for name in ["lock-manager-holds", "double-grant-is-found"] {
-                let verdicts = vec![open.clone(), invalid("overtaking")];
-                assert_eq!(class(&plan(name), verdicts, ending), ResultClass::Violation);
+                let verdicts = vec![unknown.clone(), invalid("overtaking")];
+                assert_eq!(
+                    class(&plan(name), verdicts, execution),
+                    ResultClass::Violation
+                );
             }
         }
     }
@@ -328,12 +348,12 @@ mod tests {
     fn without_a_violation_the_ending_decides() {
         use ResultClass::{HarnessError, Interrupted, Pass};
         let plan = plan("lock-manager-holds");
-        let classes = endings().map(|ending| class(&plan, Vec::new(), &ending));
+        let classes = endings().map(|execution| class(&plan, Vec::new(), &execution));
         assert_eq!(classes, [Pass, HarnessError, Interrupted]);
     }
 
     #[test]
-    fn that_nothing_succeeded_comes_before_what_follows_from_it() {
+    fn the_stats_verdict_outranks_its_consequences() {
         let judgement = Judgement {
             verdicts: ["linearizable", "stats"]
                 .map(|checker| Verdict::unknown(checker, "vacuous", checker))
@@ -346,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_machine_did_not_allow_comes_before_the_little_evidence_that_follows_from_it() {
+    fn a_machine_stall_outranks_insufficient_evidence() {
         let late = Verdict::unknown("recovery", "machine-stood-still", "too busy");
         let little = Verdict::unknown("evidence", "insufficient", "too little");
         let verdicts = vec![little, late];
@@ -364,28 +384,28 @@ mod tests {
         let mut plan = plan("lock-manager-holds");
         plan.gates.insert("ok_operations".into(), gate(1));
         let [ended, failed, stopped] = endings();
-        let all = |plan: &Plan, ending| class(plan, Vec::new(), ending);
-        assert_eq!(all(&plan, &ended), ResultClass::Regression);
-        assert_eq!(all(&plan, &failed), ResultClass::HarnessError);
-        assert_eq!(all(&plan, &stopped), ResultClass::Interrupted);
+        let class_of = |plan: &Plan, execution| class(plan, Vec::new(), execution);
+        assert_eq!(class_of(&plan, &ended), ResultClass::Regression);
+        assert_eq!(class_of(&plan, &failed), ResultClass::HarnessError);
+        assert_eq!(class_of(&plan, &stopped), ResultClass::Interrupted);
         let bad = class(&plan, vec![invalid("overtaking")], &ended);
         assert_eq!(bad, ResultClass::Violation);
         plan.gates.insert("latency_p99".into(), gate(1));
         assert_eq!(
-            all(&plan, &ended),
+            class_of(&plan, &ended),
             ResultClass::Insufficient,
             "not measured"
         );
         plan.gates = [("ok_operations".into(), gate(0))].into();
-        assert_eq!(all(&plan, &ended), ResultClass::Pass);
+        assert_eq!(class_of(&plan, &ended), ResultClass::Pass);
     }
 
     #[test]
     fn an_expected_anomaly_passes_and_its_absence_does_not() {
         let plan = plan("double-grant-is-found");
         let [ended, ..] = endings();
-        let found = vec![invalid("overtaking"), invalid("double-hold")];
-        assert_eq!(class(&plan, found, &ended), ResultClass::Pass);
+        let anomalies = vec![invalid("overtaking"), invalid("double-hold")];
+        assert_eq!(class(&plan, anomalies, &ended), ResultClass::Pass);
         assert_eq!(class(&plan, Vec::new(), &ended), ResultClass::Violation);
     }
 }

@@ -1,13 +1,13 @@
 //! Reads the logs of a node for the checkers, in bounded memory.
 //!
-//! Every line is examined. The end of a log is kept whole; of the part before it, only the lines
-//! that a checker reports are kept, with their neighbours. [`LogGap`]s stand for the others.
+//! Every line is examined. The end of a log is kept in full. Before that, only lines that a checker
+//! would report are kept, with their neighbours, and [`LogGap`]s replace the rest.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
-use tribunal_checkers::{crash_log, protocol};
+use tribunal_checkers::run::{crash_log, protocol};
 use tribunal_results::record::LogGap;
 use tribunal_results::run::RunDir;
 use tribunal_results::{Assumptions, NodeLog};
@@ -16,20 +16,21 @@ use crate::record::{self, ASSERTIONS, LOG_BYTES_MAX};
 
 /// Longer lines are examined in pieces of this many bytes.
 const PIECE_MAX: u64 = 64 << 10;
-/// How many bytes a piece shares with the one before, so that no pattern is cut in two.
+/// Consecutive pieces overlap by this many bytes, so that no pattern is split.
 const PIECE_OVERLAP: usize = 512;
-/// The bytes of findings that are kept of the early part of a log, and again of tracebacks.
+/// How many bytes of crash and protocol-violation lines are kept from the early part of a log. The
+/// same limit applies separately to tracebacks.
 const FINDINGS_MAX: usize = 4 << 20;
 
 pub(super) fn read_node_log(dir: &RunDir, node: &str, assume: &Assumptions) -> NodeLog {
     let mut lines = Vec::new();
     for name in ["stderr", "stdout"] {
         let mut filter = LogFilter::default();
-        let result = filter.read(&dir.node(node).join(name), assume);
+        let result = filter.read_log_file(&dir.node(node).join(name), assume);
         lines.append(&mut filter.lines);
         if filter.dropped > 0 {
             let reason = format!(
-                "{name} has {} more suspicious lines than are kept",
+                "{name} has too many suspicious lines; {} were not checked",
                 filter.dropped
             );
             lines.push(LogGap::Unchecked(reason).to_string());
@@ -42,7 +43,9 @@ pub(super) fn read_node_log(dir: &RunDir, node: &str, assume: &Assumptions) -> N
             lines.push(LogGap::Unchecked(format!("cannot read {name}: {error}")).to_string());
         }
     }
-    lines.extend(record::assertion_lines(&dir.node(node).join(ASSERTIONS)));
+    lines.extend(record::read_assertion_lines(
+        &dir.node(node).join(ASSERTIONS),
+    ));
     NodeLog {
         node: node.into(),
         lines,
@@ -52,7 +55,8 @@ pub(super) fn read_node_log(dir: &RunDir, node: &str, assume: &Assumptions) -> N
 #[derive(Default)]
 struct LogFilter {
     lines: Vec<String>,
-    /// How many lines were skipped since the last one that was kept, and the last of them.
+    /// How many lines were skipped since the last kept line. The next field holds the last skipped
+    /// line.
     skipped: usize,
     previous: String,
     follows_finding: bool,
@@ -62,38 +66,38 @@ struct LogFilter {
 }
 
 impl LogFilter {
-    fn read(&mut self, path: &Path, assume: &Assumptions) -> io::Result<()> {
+    fn read_log_file(&mut self, path: &Path, assume: &Assumptions) -> io::Result<()> {
         let metadata = path.metadata()?;
         if !metadata.is_file() {
             return Err(io::Error::other("not a regular file"));
         }
-        let mut left = metadata.len();
-        let mut input = BufReader::new(File::open(path)?.take(left));
+        let mut remaining = metadata.len();
+        let mut input = BufReader::new(File::open(path)?.take(remaining));
         let mut piece = Vec::new();
         loop {
             let count = (&mut input).take(PIECE_MAX).read_until(b'\n', &mut piece)? as u64;
             if count == 0 {
                 return Ok(());
             }
-            left -= count;
+            remaining -= count;
             let text = String::from_utf8_lossy(&piece);
             let line = text.trim_end_matches(['\n', '\r']);
-            if left < LOG_BYTES_MAX {
-                self.keep(line);
+            if remaining < LOG_BYTES_MAX {
+                self.keep_line(line);
             } else {
-                self.examine(line, assume);
+                self.filter_line(line, assume);
             }
-            let shared = if piece.ends_with(b"\n") {
+            let overlap = if piece.ends_with(b"\n") {
                 0
             } else {
                 PIECE_OVERLAP
             };
-            piece.drain(..piece.len().saturating_sub(shared));
+            piece.drain(..piece.len().saturating_sub(overlap));
         }
     }
 
-    fn examine(&mut self, line: &str, assume: &Assumptions) {
-        // The neighbours are kept, too.
+    fn filter_line(&mut self, line: &str, assume: &Assumptions) {
+        // Keeping a line also keeps the line before it, so both count towards the limit.
         let cost = line.len() + self.previous.len();
         let mut is_kept = std::mem::take(&mut self.follows_finding);
         if is_kept {
@@ -109,15 +113,16 @@ impl LogFilter {
             is_kept |= self.traceback_bytes <= FINDINGS_MAX;
         }
         if is_kept {
-            self.keep(line);
+            self.keep_line(line);
         } else {
             self.skipped += 1;
             line.clone_into(&mut self.previous);
         }
     }
 
-    /// Keeps a line and the one before it.
-    fn keep(&mut self, line: &str) {
+    /// Keeps a line. If lines were skipped before it, also keeps the last of them, and a marker for
+    /// the gap.
+    fn keep_line(&mut self, line: &str) {
         let skipped = std::mem::take(&mut self.skipped);
         if skipped > 1 {
             self.lines.push(LogGap::Uneventful(skipped - 1).to_string());

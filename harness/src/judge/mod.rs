@@ -1,8 +1,8 @@
 //! Judges a run by its record on disk.
 //!
-//! The checkers run in a child process with limits of time and memory, so that none of them can
-//! take the run down. The child prints each verdict as soon as it has it: those that are finished
-//! count even if the limits stop the rest.
+//! The checkers run in a child process with time and memory limits, so that no checker can crash
+//! the controller. The child prints each verdict at once, so finished verdicts count even if a
+//! limit stops the remaining checkers.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -11,7 +11,7 @@
 //! | `logs` | reads the logs of nodes for the checkers |
 //! | [`streaming`] | checks a history while it is written |
 
-// Parts of the command line: tests in Rust use `tribunal::Test`.
+// Internal to the command line. Tests in Rust use `tribunal::Test`.
 #![doc(hidden)]
 
 pub mod child;
@@ -20,7 +20,7 @@ mod logs;
 pub mod streaming;
 
 pub use self::child::{Judgement, MEMORY_VARIABLE, checkers_of, in_child};
-pub(crate) use self::conclude::NOTHING_WRONG;
+pub(crate) use self::conclude::PASS_CLAIM_PREFIX;
 pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;

@@ -1,9 +1,9 @@
 //! Checks a history while it is written.
 //!
 //! A [`HistoryFollower`] reads the new part of the file and passes it to every checker that works
-//! incrementally ([`tribunal_checkers::HistoryFold`]); a [`FileGrowthWatcher`] tells when there is
-//! more. An operation is checked once it and all earlier ones have completed, so the longest
-//! outstanding operation delays an anomaly.
+//! incrementally ([`tribunal_checkers::HistoryFold`]); a [`FileGrowthWatcher`] signals new data. An
+//! operation is checked once it and all earlier ones have completed, so a slow operation delays the
+//! report of an anomaly.
 //!
 //! `run --fail-fast` does this in a child process: [`LiveCheckProcess`] is the controller's side,
 //! [`follow`] the child's.
@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::Context as _;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Child;
-use tribunal_checkers::stream::CallEventFeed;
+use tribunal_checkers::history::stream::CallEventFeed;
 use tribunal_checkers::{Budget, Checker, HistoryFold, confirmed};
-use tribunal_results::journal::{Journal, JournalReader};
+use tribunal_results::history::journal::{Journal, JournalReader};
 use tribunal_results::run::RunDir;
 use tribunal_results::{Assumptions, History, RunRecord, Validity, Verdict};
 
@@ -32,7 +32,7 @@ pub use self::linux::FileGrowthWatcher;
 #[cfg(not(target_os = "linux"))]
 pub use self::portable::FileGrowthWatcher;
 
-/// How much is read at a time, in bytes.
+/// The size of one read, in bytes.
 const CHUNK_BYTES: usize = 1 << 16;
 
 struct StreamingChecker {
@@ -44,33 +44,33 @@ struct StreamingChecker {
 
 pub enum CheckerSelection {
     Named(Vec<&'static dyn Checker>),
-    /// Those that apply to the operations in the history.
+    /// All checkers that apply to the kinds of operations in the history.
     Applicable,
 }
 
 pub struct HistoryFollower {
     file: File,
     reader: JournalReader,
-    choice: CheckerSelection,
+    selection: CheckerSelection,
     budget: Budget,
     /// How many calls have been examined to find the checkers that apply.
     examined: usize,
-    followed: Vec<StreamingChecker>,
-    /// Changes the assumptions of the header.
+    checkers: Vec<StreamingChecker>,
+    /// Adjusts the assumptions that the history's header states.
     assume: Box<dyn Fn(Assumptions) -> Assumptions + Send>,
 }
 
 impl HistoryFollower {
     /// Follows the history file at `path`, which must exist.
-    pub fn open(path: &Path, choice: CheckerSelection, budget: Budget) -> anyhow::Result<Self> {
+    pub fn open(path: &Path, selection: CheckerSelection, budget: Budget) -> anyhow::Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         Ok(Self {
             file,
             reader: JournalReader::default(),
-            choice,
+            selection,
             budget,
             examined: 0,
-            followed: Vec::new(),
+            checkers: Vec::new(),
             assume: Box::new(|assumptions| assumptions),
         })
     }
@@ -85,22 +85,25 @@ impl HistoryFollower {
         self
     }
 
-    /// Reads what was written since the last call. Returns the first verdict of each checker.
+    /// Checks the data written since the last call. Returns new violations, at most one per checker.
     ///
     /// # Errors
-    /// If the file cannot be read, or is not a history: then the line and the reason.
+    /// If the file cannot be read or is not a history. The error includes the line number.
     pub fn advance(&mut self) -> anyhow::Result<Vec<Verdict>> {
         let mut chunk = vec![0; CHUNK_BYTES];
-        let mut found = Vec::new();
+        let mut verdicts = Vec::new();
         loop {
-            let read = self.file.read(&mut chunk).context("cannot read on")?;
+            let read = self
+                .file
+                .read(&mut chunk)
+                .context("cannot read the history")?;
             let bytes = chunk.get(..read).unwrap_or_default();
             if bytes.is_empty() {
-                return Ok(found);
+                return Ok(verdicts);
             }
             self.reader.take(bytes)?;
             self.start_checkers();
-            found.extend(self.fold(false));
+            verdicts.extend(self.feed_checkers(false));
         }
     }
 
@@ -109,16 +112,19 @@ impl HistoryFollower {
     }
 
     pub fn names(&self) -> Vec<&'static str> {
-        self.followed.iter().map(|f| f.checker.name()).collect()
+        self.checkers
+            .iter()
+            .map(|entry| entry.checker.name())
+            .collect()
     }
 
-    /// Ends the history here, and returns it with the verdicts of checkers that find one now.
+    /// Treats the history as complete. Returns it, with the violations that only show at its end.
     pub fn finish(mut self) -> anyhow::Result<(Journal, Vec<Verdict>)> {
-        let found = self.fold(true);
-        Ok((self.reader.finish()?, found))
+        let verdicts = self.feed_checkers(true);
+        Ok((self.reader.finish()?, verdicts))
     }
 
-    /// Starts the selected checkers that can follow, each from the beginning of the history.
+    /// Starts the selected checkers that work incrementally, each from the start of the history.
     fn start_checkers(&mut self) {
         let Some(header) = self.reader.header() else {
             return;
@@ -129,7 +135,7 @@ impl HistoryFollower {
             return;
         }
         let calls = self.reader.history().calls();
-        let chosen = match &mut self.choice {
+        let chosen = match &mut self.selection {
             CheckerSelection::Named(checkers) => std::mem::take(checkers),
             CheckerSelection::Applicable => {
                 let new = calls.get(self.examined..).unwrap_or_default();
@@ -139,11 +145,15 @@ impl HistoryFollower {
         };
         for checker in chosen {
             let name = checker.name();
-            if self.followed.iter().any(|f| f.checker.name() == name) {
+            if self
+                .checkers
+                .iter()
+                .any(|entry| entry.checker.name() == name)
+            {
                 continue;
             }
             if let Some(fold) = checker.fold(&assume, self.budget) {
-                self.followed.push(StreamingChecker {
+                self.checkers.push(StreamingChecker {
                     checker,
                     fold,
                     feed: CallEventFeed::default(),
@@ -153,17 +163,17 @@ impl HistoryFollower {
         }
     }
 
-    fn fold(&mut self, whole: bool) -> Vec<Verdict> {
+    fn feed_checkers(&mut self, is_complete: bool) -> Vec<Verdict> {
         let history = self.reader.history();
         let header = self.reader.header().map(|header| header.assume.clone());
         let assume = (self.assume)(header.unwrap_or_default());
-        let mut found = Vec::new();
-        for followed in &mut self.followed {
-            while let Some(moment) = followed.feed.next(history, whole) {
-                followed.fold.step(history, moment);
+        let mut verdicts = Vec::new();
+        for checkers in &mut self.checkers {
+            while let Some(event) = checkers.feed.next(history, is_complete) {
+                checkers.fold.step(history, event);
             }
-            if !followed.has_reported && followed.fold.contradicted() {
-                followed.has_reported = true;
+            if !checkers.has_reported && checkers.fold.contradicted() {
+                checkers.has_reported = true;
                 if tribunal_checkers::has_special_values(history) {
                     continue;
                 }
@@ -172,40 +182,41 @@ impl HistoryFollower {
                     assume: assume.clone(),
                     ..RunRecord::default()
                 };
-                let verdict = confirmed(&record, followed.fold.verdict(history));
-                // A verdict that the second opinion refutes is reported at the end.
-                found.extend(Some(verdict).filter(|it| it.validity == Validity::Invalid));
+                let verdict = confirmed(&record, checkers.fold.verdict(history));
+                // Report only anomalies that the verifier confirms. If it refutes one, the final
+                // check after the run reports the outcome.
+                verdicts.extend(Some(verdict).filter(|it| it.validity == Validity::Invalid));
             }
         }
-        found
+        verdicts
     }
 }
 
-/// Judges what assertions inside the system say while it runs.
+/// Checks the system's own assertions while it runs.
 struct AssertionFollower {
     checker: &'static dyn Checker,
     budget: Budget,
-    /// How many bytes were judged.
-    judged: u64,
+    /// The total size of the assertion files at the last check.
+    checked_bytes: u64,
 }
 
 impl AssertionFollower {
-    fn of(plan: &Plan) -> Option<Self> {
+    fn new(plan: &Plan) -> Option<Self> {
         let checker = plan.parts.checker(ASSERTIONS_CHECKER)?;
         plan.assertions.then(|| Self {
             checker,
-            budget: child::budget(&plan.judge),
-            judged: 0,
+            budget: child::search_budget(&plan.judge),
+            checked_bytes: 0,
         })
     }
 
     /// The verdict, if an assertion was violated since the last call.
-    fn violated(&mut self, dir: &RunDir) -> Option<Verdict> {
+    fn poll_violation(&mut self, dir: &RunDir) -> Option<Verdict> {
         let files = record::assertion_files(dir).into_iter();
         let bytes = files
             .filter_map(|(_, file)| Some(file.metadata().ok()?.len()))
             .sum();
-        if std::mem::replace(&mut self.judged, bytes) == bytes {
+        if std::mem::replace(&mut self.checked_bytes, bytes) == bytes {
             return None;
         }
         let record = RunRecord {
@@ -217,21 +228,24 @@ impl AssertionFollower {
     }
 }
 
-/// Follows the history of a run and prints the first anomaly. Returns then, or when the run ends.
+/// Checks the history of a run as it is written, and prints the first anomaly. Returns after that
+/// anomaly, or when the run ends.
 pub async fn follow(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyhow::Result<()> {
     let path = dir.history();
     let mut growth = FileGrowthWatcher::of(&path)?;
     let named = checkers_of(plan);
     let checkers = named.iter().filter_map(|name| plan.parts.checker(name));
-    let choice = CheckerSelection::Named(checkers.collect());
-    let mut follower = HistoryFollower::open(&path, choice, child::budget(&plan.judge))?;
-    let mut assertions = AssertionFollower::of(plan);
+    let selection = CheckerSelection::Named(checkers.collect());
+    let mut follower = HistoryFollower::open(&path, selection, child::search_budget(&plan.judge))?;
+    let mut assertions = AssertionFollower::new(plan);
     let mut reported = 0;
     loop {
+        // Check whether the run is over before reading, so that the last read includes the end of
+        // the history.
         let is_over = dir.verdict().exists();
-        let violated = assertions.as_mut().and_then(|it| it.violated(dir));
-        let found = follower.advance()?.into_iter().chain(violated).next();
-        if let Some(verdict) = found {
+        let violated = assertions.as_mut().and_then(|it| it.poll_violation(dir));
+        let anomaly = follower.advance()?.into_iter().chain(violated).next();
+        if let Some(verdict) = anomaly {
             return JudgeMessage::Verdict(Box::new(verdict)).print(output);
         }
         if is_over {
@@ -255,24 +269,25 @@ pub struct LiveCheckProcess {
 impl LiveCheckProcess {
     /// Starts the process for a run directory, which must have a history.
     pub fn start(dir: &Path) -> std::io::Result<Self> {
-        let mut command = child::command(&std::env::current_exe()?, dir);
+        let mut command = child::judge_command(&std::env::current_exe()?, dir);
         Ok(Self {
             child: command.arg("--follow").spawn()?,
             followed: Arc::default(),
         })
     }
 
-    /// How many operations were checked. Changes only while one waits for a contradiction.
+    /// A shared counter of the operations checked so far. It is updated only while a caller is
+    /// waiting for an anomaly.
     pub fn followed(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.followed)
     }
 
-    /// Waits for the first anomaly; for ever if there is none.
+    /// Waits for the first anomaly. Never returns if there is none.
     pub async fn contradiction(&mut self) -> Verdict {
         if let Some(verdict) = self.first_contradiction().await {
             return verdict;
         }
-        tracing::warn!("the process that follows the run has ended without a finding");
+        tracing::warn!("the live check exited without finding an anomaly");
         std::future::pending().await
     }
 
@@ -294,7 +309,7 @@ impl LiveCheckProcess {
     }
 }
 
-/// By inotify(7), which reports a change at once.
+/// Uses inotify(7), which reports a change at once.
 #[cfg(target_os = "linux")]
 mod linux {
     use std::io;
@@ -305,7 +320,7 @@ mod linux {
 
     use super::Path;
 
-    /// Implements the trait by which tokio waits for a descriptor.
+    /// A wrapper that implements `AsRawFd`, which tokio needs.
     struct InotifyWatches(Inotify);
 
     impl AsRawFd for InotifyWatches {
@@ -318,7 +333,7 @@ mod linux {
     pub struct FileGrowthWatcher(AsyncFd<InotifyWatches>);
 
     impl FileGrowthWatcher {
-        /// Begins to watch. Must be called in a tokio runtime.
+        /// Starts watching. Must be called in a tokio runtime.
         pub fn of(path: &Path) -> io::Result<Self> {
             let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
             inotify.add_watch(path, AddWatchFlags::IN_MODIFY)?;
@@ -330,9 +345,12 @@ mod linux {
                 folder,
                 AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO,
             )?;
-            // SAFETY: the descriptor is owned by the watches, always the same, and open for as
-            // long as they are, which `AsyncFd` keeps until it has let go of it.
-            #[expect(unsafe_code, reason = "tokio wants the descriptor's life vouched for")]
+            #[expect(
+                unsafe_code,
+                reason = "`AsyncFd::register` is unsafe: the descriptor must stay open"
+            )]
+            // SAFETY: `InotifyWatches` owns the descriptor and never replaces it, and `AsyncFd`
+            // deregisters it before dropping its owner.
             let watched = unsafe { AsyncFd::register(InotifyWatches(inotify)) };
             Ok(Self(watched?))
         }
@@ -350,7 +368,7 @@ mod linux {
     }
 }
 
-/// By polling, on other systems.
+/// Polls, on systems without inotify.
 #[cfg(not(target_os = "linux"))]
 mod portable {
     use std::io;

@@ -12,39 +12,40 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 /// The prefix of entries that are not complete yet.
-const NEW: &str = "new-";
-/// The number of random characters at the end of their names.
+const INCOMPLETE_PREFIX: &str = "new-";
+/// The number of random characters at the end of an incomplete entry's name.
 const RANDOM_LENGTH: usize = 6;
-/// Advice if the cache cannot be written.
-const ADVICE: &str = "free some space, or name another cache with TRIBUNAL_CACHE";
+/// The hint in errors about an unwritable cache.
+const ADVICE: &str = "free some space, or set TRIBUNAL_CACHE to another directory";
 
-/// A directory in the cache, which is created if it is missing.
-pub(crate) fn directory(name: &str) -> anyhow::Result<PathBuf> {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let cache = set("TRIBUNAL_CACHE").map(PathBuf::from).or_else(|| {
-        let home = || Some(PathBuf::from(set("HOME")?).join(".cache"));
+/// Returns the path of a subdirectory of the cache, and creates it if it is missing.
+pub(crate) fn ensure_directory(name: &str) -> anyhow::Result<PathBuf> {
+    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    let cache = variable("TRIBUNAL_CACHE").map(PathBuf::from).or_else(|| {
+        let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
         Some(
-            set("XDG_CACHE_HOME")
+            variable("XDG_CACHE_HOME")
                 .map_or_else(home, |cache| Some(cache.into()))?
                 .join("tribunal"),
         )
     });
-    let cache = cache.context("there is no home directory: name a cache with TRIBUNAL_CACHE")?;
+    let cache =
+        cache.context("there is no home directory: set TRIBUNAL_CACHE to a cache directory")?;
     let directory = std::path::absolute(cache)?.join(name);
     fs::create_dir_all(&directory)
-        .with_context(|| format!("cannot make {}: {ADVICE}", directory.display()))?;
+        .with_context(|| format!("cannot create {}: {ADVICE}", directory.display()))?;
     Ok(directory)
 }
 
-/// A new entry of the cache, which one process at a time can create.
+/// A cache entry under construction. Only one process at a time can build an entry of one name.
 #[derive(Debug)]
 pub(crate) struct CacheAddition {
-    /// Removed unless it is kept.
+    /// The temporary directory of the entry. It is removed on drop, unless the entry is committed.
     new: TempDir,
     _lock: FileLock,
 }
 
-/// Exclusive access to a name in the cache. The file is removed with this value.
+/// Exclusive access to a name in the cache. Dropping it removes the lock file.
 #[derive(Debug)]
 struct FileLock {
     path: PathBuf,
@@ -52,13 +53,14 @@ struct FileLock {
 }
 
 impl FileLock {
-    fn wait_for(path: PathBuf) -> io::Result<Self> {
+    fn acquire(path: PathBuf) -> io::Result<Self> {
         loop {
             let file = File::create(&path)?;
             file.lock()?;
-            // The previous owner may have removed the file, and another one created it again.
-            let number = file.metadata()?.ino();
-            if fs::metadata(&path).is_ok_and(|now| now.ino() == number) {
+            // The previous owner may have removed the lock file, and another process may have
+            // created a new one. So check that the locked file is still the one at this path.
+            let inode = file.metadata()?.ino();
+            if fs::metadata(&path).is_ok_and(|current| current.ino() == inode) {
                 return Ok(Self { path, _file: file });
             }
         }
@@ -67,38 +69,42 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        let _gone = fs::remove_file(&self.path);
+        let _ignored = fs::remove_file(&self.path);
     }
 }
 
 impl CacheAddition {
-    /// Waits until nobody else creates this entry. Removes incomplete ones of killed processes.
-    pub(crate) fn begin(directory: &Path, name: &str) -> anyhow::Result<Self> {
-        let lock_of = |name: &str| directory.join(format!("{name}.lock"));
+    /// Creates an empty temporary entry, after waiting for the lock on its name. Also removes
+    /// incomplete entries that killed processes left.
+    pub(crate) fn create(directory: &Path, name: &str) -> anyhow::Result<Self> {
+        let lock_path = |name: &str| directory.join(format!("{name}.lock"));
         let begin = || -> io::Result<Self> {
-            let lock = FileLock::wait_for(lock_of(name))?;
+            let lock = FileLock::acquire(lock_path(name))?;
             for entry in fs::read_dir(directory)?.flatten() {
-                let begun = entry.file_name().to_string_lossy().into_owned();
-                let Some(begun) = begun.strip_prefix(NEW) else {
+                let file_name = entry.file_name().to_string_lossy().into_owned();
+                let Some(file_name) = file_name.strip_prefix(INCOMPLETE_PREFIX) else {
                     continue;
                 };
-                // The cache may be a directory in which the user has files, too.
-                let parts = begun.rsplit_once('.');
+                // The cache directory may also contain the user's own files, so remove only entries
+                // whose names match our pattern and that have a lock file.
+                let parts = file_name.rsplit_once('.');
                 let Some((other, _)) = parts.filter(|(other, random)| {
-                    random.len() == RANDOM_LENGTH && lock_of(other).exists()
+                    random.len() == RANDOM_LENGTH && lock_path(other).exists()
                 }) else {
                     continue;
                 };
-                let is_made = File::open(lock_of(other)).is_ok_and(|its| its.try_lock().is_err());
-                if other == name || !is_made {
+                let is_in_progress =
+                    File::open(lock_path(other)).is_ok_and(|file| file.try_lock().is_err());
+                if other == name || !is_in_progress {
                     fs::remove_dir_all(entry.path())?;
                 }
             }
-            let prefix = format!("{NEW}{name}.");
+            let prefix = format!("{INCOMPLETE_PREFIX}{name}.");
             let new = tempfile::Builder::new()
                 .prefix(&prefix)
                 .rand_bytes(RANDOM_LENGTH)
-                // The memory of a snapshot has the secrets of its plan.
+                // Only the owner gets access, because the memory of a machine snapshot contains the
+                // plan's secrets.
                 .permissions(fs::Permissions::from_mode(0o700))
                 .tempdir_in(directory)?;
             Ok(Self { new, _lock: lock })
@@ -110,34 +116,34 @@ impl CacheAddition {
         self.new.path()
     }
 
-    /// Checks the free disk space.
-    pub(crate) fn needs(&self, bytes: u64) -> anyhow::Result<()> {
+    /// Fails unless the disk has this many bytes free.
+    pub(crate) fn require_space(&self, bytes: u64) -> anyhow::Result<()> {
         let disk = nix::sys::statvfs::statvfs(self.path())?;
         let free = disk.blocks_available() * disk.fragment_size();
         let (free, bytes, path) = (free >> 20, bytes >> 20, self.path().display());
         ensure!(
             free >= bytes,
-            "{path} needs {bytes} MiB, and {free} are free: {ADVICE}"
+            "{path} needs {bytes} MiB, but only {free} MiB are free: {ADVICE}"
         );
         Ok(())
     }
 
     /// Moves the entry to its final place.
-    pub(crate) fn keep(self, directory: &Path) -> anyhow::Result<()> {
+    pub(crate) fn commit(self, directory: &Path) -> anyhow::Result<()> {
         fs::rename(self.path(), directory)
-            .with_context(|| format!("cannot make {}: {ADVICE}", directory.display()))
+            .with_context(|| format!("cannot create {}: {ADVICE}", directory.display()))
     }
 }
 
 /// Copies only the data of a sparse file, so that its holes stay holes.
-pub(crate) fn copy_filled(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let (mut from, mut to) = (File::open(from)?, File::create(to)?);
     let length = from.metadata()?.len();
     to.set_len(length)?;
     let mut end = 0;
     loop {
         let start = match lseek(&from, end, Whence::SeekData) {
-            // Only a hole is left.
+            // The rest of the file is a hole, so there is no more data to copy.
             Err(Errno::ENXIO) => return Ok(()),
             start => start?,
         };
@@ -149,8 +155,8 @@ pub(crate) fn copy_filled(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// The first half of the SHA-256, in hexadecimal, which is enough to distinguish contents.
-pub(crate) fn hash(text: &[u8]) -> String {
-    hex(&Sha256::digest(text))
+pub(crate) fn hash_bytes(text: &[u8]) -> String {
+    truncated_hex(&Sha256::digest(text))
 }
 
 pub(crate) fn hash_file(path: &Path) -> io::Result<String> {
@@ -158,13 +164,13 @@ pub(crate) fn hash_file(path: &Path) -> io::Result<String> {
     let mut chunk = vec![0; 1 << 16];
     loop {
         match file.read(&mut chunk)? {
-            0 => return Ok(hex(&digest.finalize())),
+            0 => return Ok(truncated_hex(&digest.finalize())),
             read => digest.update(&chunk[..read]),
         }
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn truncated_hex(bytes: &[u8]) -> String {
     bytes[..16]
         .iter()
         .map(|byte| format!("{byte:02x}"))
@@ -184,7 +190,7 @@ mod tests {
             fs::create_dir(cache.path().join(name)).unwrap();
         }
         fs::write(cache.path().join("killed.lock"), "").unwrap();
-        CacheAddition::begin(cache.path(), "name").unwrap();
+        CacheAddition::create(cache.path(), "name").unwrap();
         assert_eq!(
             names.map(|name| cache.path().join(name).exists()),
             [false, true, true]
@@ -192,23 +198,23 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_makes_an_addition_and_no_lock_is_left() {
+    fn additions_exclude_each_other_and_leave_no_lock() {
         let folder = tempfile::tempdir().unwrap();
-        let (now, made) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let (active, created) = (AtomicUsize::new(0), AtomicUsize::new(0));
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for _ in 0..50 {
-                        let addition = CacheAddition::begin(folder.path(), "name").unwrap();
-                        assert_eq!(now.fetch_add(1, Ordering::SeqCst), 0);
+                        let addition = CacheAddition::create(folder.path(), "name").unwrap();
+                        assert_eq!(active.fetch_add(1, Ordering::SeqCst), 0);
                         assert!(addition.path().exists());
-                        made.fetch_add(1, Ordering::SeqCst);
-                        now.fetch_sub(1, Ordering::SeqCst);
+                        created.fetch_add(1, Ordering::SeqCst);
+                        active.fetch_sub(1, Ordering::SeqCst);
                     }
                 });
             }
         });
-        assert_eq!(made.into_inner(), 200);
+        assert_eq!(created.into_inner(), 200);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

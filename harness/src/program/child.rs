@@ -4,29 +4,29 @@ use nix::errno::Errno;
 use nix::unistd::{Pid, getpid};
 use tokio::process::Command;
 
-/// Has the kernel kill the process when the thread that starts it ends, however that happens.
+/// Makes the kernel kill the child when the thread that spawns it exits, for whatever reason.
 #[expect(
     unsafe_code,
-    reason = "the death signal can only be set between fork and exec"
+    reason = "`pre_exec` is needed to set the child's parent-death signal"
 )]
 pub(crate) fn die_with_parent(command: &mut Command) {
     let parent = getpid();
     // SAFETY: only async-signal-safe calls (prctl, getppid) on copied numbers, and no allocation.
     unsafe {
         command.pre_exec(move || {
-            die_with(parent)?;
+            set_death_signal(parent)?;
             Ok(())
         });
     }
 }
 
 #[cfg(target_os = "linux")]
-fn die_with(parent: Pid) -> Result<(), Errno> {
+fn set_death_signal(parent: Pid) -> Result<(), Errno> {
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
-    // If the parent ended before the line above, no signal will ever come. In a container, whose
-    // processes are numbered anew, the parent has no number.
-    let now = nix::unistd::getppid();
-    if now == parent || now.as_raw() == 0 {
+    // If the parent exited before the call above, the signal never comes. In a new PID namespace,
+    // `getppid` returns 0, because the parent is outside it.
+    let current_parent = nix::unistd::getppid();
+    if current_parent == parent || current_parent.as_raw() == 0 {
         Ok(())
     } else {
         Err(Errno::ESRCH)
@@ -34,6 +34,6 @@ fn die_with(parent: Pid) -> Result<(), Errno> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn die_with(_: Pid) -> Result<(), Errno> {
+fn set_death_signal(_: Pid) -> Result<(), Errno> {
     Ok(())
 }

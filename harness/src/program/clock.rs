@@ -12,7 +12,7 @@ impl RunClock {
     /// Starts a clock at 0.
     #[expect(
         clippy::disallowed_methods,
-        reason = "this is the clock that the others must use"
+        reason = "only this clock may call `Instant::now`, so that all times are comparable"
     )]
     pub fn start() -> Self {
         Self(Instant::now())
@@ -23,21 +23,22 @@ impl RunClock {
         u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Converts a time of this clock for timers.
+    /// Converts a time on this clock to an `Instant`, for timers.
     pub fn moment(&self, at: Nanos) -> Instant {
         self.0 + Duration::from_nanos(at)
     }
 }
 
-/// A repeated check takes at most a hundredth of the time.
+/// The pause between polls is this many times as long as one poll takes, so that polling uses about
+/// 1 % of the time.
 const PAUSE_PER_CHECK: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The pause before a repeated check, whose last execution `took` this time: `least`, or longer if
-/// checks are slow, as in an emulated machine.
-pub fn rest(least: Duration, took: Nanos) -> Duration {
-    let rest = Duration::from_nanos(took).saturating_mul(PAUSE_PER_CHECK);
-    rest.clamp(least, PAUSE_MAX.max(least))
+/// The pause before the next poll, given how long the last poll took. It is at least `min_pause`,
+/// and longer if polls are slow, as in an emulated machine.
+pub fn rest(min_pause: Duration, poll_time: Nanos) -> Duration {
+    let rest = Duration::from_nanos(poll_time).saturating_mul(PAUSE_PER_CHECK);
+    rest.clamp(min_pause, PAUSE_MAX.max(min_pause))
 }
 
 /// Converts a duration to nanoseconds.
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_checks_are_rarer_but_never_cease() {
+    fn the_pause_grows_with_the_cost_of_a_check_up_to_a_limit() {
         let least = Duration::from_millis(250);
         let after = |millis: u64| rest(least, millis * 1_000_000).as_millis();
         assert_eq!([0, 2, 13, 600].map(after), [250, 250, 1_300, 2_000]);

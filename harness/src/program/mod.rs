@@ -2,16 +2,16 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `terminal` | prints results and remarks, wrapped to the terminal |
+//! | `terminal` | prints results and diagnostics, wrapped to the terminal |
 //! | `abort` | sets the exit code for when memory runs out |
 //! | [`clock`] | the one clock of a run |
 //! | `cache` | the user's cache directory |
-//! | `name_service` | keeps name lookups of a static program inside it |
-//! | `pages` | asks for large memory pages |
+//! | `name_service` | restricts a static binary to built-in name lookups |
+//! | `pages` | enables huge pages for the heap |
 //! | `scratch` | temporary directories outside of runs |
 //! | `secrets` | keeps credentials out of files and output |
 //! | `child` | kills a child process when this one ends |
-//! | `held_calls` | holds system calls of other processes until they are answered |
+//! | `seccomp` | intercepts system calls of other processes with seccomp |
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -24,20 +24,21 @@ pub(crate) mod abort;
 pub(crate) mod cache;
 pub(crate) mod child;
 pub mod clock;
-#[cfg(target_os = "linux")]
-pub(crate) mod held_calls;
 pub(crate) mod name_service;
 pub(crate) mod pages;
 pub(crate) mod scratch;
+#[cfg(target_os = "linux")]
+pub(crate) mod seccomp;
 pub(crate) mod secrets;
 
-/// A runtime on the thread that blocks on it.
-pub(crate) fn runtime() -> anyhow::Result<Runtime> {
+/// Creates a single-threaded runtime.
+pub(crate) fn new_runtime() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the runtime")
 }
 
-/// Locks a mutex, even if a thread panicked: nodes must be stopped and records closed.
+/// Locks a mutex and ignores poisoning, since nodes must be stopped and records closed even after a
+/// panic.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,11 +1,14 @@
-//! Large memory pages, for commands that read large histories.
+//! Huge pages, for commands that read large histories.
 
-/// Allocates memory in large pages from now on: judging a history gets a fifth faster.
+/// Backs the heap with huge pages from now on, which makes judging about 20 % faster.
 ///
 /// `GLIBC_TUNABLES` could request them from outside, but glibc 2.36 does not always obey it.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "there are no safe calls for it")]
-pub(crate) fn use_large() {
+#[expect(
+    unsafe_code,
+    reason = "calls `mallopt`, `sbrk` and `madvise`, which have no safe wrappers"
+)]
+pub(crate) fn use_huge_pages() {
     use nix::libc::{
         M_MMAP_THRESHOLD, M_TOP_PAD, M_TRIM_THRESHOLD, MADV_HUGEPAGE, c_int, free, madvise, malloc,
         mallopt, sbrk,
@@ -13,34 +16,36 @@ pub(crate) fn use_large() {
     use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 
     /// How far the heap grows at once, in bytes. Unused parts take no memory.
-    const ROOM: c_int = 0x7fe0_0000;
-    /// Smaller blocks are allocated on the heap. This is the largest allowed value.
-    const BLOCK: c_int = 32 << 20;
+    const HEAP_RESERVE: c_int = 0x7fe0_0000;
+    /// Allocations below this size in bytes use the heap instead of `mmap`. This is the largest
+    /// threshold that glibc allows.
+    const MMAP_THRESHOLD: c_int = 32 << 20;
     /// How far the heap grows at once by default.
-    const USUAL: c_int = 128 << 10;
+    const DEFAULT_TOP_PAD: c_int = 128 << 10;
 
-    // Large pages need a little more memory, which may exceed a limit.
+    // Huge pages use slightly more memory, so skip them if the process has a memory limit.
     let is_limited = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA]
         .into_iter()
         .any(|limit| getrlimit(limit).is_ok_and(|(soft, _)| soft != RLIM_INFINITY));
     if is_limited {
         return;
     }
-    // SAFETY: `mallopt` takes any numbers, and `sbrk(0)` only tells where the heap ends. What is
-    // allocated is given back at once, and nobody else knows of it. `madvise` changes no content;
-    // its range is what the heap grew by, which is never given back to the system.
+    // SAFETY: `mallopt` accepts any values, and `sbrk(0)` only returns the end of the heap. The
+    // allocation is freed at once and never shared. `madvise` changes no contents, and its range is
+    // the new part of the heap, which is never returned to the system.
     unsafe {
-        mallopt(M_MMAP_THRESHOLD, BLOCK);
+        mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD);
         mallopt(M_TRIM_THRESHOLD, c_int::MAX);
-        mallopt(M_TOP_PAD, ROOM);
+        mallopt(M_TOP_PAD, HEAP_RESERVE);
+        // One allocation makes the heap grow by the whole reserve.
         let before = sbrk(0);
         free(std::hint::black_box(malloc(1 << 20)));
         let grown = sbrk(0).addr().saturating_sub(before.addr());
-        mallopt(M_TOP_PAD, USUAL);
-        // The heap begins and ends with a page.
-        let _goes_on_as_it_is = madvise(before, grown, MADV_HUGEPAGE);
+        mallopt(M_TOP_PAD, DEFAULT_TOP_PAD);
+        // Both ends of the heap are page-aligned, as `madvise` requires.
+        let _best_effort = madvise(before, grown, MADV_HUGEPAGE);
     }
 }
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(crate) fn use_large() {}
+pub(crate) fn use_huge_pages() {}

@@ -1,9 +1,7 @@
-//! Prints everything that the program prints: results on standard output, remarks on standard
-//! error.
+//! All output of the program: results go to standard output, and diagnostics to standard error.
 //!
-//! If a stream cannot be written to, the program continues, and its exit code still tells the
-//! result. Remarks are then lost. [`lost`] tells whether results were lost, unless the reader has
-//! closed the stream.
+//! A write error does not stop the program, so its exit code still reports the result. Lost
+//! diagnostics are ignored, and [`stdout_error`] reports lost results.
 
 use std::fmt::Arguments;
 use std::io::{self, IsTerminal as _, Write};
@@ -21,73 +19,74 @@ use super::{lock, secrets};
 
 /// Prints a line of results to standard output.
 macro_rules! say {
-    () => { $crate::program::terminal::results(format_args!("\n")) };
-    ($($text:tt)+) => { $crate::program::terminal::results(format_args!("{}\n", format_args!($($text)+))) };
+    () => { $crate::program::terminal::print_results(format_args!("\n")) };
+    ($($text:tt)+) => { $crate::program::terminal::print_results(format_args!("{}\n", format_args!($($text)+))) };
 }
 
-/// Prints a remark to standard error, as a line.
+/// Prints a diagnostic line to standard error.
 macro_rules! note {
-    ($($text:tt)+) => { $crate::program::terminal::remark(format_args!($($text)+)) };
+    ($($text:tt)+) => { $crate::program::terminal::print_diagnostic(format_args!($($text)+)) };
 }
 
-/// Narrower terminals wrap by themselves.
+/// The minimum terminal width, in columns, at which long lines are wrapped.
 const WIDTH_MIN: usize = 40;
-/// Texts for programs begin with these characters.
-const DATA: [char; 2] = ['{', '['];
-/// What stands before a command or a path on a line of its own.
-const OWN_INDENT: &str = "    ";
-/// Commands that are printed to be copied begin with these words.
-const PROGRAMS: [&str; 3] = ["tribunal", "cargo", "$"];
+/// Text that starts with one of these is JSON, which must not be wrapped.
+const JSON_STARTS: [char; 2] = ['{', '['];
+/// The indent of a command or path that is moved to its own line.
+const COPY_INDENT: &str = "    ";
+/// The first words of commands that users copy.
+const COMMAND_STARTS: [&str; 3] = ["tribunal", "cargo", "$"];
 
-/// Why results could not be printed. After an error, no more are printed.
-static RESULTS: Mutex<Option<Errno>> = Mutex::new(None);
-/// Locked while a thread prints a remark.
-static REMARKS: Mutex<()> = Mutex::new(());
+/// The first error on standard output. No results are printed after it.
+static STDOUT_ERROR: Mutex<Option<Errno>> = Mutex::new(None);
+/// Keeps the diagnostics of different threads from interleaving.
+static STDERR_LOCK: Mutex<()> = Mutex::new(());
 
-pub(crate) fn results(text: Arguments<'_>) {
-    unmasked_results(format_args!("{}", secrets::mask(&text.to_string())));
+pub(crate) fn print_results(text: Arguments<'_>) {
+    print_unmasked(format_args!("{}", secrets::mask_secrets(&text.to_string())));
 }
 
-/// Prints results that another program parses, and whose secrets were removed field by field.
-pub(crate) fn unmasked_results(text: Arguments<'_>) {
+/// Prints results without masking, for output that another program parses. The caller must have
+/// removed the secrets.
+pub(crate) fn print_unmasked(text: Arguments<'_>) {
     let choice = AutoStream::choice(&io::stdout());
-    let text = fit_width(apply_colour(text, choice), &io::stdout());
-    let mut lost = lock(&RESULTS);
-    if lost.is_none() {
-        *lost = write(io::stdout().as_fd(), text.as_bytes()).err();
+    let text = wrap_to_terminal(apply_colour(text, choice), &io::stdout());
+    let mut error = lock(&STDOUT_ERROR);
+    if error.is_none() {
+        *error = write_all_blocking(io::stdout().as_fd(), text.as_bytes()).err();
     }
 }
 
-/// Prints a remark; errors are ignored.
-pub(crate) fn remark(text: Arguments<'_>) {
-    let text = secrets::mask(&text.to_string());
+/// Prints a diagnostic, and ignores errors.
+pub(crate) fn print_diagnostic(text: Arguments<'_>) {
+    let text = secrets::mask_secrets(&text.to_string());
     let choice = AutoStream::choice(&io::stderr());
-    let text = fit_width(
+    let text = wrap_to_terminal(
         apply_colour(format_args!("{text}\n"), choice),
         &io::stderr(),
     );
-    let _apart = lock(&REMARKS);
-    let _unread = write(io::stderr().as_fd(), text.as_bytes());
+    let _guard = lock(&STDERR_LOCK);
+    let _ignored = write_all_blocking(io::stderr().as_fd(), text.as_bytes());
 }
 
-/// Why results could not be printed, unless the reader of a pipe has gone.
-pub(crate) fn lost() -> Option<io::Error> {
-    let lost = *lock(&RESULTS);
-    let wanted = lost.filter(|why| *why != Errno::EPIPE);
-    wanted.map(io::Error::from)
+/// The error that kept results from being printed, unless it was a broken pipe.
+pub(crate) fn stdout_error() -> Option<io::Error> {
+    let stored = *lock(&STDOUT_ERROR);
+    let error = stored.filter(|errno| *errno != Errno::EPIPE);
+    error.map(io::Error::from)
 }
 
-pub(crate) fn remarks_are_seen() -> bool {
+pub(crate) fn is_stderr_terminal() -> bool {
     io::stderr().is_terminal()
 }
 
-/// Standard output for data: neither coloured nor wrapped, and with errors for the writer.
+/// Standard output for data: neither coloured nor wrapped, and write errors are returned.
 #[derive(Debug)]
 pub(crate) struct RawStdout;
 
 impl Write for RawStdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write(io::stdout().as_fd(), bytes)?;
+        write_all_blocking(io::stdout().as_fd(), bytes)?;
         Ok(bytes.len())
     }
 
@@ -97,7 +96,7 @@ impl Write for RawStdout {
 }
 
 /// The width of standard output, if it is a terminal.
-pub(crate) fn columns() -> Option<usize> {
+pub(crate) fn stdout_columns() -> Option<usize> {
     let size = terminal_size::terminal_size_of(io::stdout());
     size.map(|(Width(width), _)| width.into())
 }
@@ -110,33 +109,33 @@ fn apply_colour(text: Arguments<'_>, choice: ColorChoice) -> String {
     }
 }
 
-fn fit_width(text: String, to: &impl AsFd) -> String {
-    match terminal_size::terminal_size_of(to) {
+fn wrap_to_terminal(text: String, stream: &impl AsFd) -> String {
+    match terminal_size::terminal_size_of(stream) {
         Some((Width(width), _)) => wrap_lines(text, width.into()),
         None => text,
     }
 }
 
 /// Writes all bytes, also to a full pipe that another process has made non-blocking.
-fn write(to: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Errno> {
+fn write_all_blocking(stream: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Errno> {
     while !bytes.is_empty() {
-        match nix::unistd::write(to, bytes) {
+        match nix::unistd::write(stream, bytes) {
             Ok(count) => bytes = bytes.get(count..).unwrap_or_default(),
             Err(Errno::EINTR) => {}
             Err(Errno::EAGAIN) => {
-                let mut room = [PollFd::new(to, PollFlags::POLLOUT)];
-                // An interrupted wait is begun again.
-                let _ready = poll(&mut room, PollTimeout::NONE);
+                let mut descriptors = [PollFd::new(stream, PollFlags::POLLOUT)];
+                // If the wait is interrupted, the loop retries.
+                let _ready = poll(&mut descriptors, PollTimeout::NONE);
             }
             // The stream was closed by the process that started the program.
             Err(Errno::EBADF) => return Ok(()),
-            Err(why) => return Err(why),
+            Err(errno) => return Err(errno),
         }
     }
     Ok(())
 }
 
-/// Wraps wide lines, which continue below the beginning of their last column.
+/// Wraps long lines. Continuation lines are aligned with the start of the last column.
 fn wrap_lines(text: String, width: usize) -> String {
     let fits = |line: &str| display_width(line) <= width;
     if width < WIDTH_MIN || text.lines().all(fits) {
@@ -154,15 +153,16 @@ fn wrap_line(line: &str, width: usize) -> String {
     let plain = strip_str(line).to_string();
     let column = last_column(&plain, width / 2);
     let last: String = plain.chars().skip(column.characters).collect();
-    if last.starts_with(DATA) {
+    if last.starts_with(JSON_STARTS) {
         return line.to_owned();
     }
-    if is_copied(&last) {
-        // On a line of its own, more fits.
-        let fits = display_width(&last) + OWN_INDENT.len() <= width;
+    if is_command_or_path(&last) {
+        // Wrapping a command or path would break copy and paste, so move it to a line of its own if
+        // it fits there.
+        let fits = display_width(&last) + COPY_INDENT.len() <= width;
         let label = line.strip_suffix(&last).filter(|_| fits);
         return label.map_or(line.to_owned(), |label| {
-            format!("{}\n{OWN_INDENT}{last}", label.trim_end())
+            format!("{}\n{COPY_INDENT}{last}", label.trim_end())
         });
     }
     let indent = " ".repeat(column.width);
@@ -174,32 +174,33 @@ fn wrap_line(line: &str, width: usize) -> String {
 }
 
 /// Whether the text is a command or a path, which users copy as a whole.
-fn is_copied(text: &str) -> bool {
+fn is_command_or_path(text: &str) -> bool {
     let mut words = text.split_whitespace();
     let first = words.next().unwrap_or_default();
     let program = first.rsplit('/').next().unwrap_or_default();
-    words.next().is_none() || PROGRAMS.contains(&program) || first.starts_with("TRIBUNAL_")
+    words.next().is_none() || COMMAND_STARTS.contains(&program) || first.starts_with("TRIBUNAL_")
 }
 
-/// The beginning of a column, in characters and in cells of the terminal.
+/// The position at which a column starts, in characters and in terminal cells.
 #[derive(Clone, Copy, Default)]
 struct Column {
     characters: usize,
     width: usize,
 }
 
-/// The last column, after two blanks or the mark of a list, that begins by cell `max`.
+/// Finds the last text column of a line that starts at or before the terminal cell `max`. A column
+/// starts after two spaces or after a list marker.
 fn last_column(line: &str, max: usize) -> Column {
-    let (mut last, mut here) = (Column::default(), Column::default());
-    let (mut blanks, mut begun) = (0, false);
+    let (mut last, mut current) = (Column::default(), Column::default());
+    let (mut blanks, mut has_text) = (0, false);
     for c in line.chars() {
-        if c != ' ' && (blanks > 1 || !begun) && here.width <= max {
-            last = here;
+        if c != ' ' && (blanks > 1 || !has_text) && current.width <= max {
+            last = current;
         }
-        begun |= c != ' ' && !matches!(c, '·' | '-' | '✓' | '✗');
+        has_text |= c != ' ' && !matches!(c, '·' | '-' | '✓' | '✗');
         blanks = if c == ' ' { blanks + 1 } else { 0 };
-        here.characters += 1;
-        here.width += display_width(c.encode_utf8(&mut [0; 4]));
+        current.characters += 1;
+        current.width += display_width(c.encode_utf8(&mut [0; 4]));
     }
     last
 }
@@ -219,7 +220,7 @@ mod tests {
         nix::fcntl::fcntl(&writer, flags).unwrap();
         let text = vec![b'x'; 1 << 20];
         let sent = text.clone();
-        let writing = std::thread::spawn(move || write(writer.as_fd(), &sent));
+        let writing = std::thread::spawn(move || write_all_blocking(writer.as_fd(), &sent));
         let mut read = Vec::new();
         reader.read_to_end(&mut read).unwrap();
         assert_eq!(writing.join().unwrap(), Ok(()));
@@ -229,9 +230,9 @@ mod tests {
     #[test]
     fn a_closed_stream_is_no_error_and_a_full_disk_is_one() {
         let for_reading = File::open("/dev/null").unwrap();
-        assert_eq!(write(for_reading.as_fd(), b"x"), Ok(()));
+        assert_eq!(write_all_blocking(for_reading.as_fd(), b"x"), Ok(()));
         if let Ok(full) = File::options().write(true).open("/dev/full") {
-            assert_eq!(write(full.as_fd(), b"x"), Err(Errno::ENOSPC));
+            assert_eq!(write_all_blocking(full.as_fd(), b"x"), Err(Errno::ENOSPC));
         }
     }
 
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_and_what_is_copied_stays_as_it_is() {
+    fn short_lines_commands_and_paths_are_not_wrapped() {
         for text in [
             "short\nlines  here\n",
             "  reproduce  tribunal replay results/runs/demo/20260301T093000Z-linearizable --times 10",
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_copied_has_a_line_of_its_own_if_it_fits_there() {
+    fn a_command_moves_to_its_own_line_if_it_fits_there() {
         check_wrapping(
             52,
             "  replay     tribunal replay results/runs/demo/2026 --times 9",

@@ -1,4 +1,4 @@
-//! What a run is given besides its plan, what it returns, and how long its phases take.
+//! The inputs of a run besides its plan, its outcome, and the timing of its phases.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,15 +10,14 @@ use tribunal_nemesis::fabric::switch::PrivateNetwork;
 use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
 
-use super::standstill::ReseedCallback;
 use super::status::StatusDisplay;
 use crate::program::clock::RunClock;
-use crate::program::runtime;
+use crate::program::new_runtime;
 use crate::suite::plan::Plan;
 
 const FABRIC_THREADS: usize = 2;
 
-/// What a run is given besides its plan.
+/// The inputs of a run besides its plan.
 pub struct RunContext {
     /// Where run directories go: `<out>/<suite>/<run>`.
     pub out: PathBuf,
@@ -27,11 +26,11 @@ pub struct RunContext {
     /// The command that repeats the run.
     pub reproduce: String,
     pub profile: Option<String>,
-    /// Turns true when the user wants to stop.
+    /// Becomes true when the user interrupts the run.
     pub stop: watch::Receiver<bool>,
     /// Whether to pause all nodes at the first anomaly.
     pub fail_fast: bool,
-    /// The runtime that carries bytes between nodes.
+    /// The tokio runtime that forwards network traffic between nodes.
     pub fabric: Handle,
     /// The network namespace of this process, which a network switch needs, or why there is none.
     pub private: Result<PrivateNetwork, String>,
@@ -43,24 +42,9 @@ pub(super) struct ActiveRun<'a> {
     pub(super) dir: &'a RunDir,
     pub(super) context: &'a RunContext,
     pub(super) status: &'a StatusDisplay,
-    /// What is appended to all keys, after a hyphen.
+    /// The random suffix that is appended to every key after a hyphen, to separate the data of
+    /// different runs.
     pub(super) key_suffix: Option<&'a str>,
-}
-
-/// Lets the deterministic machine change a run while it goes on.
-pub(super) trait RunHooks {
-    /// The nodes are ready. May return another plan for the rest of the run.
-    fn ready(&self) -> anyhow::Result<Option<Plan>>;
-    /// Registers a part of the run that makes random choices.
-    fn on_reseed(&self, callback: ReseedCallback);
-}
-
-impl RunHooks for () {
-    fn ready(&self) -> anyhow::Result<Option<Plan>> {
-        Ok(None)
-    }
-
-    fn on_reseed(&self, _: ReseedCallback) {}
 }
 
 /// A finished run, whatever its result.
@@ -73,13 +57,13 @@ pub struct RunOutcome {
     pub frozen: bool,
 }
 
-/// The runtimes of a controller. Bytes between nodes have threads of their own, so that they never
-/// delay the scheduler, which drives clients and takes timestamps on a single thread.
+/// The runtimes of a controller. Traffic between nodes has its own threads, so that it never delays
+/// the scheduler, which drives clients and takes timestamps on a single thread.
 #[derive(Debug)]
 pub struct ControllerRuntimes {
-    /// Carries bytes between nodes.
+    /// The runtime that forwards network traffic between nodes.
     pub fabric: Runtime,
-    /// Does everything else, on the thread that blocks on it.
+    /// The runtime for all other tasks. They run on the thread that calls `block_on`.
     pub scheduler: Runtime,
 }
 
@@ -91,7 +75,7 @@ impl ControllerRuntimes {
             .enable_all()
             .build()
             .context("cannot start threads")?;
-        let scheduler = runtime()?;
+        let scheduler = new_runtime()?;
         Ok(Self { fabric, scheduler })
     }
 }
@@ -111,10 +95,11 @@ impl PhaseTimer {
         }
     }
 
-    pub(super) async fn during<T>(&mut self, name: &str, phase: impl Future<Output = T>) -> T {
-        let from = self.clock.now();
+    pub(super) async fn measure<T>(&mut self, name: &str, phase: impl Future<Output = T>) -> T {
+        let started_at = self.clock.now();
         let result = phase.await;
-        self.phases.push((name.into(), ms(self.clock.now() - from)));
+        self.phases
+            .push((name.into(), to_millis(self.clock.now() - started_at)));
         result
     }
 
@@ -123,23 +108,27 @@ impl PhaseTimer {
     }
 
     /// Adds phases that were measured elsewhere.
-    pub(super) fn add(&mut self, phases: Vec<(String, f64)>) {
+    pub(super) fn add_phases(&mut self, phases: Vec<(String, f64)>) {
         self.phases.extend(phases);
     }
 
-    /// Writes the phases into the record. Overhead is the time outside the planned time.
-    pub(super) fn finish(self, info: &mut RunInfo, workload: Duration) {
+    /// Stores the phase durations and the overhead in `info`. Overhead is all time except the
+    /// planned workload and the final operations.
+    pub(super) fn write_to_info(self, info: &mut RunInfo, workload: Duration) {
         let took = |phase: &str| {
-            let found = self.phases.iter().find(|(name, _)| name == phase);
-            found.map_or(0.0, |(_, took)| *took)
+            let entry = self.phases.iter().find(|(name, _)| name == phase);
+            entry.map_or(0.0, |(_, took)| *took)
         };
         let useful = took("workload").min(workload.as_secs_f64() * 1e3) + took("finale");
-        info.overhead_ms = (ms(self.clock.now()) - useful).max(0.0);
+        info.overhead_ms = (to_millis(self.clock.now()) - useful).max(0.0);
         info.phases = self.phases;
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a report shows three digits")]
-fn ms(nanos: u64) -> f64 {
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "the lost precision is far below what a report shows"
+)]
+fn to_millis(nanos: u64) -> f64 {
     (nanos / 1_000) as f64 / 1e3
 }

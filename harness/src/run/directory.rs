@@ -1,4 +1,4 @@
-//! The directory of a run: made with all that is known before the run starts.
+//! Creates the directory of a run, with everything that is known before the run starts.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,41 +14,45 @@ use tribunal_targets::Target;
 
 use super::context::RunContext;
 use super::node_names;
-use crate::judge::NOTHING_WRONG;
+use crate::judge::PASS_CLAIM_PREFIX;
 use crate::program::secrets;
 use crate::suite::plan::Plan;
 use crate::{record, suite};
 
-/// The link to the run that began last.
+/// The link to the most recent run.
 const LATEST: &str = "latest";
 const NAME_MAX: usize = 180;
-/// Disk space that is reserved for reports, in bytes. Only the page of a very long run takes more.
+/// Disk space reserved for reports, in bytes. Only the report of a very long run needs more.
 const RESERVED_BYTES: usize = 4 << 20;
-/// The tested product and its version in `run.json`, if the target runs an installed one.
-const TESTED: &str = "tested system";
+/// The key in `run.json` for the name and version of the tested product, if the target runs an
+/// installed product.
+const TESTED_PRODUCT_KEY: &str = "tested system";
 
-/// Makes the directory of a run, with its plan and `run.json`.
-pub(super) fn create(plan: &Plan, context: &RunContext) -> anyhow::Result<(RunDir, RunInfo)> {
-    let (dir, started) = make(&context.out, plan)?;
-    secrets::add_public(&context.out.display().to_string());
-    let info = describe(plan, context, started, &dir);
-    let yaml = suite::plan_to_yaml(plan).context("cannot put the plan into YAML")?;
+/// Creates the directory of a run, and writes its plan and `run.json`.
+pub(super) fn create_run_directory(
+    plan: &Plan,
+    context: &RunContext,
+) -> anyhow::Result<(RunDir, RunInfo)> {
+    let (dir, started) = create_unique_directory(&context.out, plan)?;
+    secrets::mark_public(&context.out.display().to_string());
+    let info = build_info(plan, context, started, &dir);
+    let yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
     dir.write(&dir.plan(), yaml.as_bytes())
         .context("cannot write the plan")?;
     record::write_info(&dir, &info)?;
     Ok((dir, info))
 }
 
-/// Returns the directory, and when the run began, in UTC.
-fn make(out: &Path, plan: &Plan) -> anyhow::Result<(RunDir, String)> {
+/// Creates a directory with an unused name. Returns it with the run's start time, in UTC.
+fn create_unique_directory(out: &Path, plan: &Plan) -> anyhow::Result<(RunDir, String)> {
     let now = jiff::Timestamp::now();
-    let suite = out.join(file_name(&plan.suite));
+    let suite = out.join(sanitize_name(&plan.suite));
     let advice = || {
         let shown = suite.display();
         format!("cannot write to {shown}; choose another directory with --out")
     };
     fs::create_dir_all(&suite).with_context(advice)?;
-    let name = name(plan, &now.strftime("%Y%m%dT%H%M%SZ").to_string());
+    let name = directory_name(plan, &now.strftime("%Y%m%dT%H%M%SZ").to_string());
     for attempt in 1..1000 {
         let path = match attempt {
             1 => suite.join(&name),
@@ -64,10 +68,10 @@ fn make(out: &Path, plan: &Plan) -> anyhow::Result<(RunDir, String)> {
             Err(e) => return Err(e).with_context(advice),
         }
     }
-    anyhow::bail!("a thousand runs named {name} began in this second; wait and run again")
+    anyhow::bail!("too many runs named {name} started within one second; wait and run again")
 }
 
-fn name(plan: &Plan, time: &str) -> String {
+fn directory_name(plan: &Plan, time: &str) -> String {
     let mut target = plan.target.target.clone();
     if let Some(bug) = &plan.target.bug {
         target = format!("{target}.{bug}");
@@ -75,15 +79,15 @@ fn name(plan: &Plan, time: &str) -> String {
     let faults: Vec<&str> = plan.nemesis.kinds().collect();
     let faults = listed(&faults, "+");
     let workload = &plan.workload.workload;
-    file_name(&format!(
+    sanitize_name(&format!(
         "{time}-{target}-{workload}-{faults}-{}",
         plan.seed
     ))
 }
 
-fn file_name(text: &str) -> String {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
-    let name = text.chars().map(|c| if fits(c) { c } else { '_' });
+fn sanitize_name(text: &str) -> String {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
+    let name = text.chars().map(|c| if is_allowed(c) { c } else { '_' });
     let name: String = name.take(NAME_MAX).collect();
     match name.starts_with('.') {
         true => format!("_{name}"),
@@ -91,7 +95,7 @@ fn file_name(text: &str) -> String {
     }
 }
 
-fn describe(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) -> RunInfo {
+fn build_info(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) -> RunInfo {
     RunInfo {
         class: ResultClass::Interrupted,
         suite: plan.suite.clone(),
@@ -100,7 +104,11 @@ fn describe(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) ->
         target: plan.target.target.clone(),
         bug: plan.target.bug.clone(),
         workload: plan.workload.workload.clone(),
-        faults: plan.faults().kinds().map(str::to_owned).collect(),
+        faults: plan
+            .faults_including_forks()
+            .kinds()
+            .map(str::to_owned)
+            .collect(),
         seed: plan.seed,
         nodes: node_names(plan),
         clients: plan.clients,
@@ -108,7 +116,7 @@ fn describe(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) ->
         rate: Some(plan.rate),
         started,
         command: secrets::mask_arguments(&context.command),
-        reproduce: secrets::mask(&context.reproduce),
+        reproduce: secrets::mask_secrets(&context.reproduce),
         version: version(),
         machine: machine_facts(plan),
         directory: dir.path().display().to_string(),
@@ -127,46 +135,49 @@ pub fn version() -> String {
 
 fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let mut facts = BTreeMap::new();
-    let mut put = |name: &str, value: String| facts.insert(name.to_owned(), value);
-    let changes = plan.faults().kinds().any(|fault| fault == "upgrade");
-    let both = plan.versions_told().ok().flatten();
-    let both = both.filter(|[(_, old), (_, new)]| changes && old != new);
-    let both = both.map(|[(_, old), (_, new)]| format!("{old} → {new}"));
-    if let Some(tested) = both.or_else(|| plan.ask(Target::installed)?.ok()?) {
-        put(TESTED, tested);
+    let mut insert = |name: &str, value: String| facts.insert(name.to_owned(), value);
+    let has_upgrade = plan
+        .faults_including_forks()
+        .kinds()
+        .any(|fault| fault == "upgrade");
+    let versions = plan.reported_versions().ok().flatten();
+    let versions = versions.filter(|[(_, old), (_, new)]| has_upgrade && old != new);
+    let versions = versions.map(|[(_, old), (_, new)]| format!("{old} → {new}"));
+    if let Some(tested) = versions.or_else(|| plan.with_target(Target::installed)?.ok()?) {
+        insert(TESTED_PRODUCT_KEY, tested);
     }
     if let Some(suffix) = super::load::random_key_suffix(plan) {
-        put(record::KEY_SUFFIX, suffix);
+        insert(record::KEY_SUFFIX, suffix);
     }
     if let Ok(uname) = nix::sys::utsname::uname() {
         let part = |part: &std::ffi::OsStr| part.to_string_lossy().into_owned();
         let system = format!("{} {}", part(uname.sysname()), part(uname.release()));
-        put("system", system);
-        put("architecture", part(uname.machine()));
+        insert("system", system);
+        insert("architecture", part(uname.machine()));
     }
     if let Ok(processors) = std::thread::available_parallelism() {
-        put("processors", processors.to_string());
+        insert("processors", processors.to_string());
     }
     let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let mut memory = memory.lines();
     if let Some(total) = memory.find_map(|line| line.strip_prefix("MemTotal:")) {
-        put("memory", total.trim().to_owned());
+        insert("memory", total.trim().to_owned());
     }
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        put("open files", format!("{soft} (at most {hard})"));
+        insert("open files", format!("{soft} (at most {hard})"));
     }
-    put("user", nix::unistd::geteuid().to_string());
+    insert("user", nix::unistd::geteuid().to_string());
     facts
 }
 
 /// The product that was tested, with its version if that is known.
-pub(super) fn tested(info: &RunInfo) -> &str {
-    info.machine.get(TESTED).unwrap_or(&info.target)
+pub(super) fn tested_product(info: &RunInfo) -> &str {
+    info.machine.get(TESTED_PRODUCT_KEY).unwrap_or(&info.target)
 }
 
-/// Puts the names that users know into the sentences of a verdict: keys without their random suffix,
-/// and the tested product instead of its target. The target `redis` also runs others, and `command`
-/// runs whatever its suite is about.
+/// Rewrites a verdict's text for users: removes the random suffix from keys, and shows the tested
+/// product instead of the target. The two can differ: `redis` also runs compatible servers, and
+/// `command` runs any program.
 pub(crate) fn use_display_names(info: &RunInfo, verdict: &mut RunVerdict) {
     let mut texts = vec![&mut verdict.claim];
     for verdict in &mut verdict.verdicts {
@@ -180,8 +191,8 @@ pub(crate) fn use_display_names(info: &RunInfo, verdict: &mut RunVerdict) {
         *text = record::without_key_suffix(info, text).into_owned();
     }
     let named = format!(" operations of {} ", info.target);
-    if verdict.claim.starts_with(NOTHING_WRONG) {
-        let name = match tested(info) {
+    if verdict.claim.starts_with(PASS_CLAIM_PREFIX) {
+        let name = match tested_product(info) {
             "command" => &info.suite,
             product => product,
         };
@@ -190,61 +201,71 @@ pub(crate) fn use_display_names(info: &RunInfo, verdict: &mut RunVerdict) {
     }
 }
 
-/// Disk space for the reports, in case the run fills the disk. The file has no name, so that the
-/// kernel frees the space whenever this ends.
+/// Disk space for the reports, in case the run fills the disk. The file is unlinked, so the kernel
+/// frees the space however the process exits.
 #[derive(Debug)]
 pub(super) struct DiskReserve {
     _file: Option<File>,
 }
 
 impl DiskReserve {
-    /// If the space cannot be reserved, the run goes on without.
-    pub(super) fn take(dir: &RunDir) -> Self {
-        let taken = tempfile::tempfile_in(dir.path()).and_then(|mut file| {
+    /// Reserves the space. If that fails, the run continues without it.
+    pub(super) fn new(dir: &RunDir) -> Self {
+        let reserved = tempfile::tempfile_in(dir.path()).and_then(|mut file| {
             file.write_all(&vec![0; RESERVED_BYTES])?;
             Ok(file)
         });
-        if let Err(e) = &taken {
+        if let Err(e) = &reserved {
             tracing::warn!("cannot reserve space for the reports: {e}");
         }
-        Self { _file: taken.ok() }
+        Self {
+            _file: reserved.ok(),
+        }
     }
 }
 
-/// Points the link `latest` to the run directory, if that works.
+/// Points the link `latest` to the run directory. Failures are only logged.
 pub(super) fn link_latest(dir: &RunDir) {
     let (Some(suite), Some(name)) = (dir.path().parent(), dir.path().file_name()) else {
         return;
     };
     let latest = suite.join(LATEST);
     if latest.symlink_metadata().is_ok() && !is_own_link(&latest) {
-        tracing::warn!("{} is not a link to a run, and is kept", latest.display());
+        tracing::warn!(
+            "{} is not a link to a run, so it is not updated",
+            latest.display()
+        );
         return;
     }
-    let fresh = suite.join(format!(".latest-{}", std::process::id()));
-    let linked = std::os::unix::fs::symlink(name, &fresh).and_then(|()| fs::rename(&fresh, latest));
+    // Create the link under another name and rename it, so that `latest` changes atomically.
+    let temporary = suite.join(format!(".latest-{}", std::process::id()));
+    let linked =
+        std::os::unix::fs::symlink(name, &temporary).and_then(|()| fs::rename(&temporary, latest));
     if let Err(e) = linked {
-        tracing::warn!("cannot link latest: {e}");
+        tracing::warn!("cannot update the `latest` link: {e}");
     }
 }
 
-/// Whether the path is a link as [`link_latest`] makes them: to a name in the same folder.
+/// Whether the path is a symbolic link that [`link_latest`] could have created, that is, one that
+/// points to an entry of the same directory.
 fn is_own_link(path: &Path) -> bool {
     fs::read_link(path).is_ok_and(|target| target.file_name() == Some(target.as_os_str()))
 }
 
-/// Points `latest` to the last remaining run of a suite, or removes the empty folder.
-pub(crate) fn tidy(suite: &Path) {
+/// If a suite's `latest` link is missing or dangling, points it to the newest run. If no run is
+/// left, removes the empty folder.
+pub(crate) fn repair_latest_link(suite: &Path) {
     let latest = suite.join(LATEST);
     if latest.exists() {
         return;
     }
     if is_own_link(&latest) {
-        // What cannot be removed is merely kept.
-        let _kept = fs::remove_file(latest);
+        // A link that cannot be removed does no harm.
+        let _ignored = fs::remove_file(latest);
     }
     let entries = fs::read_dir(suite).into_iter().flatten().flatten();
-    // Names begin with the time.
+    // The names of run directories start with their start time, so the greatest name is the most
+    // recent run.
     let paths = entries.map(|entry| entry.path());
     match paths.filter(|path| RunDir::at(path).info().is_file()).max() {
         Some(run) => link_latest(&RunDir::at(run)),
@@ -270,7 +291,7 @@ mod tests {
         fs::rename(&latest, suite.join("notes")).unwrap();
         for (target, expected) in [("/unmounted/run", "/unmounted/run"), ("2025", "2026")] {
             std::os::unix::fs::symlink(target, &latest).unwrap();
-            tidy(suite);
+            repair_latest_link(suite);
             assert_eq!(fs::read_link(&latest).unwrap(), Path::new(expected));
             fs::remove_file(&latest).unwrap();
         }

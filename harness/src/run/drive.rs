@@ -1,22 +1,22 @@
-//! Drives clients: takes an operation from the generator, records its invocation, has a worker
-//! invoke it, and records how it ended.
+//! Drives clients: takes an operation from the generator, records its invocation, passes it to a
+//! worker, and records its completion.
 //!
 //! One scheduler owns the generator; each thread of the workload is a worker task with its own
-//! [`Session`]. The scheduler handles completions before new invocations. If the generator offers
-//! an operation for later, it is dropped and offered again. At the end, the scheduler waits for all
-//! outstanding operations, which the plan's timeout bounds.
+//! [`Session`]. The scheduler handles completions before new invocations. An operation that is
+//! offered for a later time is dropped, and requested again then. At the end, the scheduler waits
+//! for all outstanding operations, which the plan's timeout bounds.
 //!
 //! A fault can pause clients inside a critical section ([`CriticalSections`]). Their next
-//! operations are held back, and recorded as invoked only when the client continues, at the latest
-//! when the time is over.
+//! operations are held back, and recorded as invoked only when the client resumes, at the latest
+//! when the time is up.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use tribunal_nemesis::client::Clients as _;
+use tribunal_nemesis::context::Clients as _;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
-use tribunal_targets::client::Session;
+use tribunal_targets::target::Session;
 use tribunal_workloads::generator::{
     ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
 };
@@ -27,12 +27,13 @@ use crate::run::critical_sections::CriticalSections;
 use crate::run::recorder::Recorder;
 
 const PENDING_WAIT: Duration = Duration::from_millis(5);
-/// The reason codes of clients whose adapter program does not run.
-const ADAPTER_GONE: [&str; 2] = ["no-adapter", "adapter-ended"];
-/// How often a client starts its adapter: it may have ended because its server was not ready yet.
+/// The reason codes that mean that a client's adapter program is not running.
+const ADAPTER_DOWN_CODES: [&str; 2] = ["no-adapter", "adapter-ended"];
+/// How many times a client tries to start its adapter, which may exit if its server is not ready yet.
 const CONNECT_ATTEMPTS: usize = 3;
 
-/// The thread, and the outcome of its operation: an error if the worker has ended.
+/// A thread index and the outcome of that thread's operation. `Err` holds the outcome to record if
+/// the worker task has died.
 type WorkerReport = (usize, Result<Outcome, Outcome>);
 
 /// The index of the node, the process, and the operation.
@@ -56,16 +57,17 @@ pub struct ClientDriver {
     moves_after: Option<u64>,
     workers: Vec<Worker>,
     /// How many operations are outstanding.
-    busy: usize,
+    outstanding_count: usize,
     /// Operations that are held back, since their clients are paused.
     held_back: Vec<Proposal>,
     sections: Arc<CriticalSections>,
     /// Changes when a client is paused or continues.
     pauses: watch::Receiver<u64>,
-    done: mpsc::Receiver<WorkerReport>,
+    completions: mpsc::Receiver<WorkerReport>,
     report: mpsc::Sender<WorkerReport>,
     open: SessionFactory,
-    /// The reasons of clients that failed to connect. Closed once all clients have tried.
+    /// Receives the reason from each client that fails to connect. The channel closes once all
+    /// clients have tried to connect.
     connecting: mpsc::Receiver<Reason>,
     recorder: Arc<Recorder>,
     /// The index of the node of thread 0.
@@ -84,18 +86,18 @@ impl ClientDriver {
         open: SessionFactory,
         sections: Arc<CriticalSections>,
     ) -> Self {
-        let (report, done) = mpsc::channel(count.max(1));
+        let (report, completions) = mpsc::channel(count.max(1));
         let (connects, connecting) = mpsc::channel(count.max(1));
         let mut clients = Self {
             threads: ClientThreads::new(count),
             nodes,
             moves_after,
             workers: Vec::with_capacity(count),
-            busy: 0,
+            outstanding_count: 0,
             held_back: Vec::new(),
             pauses: sections.changes(),
             sections,
-            done,
+            completions,
             report,
             open,
             connecting,
@@ -104,7 +106,7 @@ impl ClientDriver {
             tracker: None,
         };
         for thread in 0..count {
-            let requests = clients.spawn(thread, Some(connects.clone()));
+            let requests = clients.spawn_worker(thread, Some(connects.clone()));
             clients.workers.push(Worker {
                 requests,
                 invoked: 0,
@@ -114,7 +116,8 @@ impl ClientDriver {
         clients
     }
 
-    /// Waits until each client has connected, or failed to: slow adapters take no time from the load.
+    /// Waits until each client has connected or failed, so that slow adapters do not shorten the
+    /// load.
     ///
     /// # Errors
     /// If the adapters of all clients fail to start, for example since the file is missing.
@@ -124,8 +127,10 @@ impl ClientDriver {
             failed.push(reason);
         }
         match failed.first() {
-            Some(why) if failed.len() == self.workers.len() && failed.iter().all(is_gone) => {
-                anyhow::bail!("no client could begin: {}", why.text)
+            Some(first)
+                if failed.len() == self.workers.len() && failed.iter().all(is_adapter_down) =>
+            {
+                anyhow::bail!("no client could start: {}", first.text)
             }
             _ => Ok(()),
         }
@@ -140,47 +145,52 @@ impl ClientDriver {
         stop: &mut watch::Receiver<bool>,
     ) {
         let end = self.recorder.clock().now().saturating_add(nanos(time));
-        let mut open = true;
-        while open || self.busy > 0 || !self.held_back.is_empty() {
-            while let Ok(done) = self.done.try_recv() {
-                self.complete(done, generator);
+        let mut is_invoking = true;
+        while is_invoking || self.outstanding_count > 0 || !self.held_back.is_empty() {
+            // Handle completions first: they free threads, and the generator must see them before
+            // it proposes its next operation.
+            while let Ok(report) = self.completions.try_recv() {
+                self.record_completion(report, generator);
             }
             let now = self.recorder.clock().now();
-            open = open && !*stop.borrow() && now < end && !self.recorder.is_lost();
-            if !open {
+            is_invoking = is_invoking && !*stop.borrow() && now < end && !self.recorder.is_lost();
+            if !is_invoking {
+                // Resume all paused clients, since a paused client would otherwise keep the loop
+                // waiting forever.
                 self.sections.release_all();
             }
             self.invoke_released(generator).await;
-            let offer = if open {
-                generator.offer(&self.view(now))
+            let offer = if is_invoking {
+                generator.offer(&self.generator_context(now))
             } else {
                 Offer::Exhausted
             };
             match offer {
                 Offer::Exhausted => {
-                    open = false;
-                    self.wait(generator, stop, None).await;
+                    is_invoking = false;
+                    self.wait_for_event(generator, stop, None).await;
                 }
                 Offer::Pending => {
-                    self.wait(generator, stop, Some(now + nanos(PENDING_WAIT)))
+                    self.wait_for_event(generator, stop, Some(now + nanos(PENDING_WAIT)))
                         .await
                 }
                 Offer::Invoke(proposal) if proposal.at > now => {
-                    self.wait(generator, stop, Some(proposal.at.min(end))).await;
+                    self.wait_for_event(generator, stop, Some(proposal.at.min(end)))
+                        .await;
                 }
-                Offer::Invoke(proposal) => self.invoke(proposal, generator).await,
+                Offer::Invoke(proposal) => self.invoke_or_hold_back(proposal, generator).await,
             }
         }
     }
 
-    /// Binds thread `t` to node `(first + t) % nodes` from now on. Returns how many nodes then have a
-    /// thread, and how many there are.
+    /// Binds thread `t` to node `(first + t) % nodes` from now on. Returns the number of nodes that
+    /// then have a thread, and the total number of nodes.
     pub(super) fn pin_to_nodes(&mut self, first: usize) -> (usize, usize) {
         (self.moves_after, self.first_node) = (None, first);
         (self.nodes.len().min(self.workers.len()), self.nodes.len())
     }
 
-    fn view(&self, time: u64) -> GeneratorContext<'_> {
+    fn generator_context(&self, time: u64) -> GeneratorContext<'_> {
         GeneratorContext {
             time,
             threads: &self.threads,
@@ -189,24 +199,26 @@ impl ClientDriver {
     }
 
     /// The index of the node for a thread's next operation.
-    fn node_of(&self, thread: usize) -> usize {
-        let nth = self.workers.get(thread).map_or(0, |worker| worker.invoked);
+    fn next_node_index(&self, thread: usize) -> usize {
+        let invocation_count = self.workers.get(thread).map_or(0, |worker| worker.invoked);
         tribunal_workloads::node_of(
             self.first_node + thread,
-            nth,
+            invocation_count,
             self.moves_after,
             self.nodes.len(),
         )
     }
 
-    async fn invoke(&mut self, proposal: Proposal, generator: &mut dyn Generator) {
+    async fn invoke_or_hold_back(&mut self, proposal: Proposal, generator: &mut dyn Generator) {
         let process = self.threads.process(proposal.thread);
         let is_held_back = self.sections.keeps(process, &proposal.operation);
+        // A held-back operation is recorded when it is really sent, so that the pause does not
+        // widen its interval.
         let now = match is_held_back {
             true => self.recorder.clock().now(),
-            false => self.record(&proposal),
+            false => self.record_invocation(&proposal),
         };
-        generator.taken(&self.view(now), &proposal, &proposal.route);
+        generator.taken(&self.generator_context(now), &proposal, &proposal.route);
         self.threads.take(proposal.thread);
         match is_held_back {
             true => self.held_back.push(proposal),
@@ -217,42 +229,46 @@ impl ClientDriver {
     /// Invokes the operations of clients that are no longer paused.
     async fn invoke_released(&mut self, generator: &mut dyn Generator) {
         let (threads, sections) = (&self.threads, &self.sections);
-        let is_released = |it: &mut Proposal| !sections.is_stopped(threads.process(it.thread));
+        let is_released = |held: &mut Proposal| !sections.is_stopped(threads.process(held.thread));
         let released: Vec<Proposal> = self.held_back.extract_if(.., is_released).collect();
         for proposal in released {
-            self.record(&proposal);
+            self.record_invocation(&proposal);
             self.send_to_worker(proposal, generator).await;
         }
     }
 
     /// Records the invocation, and returns its time.
-    fn record(&self, proposal: &Proposal) -> u64 {
+    fn record_invocation(&self, proposal: &Proposal) -> u64 {
         let process = self.threads.process(proposal.thread);
-        self.sections.begun(process, &proposal.operation);
-        let node = self.nodes.get(self.node_of(proposal.thread)).cloned();
+        self.sections.invoked(process, &proposal.operation);
+        let node = self
+            .nodes
+            .get(self.next_node_index(proposal.thread))
+            .cloned();
         let body = EventBody::Invoke(proposal.operation.clone());
         self.recorder.record(Process::Client(process), node, body)
     }
 
     async fn send_to_worker(&mut self, proposal: Proposal, generator: &mut dyn Generator) {
         let thread = proposal.thread;
-        let (process, at) = (self.threads.process(thread), self.node_of(thread));
-        let request = (at, process, proposal.operation.clone());
+        let (process, node_index) = (self.threads.process(thread), self.next_node_index(thread));
+        let request = (node_index, process, proposal.operation.clone());
         let Some(worker) = self.workers.get_mut(thread) else {
             return;
         };
         worker.invoked += 1;
-        worker.outstanding = Some((proposal, self.nodes.get(at).cloned(), process));
-        self.busy += 1;
+        worker.outstanding = Some((proposal, self.nodes.get(node_index).cloned(), process));
+        self.outstanding_count += 1;
         // A worker has one operation at a time, so this does not wait.
         if worker.requests.send(request).await.is_err() {
-            let outcome = Outcome::Fail(Reason::new("no-worker", "the client's task is gone"));
-            self.complete((thread, Err(outcome)), generator);
+            let outcome = Outcome::Fail(Reason::new("no-worker", "the client's task has exited"));
+            self.record_completion((thread, Err(outcome)), generator);
         }
     }
 
-    /// Waits for a completion, the stop signal or a time, whichever is first.
-    async fn wait(
+    /// Waits for a completion, the stop signal, a resumed client or the time `until`, whichever
+    /// comes first.
+    async fn wait_for_event(
         &mut self,
         generator: &mut dyn Generator,
         stop: &mut watch::Receiver<bool>,
@@ -260,7 +276,7 @@ impl ClientDriver {
     ) {
         let deadline = until.map(|at| self.recorder.clock().moment(at).into());
         let stopped = *stop.borrow();
-        if self.busy == 0 && (deadline.is_none() || stopped) {
+        if self.outstanding_count == 0 && (deadline.is_none() || stopped) {
             return;
         }
         let timer = async {
@@ -271,9 +287,9 @@ impl ClientDriver {
         };
         tokio::select! {
             biased;
-            done = self.done.recv() => {
-                if let Some(done) = done {
-                    self.complete(done, generator);
+            report = self.completions.recv() => {
+                if let Some(report) = report {
+                    self.record_completion(report, generator);
                 }
             }
             _ = stop.changed(), if !stopped => {}
@@ -282,13 +298,21 @@ impl ClientDriver {
         }
     }
 
-    fn complete(&mut self, (thread, outcome): WorkerReport, generator: &mut dyn Generator) {
+    fn record_completion(
+        &mut self,
+        (thread, outcome): WorkerReport,
+        generator: &mut dyn Generator,
+    ) {
         let worker = self.workers.get_mut(thread);
-        let Some((proposal, node, process)) = worker.and_then(|it| it.outstanding.take()) else {
+        let Some((proposal, node, process)) = worker.and_then(|entry| entry.outstanding.take())
+        else {
             return;
         };
-        let node_index = self.nodes.iter().position(|it| Some(it) == node.as_ref());
-        self.busy -= 1;
+        let node_index = self
+            .nodes
+            .iter()
+            .position(|entry| Some(entry) == node.as_ref());
+        self.outstanding_count -= 1;
         let has_worker = outcome.is_ok();
         let (Ok(outcome) | Err(outcome)) = outcome;
         let operation = &proposal.operation;
@@ -296,6 +320,8 @@ impl ClientDriver {
             .completed(process, node.as_ref(), operation, &outcome);
         let body = EventBody::Complete(operation.clone(), outcome.clone());
         let now = self.recorder.record(Process::Client(process), node, body);
+        // The generator must see the completion under the old process number. Only afterwards does
+        // an indeterminate outcome give the thread a new one.
         self.threads.give_back(thread, false);
         let completion = Completion {
             thread,
@@ -306,40 +332,42 @@ impl ClientDriver {
         if let Some(tracker) = &mut self.tracker {
             tracker.observe(node_index.unwrap_or_default(), &completion);
         }
-        generator.completed(&self.view(now), &completion, &proposal.route);
+        generator.completed(&self.generator_context(now), &completion, &proposal.route);
         self.threads
             .give_back(thread, matches!(outcome, Outcome::Info(_)));
         if !has_worker {
-            let requests = self.spawn(thread, None);
+            let requests = self.spawn_worker(thread, None);
             if let Some(worker) = self.workers.get_mut(thread) {
                 worker.requests = requests;
             }
         }
     }
 
-    /// Starts a worker. With `connects` it connects at once, otherwise for its first operation.
-    fn spawn(
+    /// Starts the worker task of a thread. If `connect_errors` is given, the worker connects
+    /// immediately and sends any failure there. Otherwise it connects on its first operation.
+    fn spawn_worker(
         &self,
         thread: usize,
-        connects: Option<mpsc::Sender<Reason>>,
+        connect_errors: Option<mpsc::Sender<Reason>>,
     ) -> mpsc::Sender<WorkerRequest> {
         let (requests, mut inbox) = mpsc::channel::<WorkerRequest>(1);
-        let (mut at, process) = (self.node_of(thread), self.threads.process(thread));
+        let (mut current_node, process) =
+            (self.next_node_index(thread), self.threads.process(thread));
         let open = Arc::clone(&self.open);
-        let mut session = open(at, process);
+        let mut session = open(current_node, process);
         let report = self.report.clone();
         tokio::spawn(async move {
-            if let Some(connects) = connects {
-                if let Err(reason) = connect(&mut session).await {
-                    let _nobody_waits = connects.send(reason).await;
+            if let Some(connect_errors) = connect_errors {
+                if let Err(reason) = connect_with_retries(&mut session).await {
+                    let _ignored = connect_errors.send(reason).await;
                 }
-                drop(connects);
+                drop(connect_errors);
             }
             let mut current = process;
             while let Some((node, process, operation)) = inbox.recv().await {
-                if node != at {
+                if node != current_node {
                     session = session.moved(open(node, process));
-                    at = node;
+                    current_node = node;
                 }
                 if process != current {
                     session.renumber(process);
@@ -357,21 +385,22 @@ impl ClientDriver {
     }
 }
 
-async fn connect(session: &mut Session) -> Result<(), Reason> {
+async fn connect_with_retries(session: &mut Session) -> Result<(), Reason> {
     let mut connected = session.try_connect().await;
     for _ in 1..CONNECT_ATTEMPTS {
-        if connected.as_ref().is_err_and(is_gone) {
+        if connected.as_ref().is_err_and(is_adapter_down) {
             connected = session.try_connect().await;
         }
     }
     connected
 }
 
-fn is_gone(reason: &Reason) -> bool {
-    ADAPTER_GONE.contains(&reason.code.as_ref())
+fn is_adapter_down(reason: &Reason) -> bool {
+    ADAPTER_DOWN_CODES.contains(&reason.code.as_ref())
 }
 
-/// Sends the report when it is dropped, so that a worker that panics reports, too.
+/// Sends a worker's outcome to the scheduler when it is dropped, so that the scheduler also hears
+/// from a worker that panics.
 struct WorkerReportGuard {
     thread: usize,
     report: mpsc::Sender<WorkerReport>,

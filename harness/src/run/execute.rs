@@ -1,29 +1,29 @@
-//! One run, from its plan to its report: [`execute`] lists the steps above what does them.
+//! Executes one run, from its plan to its report. [`execute`] lists the steps.
 
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tribunal_nemesis::fabric::Fabric;
-use tribunal_nemesis::schedule::{NemesisChange, StepTriggers};
+use tribunal_nemesis::schedule::StepTriggers;
 use tribunal_nemesis::{FaultContext, schedule};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{FaultEvent, ResultClass, RunVerdict};
 use tribunal_workloads::generator::Generator;
+use tribunal_workloads::{SystemFacts, WorkloadGenerators};
 
-use super::cluster::ClusterError;
-use super::context::{ActiveRun, PhaseTimer, RunContext, RunHooks, RunOutcome};
+use super::context::{ActiveRun, PhaseTimer, RunContext, RunOutcome};
 use super::critical_sections::CriticalSections;
 use super::directory::{self, DiskReserve};
 use super::drive::ClientDriver;
-use super::finale::{completed, finale};
+use super::finale::{ok_and_total_counts, run_finale};
 use super::leftovers::LeftoverRegister;
-use super::load::{facts, generators_for, open_clients, preparation_for};
+use super::load::{build_generators, build_preparation, open_clients, system_facts};
 use super::monitor::{self, FailFastMonitor, NodeMonitors};
-use super::stage::{RunningSystem, Stage, unless_stopped, wait_ready};
+use super::resources::{RunResources, RunningSystem, unless_stopped, wait_ready};
 use super::status::StatusDisplay;
-use super::{debts, deterministic, logging, redact};
+use super::{deterministic, logging, redact};
+use crate::cluster::{ClusterError, pending_heals};
 use crate::judge::{self, ExecutionOutcome, FrozenRun, LiveCheckProcess};
 use crate::program::secrets;
 use crate::record;
@@ -32,17 +32,17 @@ use crate::suite::seed;
 
 /// Runs a plan:
 ///
-/// 1. **plan**: `directory::create` writes what will be run into a new run directory;
-/// 2. **start**: `Stage::start` begins the record, opens the network and starts the nodes;
-/// 3. **drive**: `drive` has clients invoke the operations of the workload;
-/// 4. **inject**: `inject` meanwhile injects and heals faults;
-/// 5. **settle**: `settle` heals everything and waits for the nodes, `finale` invokes the final
-///    operations and reads back what was written, and `Stage::take_down` stops everything;
+/// 1. **plan**: `create_run_directory` writes the plan into a new run directory;
+/// 2. **start**: `RunResources::start` opens the record and the network, and starts the nodes;
+/// 3. **drive**: `prepare_load` connects the clients, and `drive_clients` invokes operations;
+/// 4. **inject**: `spawn_nemesis` meanwhile injects and heals faults;
+/// 5. **settle**: `heal_and_wait_ready` heals all faults, `run_finale` invokes the final
+///    operations and reads back what was written, and `tear_down` stops everything;
 /// 6. **judge**: `judge::in_child` runs the checkers on the record, in a child process;
-/// 7. **report**: `report` writes the verdict and draws the reports.
+/// 7. **report**: `write_report` writes the verdict and renders the reports.
 ///
-/// `record_run` does steps 2 to 5; for a deterministic run, it does so inside an emulated
-/// machine. After step 1, whatever goes wrong is part of the result.
+/// `record_run` does steps 2 to 5. A deterministic run does them inside an emulated machine. After
+/// step 1, every error becomes part of the result.
 ///
 /// # Errors
 /// If the run directory cannot be made or written to.
@@ -52,9 +52,10 @@ pub async fn execute(
     status: &StatusDisplay,
 ) -> anyhow::Result<RunOutcome> {
     let mut phases = PhaseTimer::start();
-    let (dir, mut info) = directory::create(plan, context)?;
-    let reserve = DiskReserve::take(&dir);
-    let leftovers = LeftoverRegister::begin(&dir).context("cannot begin the list of leftovers")?;
+    let (dir, mut info) = directory::create_run_directory(plan, context)?;
+    let reserve = DiskReserve::new(&dir);
+    let leftovers =
+        LeftoverRegister::begin(&dir).context("cannot create the run's `leftovers` file")?;
     logging::to_file(&dir.log());
 
     let key_suffix = info.machine.get(record::KEY_SUFFIX).cloned();
@@ -66,22 +67,22 @@ pub async fn execute(
         status,
     };
     let ending = match plan.deterministic.is_some() {
-        true => deterministic::run(run, &mut phases, &mut info).await,
-        false => record_run(run, &mut phases, &()).await,
+        true => deterministic::run_in_machine(run, &mut phases, &mut info).await,
+        false => record_run(run, &mut phases).await,
     };
     drop(reserve);
 
     status.phase("judging");
-    let judgement = phases.during("judge", judge::in_child(&dir, plan)).await;
+    let judgement = phases.measure("judge", judge::in_child(&dir, plan)).await;
     let mut verdict = judge::conclude(plan, &judgement, &ending);
 
     status.phase("writing the report");
-    // An error of judging is not kept in `run.json`: the record can be judged again.
+    // A judging error is not stored in `run.json`, since the record can be judged again.
     info.error.clone_from(&ending.error);
-    report(plan, &dir, &mut info, &mut verdict, phases);
+    write_report(plan, &dir, &mut info, &mut verdict, phases);
     directory::link_latest(&dir);
     if let Err(e) = leftovers.end() {
-        tracing::warn!("cannot remove the list of leftovers: {e}");
+        tracing::warn!("cannot remove the run's `leftovers` file: {e}");
     }
     logging::to_nowhere();
     status.phase("done");
@@ -93,25 +94,48 @@ pub async fn execute(
     })
 }
 
-/// Steps 2 to 5: runs a plan against real processes and records it in `dir`. Whatever goes wrong,
-/// everything that was started is taken down again, and the first cause comes first in the error.
-pub(super) async fn record_run(
+/// Steps 2 to 5: runs a plan against real processes, and records it.
+async fn record_run(run: ActiveRun<'_>, phases: &mut PhaseTimer) -> ExecutionOutcome {
+    let (mut resources, mut frozen) = (RunResources::default(), None);
+    let result = start_and_run_load(&mut resources, run, phases, &mut frozen).await;
+    tear_down(resources, run, phases, result, frozen).await
+}
+
+async fn start_and_run_load(
+    resources: &mut RunResources,
     run: ActiveRun<'_>,
     phases: &mut PhaseTimer,
-    hooks: &dyn RunHooks,
+    frozen: &mut Option<FrozenRun>,
+) -> anyhow::Result<()> {
+    let Some(system) = resources.start(run, phases).await? else {
+        return Ok(());
+    };
+    let Some(load) = prepare_load(run, &system, phases).await? else {
+        return Ok(());
+    };
+    let triggers = Arc::new(StepTriggers::of(&run.plan.nemesis));
+    run_load(run, &system, load, triggers, phases, frozen).await
+}
+
+/// Stops everything that was started, whatever the `result`. The outcome's error lists the error of
+/// `result` first, then any from the teardown.
+pub(super) async fn tear_down(
+    resources: RunResources,
+    run: ActiveRun<'_>,
+    phases: &mut PhaseTimer,
+    result: anyhow::Result<()>,
+    frozen: Option<FrozenRun>,
 ) -> ExecutionOutcome {
-    let mut stage = Stage::default();
-    let played = play(&mut stage, run, phases, hooks).await;
-    let frozen = stage.frozen.take();
-    // A stop that comes later cuts nothing off.
+    // Read the stop signal before the teardown. A stop during the teardown does not shorten the
+    // run, so it does not count as an interruption.
     let interrupted = *run.context.stop.borrow();
     run.status.phase("stopping nodes");
-    let mut problems = phases.during("teardown", stage.take_down(run.dir)).await;
-    problems.extend(debts::heal_own());
-    let error = played.err().map(|e| format!("{e:#}"));
+    let mut problems = phases.measure("teardown", resources.release(run.dir)).await;
+    problems.extend(pending_heals::heal_own_faults());
+    let error = result.err().map(|e| format!("{e:#}"));
     let causes: Vec<String> = error.into_iter().chain(problems).collect();
-    redact::output_files(run.dir);
-    let error = (!causes.is_empty()).then(|| secrets::mask(&causes.join("; ")));
+    redact::mask_output_files(run.dir);
+    let error = (!causes.is_empty()).then(|| secrets::mask_secrets(&causes.join("; ")));
     if let Some(error) = &error {
         tracing::error!("{error}");
     }
@@ -122,119 +146,109 @@ pub(super) async fn record_run(
     }
 }
 
-async fn play(
-    stage: &mut Stage,
-    run: ActiveRun<'_>,
-    phases: &mut PhaseTimer,
-    hooks: &dyn RunHooks,
-) -> anyhow::Result<()> {
-    let ActiveRun { dir, status, .. } = run;
-    let mut stop = run.context.stop.clone();
-    let Some(system) = stage.start(run, phases).await? else {
-        return Ok(());
-    };
-    let next = next_plan(hooks, status, system.fabric)?;
-    let plan = next.as_ref().unwrap_or(run.plan);
-    let sections = Arc::new(CriticalSections::new(*system.recorder.clock()));
-    let field = system.fault_context(plan, &sections).await;
-    let mut clients = open_clients(plan, &system, &field, sections)?;
-    let facts = facts(plan, &system.target, run.key_suffix)?;
-    let mut generators = generators_for(plan, &facts)?;
-    let connected = unless_stopped(&mut stop, clients.connected());
-    phases.during("connect", connected).await.transpose()?;
+/// Connected clients, with the operations that they are about to invoke.
+pub(super) struct PreparedLoad {
+    generators: WorkloadGenerators,
+    facts: SystemFacts,
+    clients: ClientDriver,
+    fault_context: FaultContext,
+}
 
-    if let Some(mut preparation) = preparation_for(plan, &facts)? {
-        status.phase("preparing the load");
+/// Connects the clients and runs the workload's preparation. Returns `None` if none of the
+/// preparation's operations succeeded.
+pub(super) async fn prepare_load(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    phases: &mut PhaseTimer,
+) -> anyhow::Result<Option<PreparedLoad>> {
+    let (plan, mut stop) = (run.plan, run.context.stop.clone());
+    let sections = Arc::new(CriticalSections::new(*system.recorder.clock()));
+    let fault_context = system.fault_context(plan, &sections).await;
+    let mut clients = open_clients(plan, system, &fault_context, sections)?;
+    let facts = system_facts(plan, &system.target, run.key_suffix)?;
+    let generators = build_generators(plan, &facts)?;
+    let connected = unless_stopped(&mut stop, clients.connected());
+    phases.measure("connect", connected).await.transpose()?;
+
+    if let Some(mut preparation) = build_preparation(plan, &facts)? {
+        run.status.phase("preparing the load");
         let prepared = clients.run_for(plan.ready.0, &mut *preparation, &mut stop);
-        phases.during("preparation", prepared).await;
-        // Failures of the load would only be its consequence. The checkers report the cause.
-        if matches!(completed(system.recorder), (0, 1..)) {
-            return Ok(());
+        phases.measure("preparation", prepared).await;
+        // If no preparation operation succeeded, the workload would fail too, so skip it. The
+        // checkers report why the preparation failed.
+        if matches!(ok_and_total_counts(system.recorder), (0, 1..)) {
+            return Ok(None);
         }
     }
+    Ok(Some(PreparedLoad {
+        generators,
+        facts,
+        clients,
+        fault_context,
+    }))
+}
 
+/// Steps 3 to 5: runs the workload under faults, heals them, and runs the final operations. Sets
+/// `frozen` and skips step 5 if `--fail-fast` paused the nodes.
+pub(super) async fn run_load(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    mut load: PreparedLoad,
+    triggers: Arc<StepTriggers>,
+    phases: &mut PhaseTimer,
+    frozen: &mut Option<FrozenRun>,
+) -> anyhow::Result<()> {
+    let (plan, dir, status) = (run.plan, run.dir, run.status);
+    let (context, clients) = (&load.fault_context, &mut load.clients);
+    let mut stop = run.context.stop.clone();
     status.phase("running");
     status.begin(system.recorder);
-    let live_check = run.context.fail_fast.then(|| check_live(dir, status));
-    let triggers = step_triggers(plan, system.fabric, hooks);
-    let _monitors = NodeMonitors::start(&triggers, &system, &field, dir)?;
+    let live_check = run.context.fail_fast.then(|| start_live_check(dir, status));
+    let _monitors = NodeMonitors::start(&triggers, system, context, dir)?;
     let live_check = live_check.transpose()?;
     let workload = async {
         let (time_is_up, finished) = watch::channel(false);
-        let nemesis = inject(plan, &field, &system.fault_reports, triggers, finished);
+        let nemesis = spawn_nemesis(plan, context, &system.fault_reports, triggers, finished);
         let fail_fast = live_check
-            .map(|check| FailFastMonitor::start(check, &field, nemesis.abort_handle(), &stop));
-        let frozen = drive(plan, &mut clients, &mut *generators.main, fail_fast, &stop).await;
+            .map(|check| FailFastMonitor::start(check, context, nemesis.abort_handle(), &stop));
+        *frozen = drive_clients(plan, clients, &mut *load.generators.main, fail_fast, &stop).await;
         time_is_up.send_replace(true);
         match nemesis.await {
-            Err(e) if e.is_cancelled() && frozen.is_some() => (frozen, Ok(())),
-            ended => (frozen, ended.context("the nemesis failed")),
+            // When `--fail-fast` pauses the nodes, it aborts the nemesis on purpose, so this is not
+            // an error.
+            Err(e) if e.is_cancelled() && frozen.is_some() => Ok(()),
+            result => result.context("the nemesis failed"),
         }
     };
-    let (frozen, ended) = phases.during("workload", workload).await;
+    phases.measure("workload", workload).await?;
     if let Some(frozen) = frozen {
-        let frozen = &*stage.frozen.insert(frozen);
-        ended?;
         status.phase("frozen");
         let inspected = monitor::await_inspection(frozen, &mut stop);
-        phases.during("frozen", inspected).await;
+        phases.measure("frozen", inspected).await;
         return Ok(());
     }
-    ended?;
 
     status.phase("settling");
-    let settled = settle(plan, &system, &field, &mut stop);
-    if !phases.during("settle", settled).await? {
-        // A cluster with a missing node owes no answers.
+    let settled = heal_and_wait_ready(plan, system, context, &mut stop);
+    if !phases.measure("settle", settled).await? {
+        // With a node missing, failed reads prove nothing, so skip the read-back.
         clients.tracker = None;
     }
-    let generator = (generators.finale, &facts);
-    let finale = finale(plan, &system, &mut clients, generator, &mut stop);
-    phases.during("finale", finale).await
+    let generator = (load.generators.finale, &load.facts);
+    let finale = run_finale(plan, system, clients, generator, &mut stop);
+    phases.measure("finale", finale).await
 }
 
-/// Asks the host for another plan, which the run goes on with.
-fn next_plan(
-    hooks: &dyn RunHooks,
-    status: &StatusDisplay,
-    fabric: &Fabric,
-) -> anyhow::Result<Option<Plan>> {
-    let next = hooks.ready()?;
-    if let Some(plan) = &next {
-        status.turn_to(plan);
-        fabric.reseed(seed::stream(plan.seed, "links"));
-    }
-    Ok(next)
-}
-
-fn check_live(dir: &RunDir, status: &StatusDisplay) -> anyhow::Result<LiveCheckProcess> {
+fn start_live_check(dir: &RunDir, status: &StatusDisplay) -> anyhow::Result<LiveCheckProcess> {
     let process = LiveCheckProcess::start(dir.path());
-    let process = process.context("cannot start the process that follows the run")?;
+    let process = process.context("cannot start the live check")?;
     status.follow(process.followed());
     Ok(process)
 }
 
-/// What the steps of the nemesis wait for. The host can change the seeds here.
-fn step_triggers(plan: &Plan, fabric: &Arc<Fabric>, hooks: &dyn RunHooks) -> Arc<StepTriggers> {
-    let triggers = Arc::new(StepTriggers::of(&plan.nemesis));
-    let (nemesis, links) = (Arc::downgrade(&triggers), Arc::downgrade(fabric));
-    hooks.on_reseed(Box::new(move |change| {
-        if let Some(triggers) = nemesis.upgrade() {
-            triggers.change(NemesisChange {
-                seed: seed::stream(change.seed, "nemesis"),
-                ..change.clone()
-            });
-        }
-        if let Some(fabric) = links.upgrade() {
-            fabric.reseed(seed::stream(change.seed, "links"));
-        }
-    }));
-    triggers
-}
-
-/// Step 3: clients invoke the operations of the workload until the plan's time is over. Returns the
-/// state of the nodes if an anomaly paused them.
-async fn drive(
+/// Step 3: clients invoke the workload's operations until the plan's time is up. Returns the paused
+/// nodes if an anomaly froze the run.
+async fn drive_clients(
     plan: &Plan,
     clients: &mut ClientDriver,
     generator: &mut dyn Generator,
@@ -247,43 +261,43 @@ async fn drive(
             .await;
         return None;
     };
-    let mut halted = fail_fast.halted();
+    let mut halted = fail_fast.halt_signal();
     clients.run_for(plan.time.0, generator, &mut halted).await;
     drop(halted);
-    fail_fast.end().await
+    fail_fast.finish().await
 }
 
 /// Step 4: injects and heals faults until the time is up.
-fn inject(
+fn spawn_nemesis(
     plan: &Plan,
-    field: &FaultContext,
+    fault_context: &FaultContext,
     reports: &mpsc::Sender<FaultEvent>,
     triggers: Arc<StepTriggers>,
     finished: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let (plan, seed) = (plan.nemesis.clone(), seed::stream(plan.seed, "nemesis"));
-    let (field, reports) = (field.clone(), reports.clone());
+    let (fault_context, reports) = (fault_context.clone(), reports.clone());
     tokio::spawn(async move {
-        schedule::conduct(&plan, &field, seed, &reports, triggers, finished).await;
+        schedule::conduct(&plan, &fault_context, seed, &reports, triggers, finished).await;
     })
 }
 
 /// Step 5: heals everything and waits until every node is ready again. This is the liveness check;
 /// if the user stops the run, it is skipped.
 ///
-/// A node that died or does not become ready is a failure of the system, and recorded; one that
-/// cannot be started or asked is a harness error. Returns whether no node is missing.
-async fn settle(
+/// A node that died or does not become ready is recorded as a failure of the system. A node that
+/// cannot be started or probed is a harness error. Returns whether all nodes are ready.
+async fn heal_and_wait_ready(
     plan: &Plan,
     system: &RunningSystem<'_>,
-    field: &FaultContext,
+    fault_context: &FaultContext,
     stop: &mut watch::Receiver<bool>,
 ) -> anyhow::Result<bool> {
-    let mut problems = schedule::heal_all(field).await;
+    let mut problems = schedule::heal_all(fault_context).await;
     for problem in &problems {
         tracing::warn!("while healing: {problem}");
     }
-    if !field.tasks.debts().is_empty() {
+    if !fault_context.tasks.pending_heals().is_empty() {
         anyhow::bail!("not every node could be healed");
     }
     let since = system.stalls.now();
@@ -294,22 +308,24 @@ async fn settle(
     tracing::warn!("after healing: {e}");
     match e {
         ClusterError::NotReady { nodes, .. } => {
-            let had = system.stalls.had(since);
+            let time_allowed = system.stalls.elapsed_since(since);
             for unready in nodes {
-                system.cluster.mark_unresponsive(&unready.node, had);
+                system
+                    .cluster
+                    .mark_unresponsive(&unready.node, time_allowed);
             }
             Ok(false)
         }
         ClusterError::Died { .. } => Ok(false),
-        ours => {
+        harness_error => {
             problems.push("after healing".into());
-            Err(anyhow::Error::new(ours).context(problems.join("; ")))
+            Err(anyhow::Error::new(harness_error).context(problems.join("; ")))
         }
     }
 }
 
-/// Step 7: completes `info` and `verdict`, and writes all that is drawn from the record.
-fn report(
+/// Step 7: completes `info` and `verdict`, and writes them with the reports.
+fn write_report(
     plan: &Plan,
     dir: &RunDir,
     info: &mut RunInfo,
@@ -319,12 +335,12 @@ fn report(
     directory::use_display_names(info, verdict);
     info.class = verdict.class;
     if verdict.class == ResultClass::Violation {
-        crate::program::abort::set_abort_code(verdict.class.exit_code());
+        crate::program::abort::set_abort_exit_code(verdict.class.exit_code());
     }
     let is_finding = !plan.expect.is_empty() && verdict.class == ResultClass::Pass;
     let finding = plan.finding.as_ref().filter(|_| is_finding);
-    info.finding = finding.map(|it| it.says_of(directory::tested(info)));
-    phases.finish(info, plan.time.0);
+    info.finding = finding.map(|published| published.says_of(directory::tested_product(info)));
+    phases.write_to_info(info, plan.time.0);
     let Err(error) = record::write_all(dir, info, verdict, plan) else {
         return;
     };
@@ -334,7 +350,7 @@ fn report(
         Some(cause) => format!("{cause}; {text}"),
         None => text,
     };
-    // A violation counts even if it cannot be written down.
+    // A violation counts even if its report cannot be written.
     if verdict.class != ResultClass::Violation {
         verdict.class = ResultClass::HarnessError;
         verdict.reason = "harness-error".into();

@@ -1,4 +1,5 @@
-//! The operations after all faults are healed: those of the workload, then reads of all it wrote.
+//! Runs the operations that follow the last heal: the workload's final operations, then a read-back
+//! of everything that it wrote.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,26 +10,28 @@ use tribunal_workloads::generator::Generator;
 use tribunal_workloads::read_back::{ReadBackGenerator, ReadBackTracker};
 
 use super::drive::ClientDriver;
-use super::load::generators_for;
+use super::load::build_generators;
 use super::recorder::{OperationTotals, Recorder};
-use super::stage::{RunningSystem, unless_stopped};
+use super::resources::{RunningSystem, unless_stopped};
 use crate::program::clock::nanos;
 use crate::suite::plan::Plan;
 
-/// How long the workload's final operations may take, besides the time that replicas have to agree.
-const FINALE_WITHIN: Duration = Duration::from_secs(5);
-/// The pause before the final operations are tried again, if none of them succeeded.
+/// The time limit of the workload's final operations. The time that replicas get to converge is
+/// added to it.
+const FINALE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before the final operations are retried, if none of them succeeded.
 const FINALE_PAUSE: Duration = Duration::from_millis(100);
-/// Reads are retried this much longer than the time for recovery. The checkers subtract stalls of this
-/// machine, and short ones are recorded together, up to half a second late.
+/// How much longer than the recovery time reads are retried. The checkers subtract stalls of this
+/// machine from the elapsed time, and short stalls are recorded in batches, up to half a second
+/// late.
 const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
-/// The pause between the two reads of all objects. Timers for expiry, eviction or compaction start
-/// anew when a node restarts, so the first read may come too early to see their effect.
+/// The pause between the two reads of all objects. Timers for expiry, eviction or compaction
+/// restart with a node, so the first read may come too early to see their effect.
 const IDLE_TIME: Duration = Duration::from_millis(1500);
 
-/// Invokes the final operations. A failure means something only after the time that the system may
-/// take to recover, so they are retried for that long.
-pub(super) async fn finale(
+/// Invokes the workload's final operations, then reads back all writes. If no final operation
+/// succeeds, retries until the recovery time has passed.
+pub(super) async fn run_finale(
     plan: &Plan,
     system: &RunningSystem<'_>,
     clients: &mut ClientDriver,
@@ -39,21 +42,22 @@ pub(super) async fn finale(
     let workload = plan.parts.workload(&plan.workload.workload);
     let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.options));
     let settle = Duration::from_millis(plan.assume().settle_ms);
-    let within = FINALE_WITHIN + settle + Duration::from_nanos(extra);
+    let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra);
     if let Some(tracker) = &mut clients.tracker {
         tracker.begin_final_phase();
     }
     loop {
-        let (ok, all) = completed(system.recorder);
-        clients.run_for(within, &mut *generator, stop).await;
-        let (now_ok, now_all) = completed(system.recorder);
-        let is_done = now_ok > ok || now_all == all;
-        let left = system.stalls.left(since, plan.recovery.0);
-        if is_done || *stop.borrow() || left.is_zero() {
+        let (ok, total) = ok_and_total_counts(system.recorder);
+        clients.run_for(time_limit, &mut *generator, stop).await;
+        let (new_ok, new_total) = ok_and_total_counts(system.recorder);
+        // Done if an operation succeeded, or if the generator had none.
+        let is_done = new_ok > ok || new_total == total;
+        let remaining = system.stalls.left(since, plan.recovery.0);
+        if is_done || *stop.borrow() || remaining.is_zero() {
             break;
         }
         unless_stopped(stop, tokio::time::sleep(FINALE_PAUSE)).await;
-        generator = generators_for(plan, facts)?.finale;
+        generator = build_generators(plan, facts)?.finale;
     }
     if let Some(tracker) = clients.tracker.take() {
         read_back(plan, system, clients, tracker, stop).await;
@@ -61,7 +65,8 @@ pub(super) async fn finale(
     Ok(())
 }
 
-/// Reads every written object, and once more after a pause without any request.
+/// Reads back every object that the workload wrote. Unless the nodes are reference nodes, reads all
+/// objects a second time after an idle period.
 async fn read_back(
     plan: &Plan,
     system: &RunningSystem<'_>,
@@ -72,31 +77,32 @@ async fn read_back(
     let limit = plan.recovery.0 + RECOVERY_MARGIN;
     let (threads, nodes) = clients.pin_to_nodes(0);
     let mut reads = tracker.into_reads(threads, nanos(limit));
-    if !read_all(system, clients, (&mut reads, limit), stop).await || !reads.has_data() {
+    if !read_all_objects(system, clients, (&mut reads, limit), stop).await || !reads.has_data() {
         return;
     }
-    // Reference nodes expire no data, and thousands of their runs need not wait for that.
+    // Reference nodes never expire data, so their many runs can skip the idle period and the second
+    // read.
     let mut reference = tribunal_targets::reference::ALL.iter();
     if !reference.any(|target| target.name() == plan.target.target) {
         unless_stopped(stop, tokio::time::sleep(IDLE_TIME)).await;
         reads = reads.again();
-        if !read_all(system, clients, (&mut reads, limit), stop).await {
+        if !read_all_objects(system, clients, (&mut reads, limit), stop).await {
             return;
         }
     }
-    // There may be fewer clients than nodes.
+    // If there are fewer clients than nodes, move the clients on until every node has been read.
     for first in (threads..nodes).step_by(threads.max(1)) {
         clients.pin_to_nodes(first);
         reads = reads.at_other_nodes();
-        if !read_all(system, clients, (&mut reads, limit), stop).await {
+        if !read_all_objects(system, clients, (&mut reads, limit), stop).await {
             return;
         }
     }
 }
 
-/// Takes as long as the number of objects requires: each read has the plan's timeout. Returns false
-/// as soon as one object exceeds the time limit.
-async fn read_all(
+/// Reads all objects, without an overall time limit. Returns false as soon as one object stays
+/// unreadable for `limit`, not counting stalls of this machine.
+async fn read_all_objects(
     system: &RunningSystem<'_>,
     clients: &mut ClientDriver,
     (reads, limit): (&mut ReadBackGenerator, Duration),
@@ -115,8 +121,8 @@ async fn read_all(
     }
 }
 
-/// How many operations have succeeded, and how many have ended.
-pub(super) fn completed(recorder: &Recorder) -> (u64, u64) {
+/// The number of successful operations, and of all completed ones.
+pub(super) fn ok_and_total_counts(recorder: &Recorder) -> (u64, u64) {
     let OperationTotals { ok, fail, info } = recorder.totals();
     let [ok, fail, info] = [ok, fail, info].map(|total| total.load(Ordering::Relaxed));
     (ok, ok + fail + info)

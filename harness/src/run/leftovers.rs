@@ -1,16 +1,15 @@
 //! Lists what a run sets up outside its own processes, so that it can be undone after a crash.
 //!
-//! While a run is active, its directory has a file `leftovers`. The first line names the
-//! controller. Each further line describes a thing that neither the kernel nor the guard removes if
-//! the controller is killed: a mount, a file in a system directory, a process of another user. It
-//! is written before the thing is set up (`note`). The file is removed at the end of the run,
-//! when everything was undone.
+//! While a run is active, its directory has a file `leftovers`. The first line identifies the
+//! controller. Each further line describes a resource that neither the kernel nor the guard removes
+//! if the controller is killed: a mount, a file in a system directory, a process of another user.
+//! `note` writes the line before the resource is created. The file is removed at the end of the
+//! run, after everything has been undone.
 //!
 //! So if the file exists and the controller is gone, the run was killed: [`find`] reads the file,
-//! and [`undo`] performs its actions, the last first. An action does nothing if its thing is
-//! already gone. The actions are a closed list ([`CleanupAction`]), so that a run directory from
-//! elsewhere cannot execute a command. A copy of a list undoes nothing: its paths and processes
-//! belong to another run, perhaps of another machine.
+//! and [`undo`] executes its actions in reverse order. Actions are idempotent. They form a closed
+//! list ([`CleanupAction`]), so that an untrusted run directory cannot execute a command. A copied
+//! file undoes nothing: its paths and processes belong to another run, perhaps on another machine.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,8 +19,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tribunal_results::run::RunDir;
 
-use super::cluster::{OrphanProcess, hold, is_held, is_running, orphans, started};
-use super::debts::{self, BrokenNode};
+use crate::cluster::pending_heals::{self, BrokenNode};
+use crate::cluster::{OrphanProcess, hold, is_held, is_running, orphans, started};
 
 const FILE: &str = "leftovers";
 const BYTES_MAX: u64 = 1 << 20;
@@ -30,7 +29,7 @@ const BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "undo")]
 pub enum CleanupAction {
-    /// Kills a process, unless its id belongs to another one by now.
+    /// Kills a process, unless its process id has since been reused.
     Kill {
         pid: u32,
         /// When it was started, in clock ticks since boot (`/proc/pid/stat`, field 22).
@@ -42,7 +41,7 @@ pub enum CleanupAction {
     Remove { path: PathBuf },
 }
 
-/// One thing that could outlive a run.
+/// A resource that could outlive a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leftover {
     pub what: String,
@@ -55,7 +54,7 @@ pub struct Leftover {
 struct ControllerProcess {
     controller: u32,
     started: u64,
-    /// The inode of the run directory, which tells the original list from a copy.
+    /// The inode of the run directory, which distinguishes the original file from a copy.
     #[serde(default)]
     inode: Option<u64>,
 }
@@ -64,7 +63,7 @@ fn inode(directory: &Path) -> Option<u64> {
     fs::metadata(directory).ok().map(|metadata| metadata.ino())
 }
 
-/// The list of an active run. The run directory is locked until this is dropped.
+/// The `leftovers` file of an active run. The run directory is locked until this is dropped.
 #[derive(Debug)]
 pub struct LeftoverRegister {
     file: PathBuf,
@@ -72,7 +71,7 @@ pub struct LeftoverRegister {
 }
 
 impl LeftoverRegister {
-    /// Makes the file. From now on the run counts as active.
+    /// Creates the file. From now on the run counts as active.
     pub fn begin(dir: &RunDir) -> io::Result<Self> {
         let path = dir.path().join(FILE);
         let held = hold(dir.path());
@@ -83,7 +82,7 @@ impl LeftoverRegister {
             started: started(pid).unwrap_or_default(),
             inode: inode(dir.path()),
         };
-        write_line(&path, &controller)?;
+        append_json_line(&path, &controller)?;
         Ok(Self {
             file: path,
             _held: held,
@@ -96,15 +95,15 @@ impl LeftoverRegister {
     }
 }
 
-/// Notes a thing before it is set up.
+/// Records a resource before it is created.
 ///
 /// # Errors
-/// If the run is not active, or the file cannot be written: then the thing must not be set up.
+/// If the run is not active, or the file cannot be written. The resource must then not be created.
 pub fn note(dir: &RunDir, leftover: &Leftover) -> io::Result<()> {
-    write_line(&dir.path().join(FILE), leftover)
+    append_json_line(&dir.path().join(FILE), leftover)
 }
 
-fn write_line(path: &Path, line: &impl Serialize) -> io::Result<()> {
+fn append_json_line(path: &Path, line: &impl Serialize) -> io::Result<()> {
     let mut text = serde_json::to_string(line)?;
     text.push('\n');
     // A single write, so that a killed controller leaves complete lines.
@@ -115,7 +114,7 @@ fn write_line(path: &Path, line: &impl Serialize) -> io::Result<()> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KilledRun {
     file: PathBuf,
-    /// What it left, in the order in which things were set up.
+    /// Its leftovers, in the order in which they were created.
     pub left: Vec<Leftover>,
 }
 
@@ -131,7 +130,7 @@ pub struct LeftoverScan {
     pub runs: Vec<KilledRun>,
     /// Processes of any run whose controller is gone.
     pub processes: Vec<OrphanProcess>,
-    /// Nodes that killed runs broke by commands.
+    /// Nodes on which a killed run injected a fault with a suite's command, and did not heal it.
     pub broken: Vec<BrokenNode>,
 }
 
@@ -143,35 +142,36 @@ impl LeftoverScan {
 
 /// Searches the runs below `out`, and this machine, for leftovers of killed runs.
 pub fn find(out: &Path) -> LeftoverScan {
-    let suites = directories(out).into_iter();
-    let runs = suites.flat_map(|suite| directories(&suite));
+    let suites = list_subdirectories(out).into_iter();
+    let runs = suites.flat_map(|suite| list_subdirectories(&suite));
     LeftoverScan {
         runs: runs
-            .filter_map(|run| read_killed(&run.join(FILE)))
+            .filter_map(|run| read_killed_run(&run.join(FILE)))
             .collect(),
         processes: orphans(),
-        broken: debts::find(),
+        broken: pending_heals::find_abandoned(),
     }
 }
 
 /// The directories in a directory, without links such as `latest`.
-pub(crate) fn directories(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn list_subdirectories(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut found: Vec<PathBuf> = entries
+    let mut paths: Vec<PathBuf> = entries
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.path())
         .collect();
-    found.sort();
-    found
+    paths.sort();
+    paths
 }
 
+/// Whether the run in this directory is still active.
 pub fn is_on(dir: &RunDir) -> bool {
     let file = dir.path().join(FILE);
-    file.exists() && read_killed(&file).is_none()
+    file.exists() && read_killed_run(&file).is_none()
 }
 
-/// Reads the list of a run; `None` if there is none, or its controller is alive.
-fn read_killed(file: &Path) -> Option<KilledRun> {
+/// Reads a run's `leftovers` file; `None` if there is none, or the run's controller is still alive.
+fn read_killed_run(file: &Path) -> Option<KilledRun> {
     if file.parent().and_then(is_held) == Some(true) {
         return None;
     }
@@ -184,18 +184,20 @@ fn read_killed(file: &Path) -> Option<KilledRun> {
     let controller: Option<ControllerProcess> = lines
         .next()
         .and_then(|line| serde_json::from_str(line).ok());
-    // Decides if directories cannot be locked.
-    if controller.is_some_and(|of| is_running(of.controller, of.started)) {
+    // The fallback for file systems on which directories cannot be locked.
+    if controller.is_some_and(|process| is_running(process.controller, process.started)) {
         return None;
     }
-    // Any other file of this name is the user's. A list is empty until its first line is written.
+    // A file without a valid first line is treated as the user's own, unless it is an empty file in
+    // a run directory: the controller was then killed before it wrote the first line.
     if controller.is_none() && !(text.is_empty() && file.with_file_name("run.json").exists()) {
         return None;
     }
     let recorded = controller.and_then(|controller| controller.inode);
     let is_original = recorded.is_some() && recorded == file.parent().and_then(inode);
     let lines = lines.filter(|_| is_original);
-    // Skips lines of other versions, and a last line that is incomplete.
+    // Skip lines that do not parse: those written by other Tribunal versions, and an incomplete
+    // last line.
     let left = lines.filter_map(|line| serde_json::from_str(line).ok());
     Some(KilledRun {
         file: file.to_owned(),
@@ -203,24 +205,25 @@ fn read_killed(file: &Path) -> Option<KilledRun> {
     })
 }
 
-/// Removes all leftovers, and returns what failed, which a run keeps in its list.
-pub fn undo(found: &LeftoverScan) -> Vec<String> {
+/// Removes all leftovers, and returns the errors. If one of a run's clean-up actions fails, its
+/// `leftovers` file is kept for another attempt.
+pub fn undo(scan: &LeftoverScan) -> Vec<String> {
     let mut problems = Vec::new();
-    for orphan in &found.processes {
+    for orphan in &scan.processes {
         problems.extend(orphan.end().err());
     }
-    for broken in &found.broken {
+    for broken in &scan.broken {
         problems.extend(broken.heal().err());
     }
-    for run in &found.runs {
+    for run in &scan.runs {
         let undone = run
             .left
             .iter()
             .rev()
-            .map(|left| (left, left.undo.perform()));
-        let failed = undone.filter_map(|(left, done)| Some((left, done.err()?)));
+            .map(|left| (left, left.undo.execute()));
+        let failed = undone.filter_map(|(left, result)| Some((left, result.err()?)));
         let failed: Vec<String> = failed
-            .map(|(left, why)| format!("{}: {why}", left.what))
+            .map(|(left, reason)| format!("{}: {reason}", left.what))
             .collect();
         if failed.is_empty()
             && let Err(e) = fs::remove_file(&run.file)
@@ -233,20 +236,20 @@ pub fn undo(found: &LeftoverScan) -> Vec<String> {
 }
 
 impl CleanupAction {
-    /// Does nothing if the thing is already gone.
-    fn perform(&self) -> Result<(), String> {
+    /// Does nothing if the resource is already gone.
+    fn execute(&self) -> Result<(), String> {
         match self {
             Self::Kill { pid, started } => {
                 let orphan = OrphanProcess::known(*pid, *started);
                 orphan.map_or(Ok(()), |orphan| orphan.end())
             }
             Self::Unmount { path } => unmount(path),
-            Self::Remove { path } => remove(path),
+            Self::Remove { path } => remove_if_present(path),
         }
     }
 }
 
-fn remove(path: &Path) -> Result<(), String> {
+fn remove_if_present(path: &Path) -> Result<(), String> {
     let removed = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => fs::remove_dir(path),
         Ok(_) => fs::remove_file(path),
@@ -277,17 +280,17 @@ fn unmount(path: &Path) -> Result<(), String> {
     Err(format!("unmount {} by hand", path.display()))
 }
 
-/// FUSE mounts belong to their user, who unmounts them by a setuid program.
+/// Unmounts a user's FUSE mount through the setuid helper.
 #[cfg(target_os = "linux")]
 fn unmount_as_user(path: &Path) -> Result<(), String> {
-    let tried = ["fusermount3", "fusermount"].map(|program| {
+    let results = ["fusermount3", "fusermount"].map(|program| {
         let output = std::process::Command::new(program)
             .arg("-uz")
             .arg(path)
             .output();
         output.is_ok_and(|output| output.status.success())
     });
-    match tried.contains(&true) {
+    match results.contains(&true) {
         true => Ok(()),
         false => Err(format!("run `umount -l {}` as root", path.display())),
     }
@@ -312,20 +315,20 @@ mod tests {
 
     /// Writes the list of a run whose controller is gone.
     fn killed_run(dir: &RunDir, left: &[Leftover]) {
-        let gone = ControllerProcess {
+        let exited = ControllerProcess {
             controller: u32::MAX,
             started: 1,
             inode: inode(dir.path()),
         };
-        let mut text = serde_json::to_string(&gone).unwrap();
-        for each in left {
-            text += &format!("\n{}", serde_json::to_string(each).unwrap());
+        let mut text = serde_json::to_string(&exited).unwrap();
+        for leftover in left {
+            text += &format!("\n{}", serde_json::to_string(leftover).unwrap());
         }
         fs::write(dir.path().join(FILE), text + "\n{\"cut").unwrap();
     }
 
     #[test]
-    fn a_run_that_is_on_or_has_ended_left_nothing() {
+    fn an_active_or_finished_run_has_no_leftovers() {
         let out = tempfile::tempdir().unwrap();
         let dir = run(out.path(), "one");
         let register = LeftoverRegister::begin(&dir).unwrap();
@@ -338,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_on_while_its_directory_is_held_whatever_number_its_controller_has() {
+    fn a_run_is_active_while_its_directory_is_locked() {
         let out = tempfile::tempdir().unwrap();
         let dir = run(out.path(), "one");
         let held = hold(dir.path()).unwrap();
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_killed_run_left_is_undone_the_last_first() {
+    fn leftovers_are_undone_in_reverse_order() {
         let out = tempfile::tempdir().unwrap();
         let dir = run(out.path(), "one");
         let folder = out.path().join("folder");
@@ -358,27 +361,27 @@ mod tests {
         fs::write(folder.join("inside"), "").unwrap();
         let left = [file(folder.clone()), file(folder.join("inside"))];
         killed_run(&dir, &left);
-        let mut found = find(out.path());
-        found.processes.clear();
-        found.broken.clear();
-        assert_eq!(found.runs[0].left, left);
-        assert_eq!(found.runs[0].dir(), dir.path());
-        assert_eq!(undo(&found), Vec::<String>::new());
+        let mut scan = find(out.path());
+        scan.processes.clear();
+        scan.broken.clear();
+        assert_eq!(scan.runs[0].left, left);
+        assert_eq!(scan.runs[0].dir(), dir.path());
+        assert_eq!(undo(&scan), Vec::<String>::new());
         assert!(!folder.exists());
         assert_eq!(find(out.path()).runs, []);
-        assert_eq!(undo(&found).len(), 1, "only the register itself is missed");
+        assert_eq!(undo(&scan).len(), 1, "only the register itself is missed");
     }
 
     #[test]
-    fn a_run_of_which_something_is_left_is_found_again() {
+    fn a_run_whose_cleanup_failed_is_found_again() {
         let out = tempfile::tempdir().unwrap();
         let dir = run(out.path(), "one");
         fs::write(out.path().join("file"), "").unwrap();
         killed_run(&dir, &[file(out.path().join("suite"))]);
-        let mut found = find(out.path());
-        found.processes.clear();
-        found.broken.clear();
-        let problems = undo(&found);
+        let mut scan = find(out.path());
+        scan.processes.clear();
+        scan.broken.clear();
+        let problems = undo(&scan);
         assert!(
             problems[0].starts_with("a file: cannot remove"),
             "{problems:?}"
@@ -397,16 +400,16 @@ mod tests {
         fs::copy(original.path().join(FILE), copy).unwrap();
         let notes = run(out.path(), "recipes").path().join(FILE);
         fs::write(&notes, "soup").unwrap();
-        let found = LeftoverScan {
+        let scan = LeftoverScan {
             runs: find(out.path()).runs,
             ..LeftoverScan::default()
         };
-        assert_eq!(undo(&found), Vec::<String>::new());
+        assert_eq!(undo(&scan), Vec::<String>::new());
         assert!(precious.exists() && notes.exists());
     }
 
     #[test]
-    fn lines_say_what_and_how_to_undo_it() {
+    fn a_line_has_a_description_and_a_known_action() {
         let left = Leftover {
             what: "a mount".into(),
             undo: CleanupAction::Unmount { path: "/x".into() },

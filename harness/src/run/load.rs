@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tribunal_nemesis::FaultContext;
 use tribunal_results::{InitialState, NodeId};
-use tribunal_targets::client::Session;
+use tribunal_targets::target::Session;
 use tribunal_targets::{ClientSpec, Router as _, System};
 use tribunal_workloads::read_back::ReadBackTracker;
 use tribunal_workloads::{
@@ -16,34 +16,35 @@ use super::critical_sections::CriticalSections;
 use super::drive::ClientDriver;
 use super::network::CLIENTS;
 use super::node_names;
-use super::stage::RunningSystem;
+use super::resources::RunningSystem;
 use crate::program::clock::nanos;
 use crate::suite::plan::{Plan, client_nodes};
 use crate::suite::seed;
 
 /// Letters and digits that are not easily confused.
-const ENDING_LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// Long enough that ten thousand runs hardly ever share an ending (p < 0.0001).
-const ENDING_LENGTH: u32 = 8;
+const SUFFIX_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// The length of the random key suffix. Among ten thousand runs, the probability that any two share
+/// a suffix is below 0.0001.
+const SUFFIX_LENGTH: u32 = 8;
 
 /// Connects the clients of a plan to the nodes, round-robin.
 pub(super) fn open_clients(
     plan: &Plan,
     system: &RunningSystem<'_>,
-    field: &FaultContext,
+    fault_context: &FaultContext,
     sections: Arc<CriticalSections>,
 ) -> anyhow::Result<ClientDriver> {
     let nodes = client_nodes(plan);
     let mut addresses = Vec::new();
     for node in &nodes {
-        let address = field
+        let address = fault_context
             .fabric
             .address(CLIENTS, node)
             .ok_or_else(|| anyhow::anyhow!("the fabric has no link from clients to {node}"))?;
         addresses.push((node.clone(), address));
     }
     let timeout = plan.timeout.0;
-    let (target, everyone) = (system.target.clone(), Arc::from(addresses.as_slice()));
+    let (target, all_nodes) = (system.target.clone(), Arc::from(addresses.as_slice()));
     let open = move |node: usize, process: u64| {
         // The plan was checked: there is at least one node.
         let (node, address) = addresses[node % addresses.len()].clone();
@@ -53,7 +54,7 @@ pub(super) fn open_clients(
                 process,
                 node,
                 address,
-                nodes: Arc::clone(&everyone),
+                nodes: Arc::clone(&all_nodes),
                 timeout,
             },
         )
@@ -72,84 +73,85 @@ pub(super) fn open_clients(
     Ok(clients)
 }
 
-/// What the workload is told about the system, whose nodes are ready.
+/// The facts about the running system that the workload needs.
 ///
 /// # Errors
-/// Clients are to run the project's own tests, and cannot find them.
-pub(super) fn facts(
+/// If the clients must run the project's own test commands, and cannot find them.
+pub(super) fn system_facts(
     plan: &Plan,
     target: &System,
     key_suffix: Option<&str>,
 ) -> anyhow::Result<SystemFacts> {
     let names = key_suffix.map(ObjectNames::ending_in).unwrap_or_default();
-    let mut facts = facts_on_paper(plan, names);
+    let mut facts = planned_facts(plan, names);
     facts.test_commands = target.test_commands()?;
     Ok(facts)
 }
 
-fn facts_on_paper(plan: &Plan, names: ObjectNames) -> SystemFacts {
-    let knows_holders = plan.ask(|target, options| target.knows_holders(options));
+fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
+    let knows_holders = plan.with_target(|target, options| target.knows_holders(options));
     SystemFacts::new(knows_holders.unwrap_or(true), names)
 }
 
-/// A random suffix for keys, if the system may still have the objects of earlier runs. The
-/// deterministic machine is always new, and a plan that names keys means exactly these.
+/// A random suffix for keys, if the system may still have objects of earlier runs. `None` in the
+/// deterministic machine, which always starts fresh, or if the plan specifies its keys.
 pub(super) fn random_key_suffix(plan: &Plan) -> Option<String> {
-    let starts_empty = plan.ask(|target, options| target.starts_empty(options));
+    let starts_empty = plan.with_target(|target, options| target.starts_empty(options));
     let names_keys = matches!(plan.judge.initial, Some(InitialState::Each(_)));
     if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
         return None;
     }
     let random = RandomState::new().hash_one(plan.seed);
-    let letter = |nth: u32| {
-        let at = (random >> (5 * nth)) as usize % ENDING_LETTERS.len();
-        char::from(ENDING_LETTERS[at])
+    let letter = |position: u32| {
+        let index = (random >> (5 * position)) as usize % SUFFIX_ALPHABET.len();
+        char::from(SUFFIX_ALPHABET[index])
     };
-    Some((0..ENDING_LENGTH).map(letter).collect())
+    Some((0..SUFFIX_LENGTH).map(letter).collect())
 }
 
 /// Returns the generators of a plan, for a system that is empty.
 ///
 /// # Errors
-/// If the plan names no workload that exists, or gives it wrong options.
+/// If the plan's workload does not exist, or its options are invalid.
 pub fn program(plan: &Plan) -> anyhow::Result<WorkloadGenerators> {
-    generators_for(plan, &facts_on_paper(plan, ObjectNames::default()))
+    build_generators(plan, &planned_facts(plan, ObjectNames::default()))
 }
 
-/// Returns the generators of a plan.
-pub(super) fn generators_for(
+/// Builds the generators of a plan's workload, for a system with these facts.
+pub(super) fn build_generators(
     plan: &Plan,
     system: &SystemFacts,
 ) -> anyhow::Result<WorkloadGenerators> {
     let name = &plan.workload.workload;
-    let workload = workload(plan)?;
+    let workload = find_workload(plan)?;
     workload
-        .program_for(&plan.workload.options, &setting(plan), system)
-        .map_err(|e| anyhow::anyhow!("options of workload {name}: {}: {e}", e.path))
+        .program_for(&plan.workload.options, &workload_context(plan), system)
+        .map_err(|e| anyhow::anyhow!("invalid options of workload {name}: {}: {e}", e.path))
 }
 
-/// Returns what comes before all other operations, and before the first fault, if anything does.
-pub(super) fn preparation_for(
+/// Builds the generator of the workload's setup operations, which run before all other operations
+/// and faults. `None` if it has none.
+pub(super) fn build_preparation(
     plan: &Plan,
     system: &SystemFacts,
 ) -> anyhow::Result<Option<Box<dyn Generator>>> {
     let options = &plan.workload.options;
-    Ok(workload(plan)?.preparation(options, &setting(plan), system))
+    Ok(find_workload(plan)?.preparation(options, &workload_context(plan), system))
 }
 
-fn workload(plan: &Plan) -> anyhow::Result<&dyn Workload> {
+fn find_workload(plan: &Plan) -> anyhow::Result<&dyn Workload> {
     let name = &plan.workload.workload;
     let found = plan.parts.workload(name);
     found.ok_or_else(|| anyhow::anyhow!("unknown workload {name}"))
 }
 
-fn setting(plan: &Plan) -> WorkloadContext {
+fn workload_context(plan: &Plan) -> WorkloadContext {
     let nodes: Vec<NodeId> = node_names(plan).into_iter().map(Into::into).collect();
-    let understood = plan.ask(|target, options| target.understands(options, &nodes));
+    let operations = plan.with_target(|target, options| target.understands(options, &nodes));
     WorkloadContext {
         clients: plan.clients,
         nodes: client_nodes(plan).len(),
-        available: understood.and_then(Result::ok).unwrap_or_default(),
+        available: operations.and_then(Result::ok).unwrap_or_default(),
         time_limit: nanos(plan.time.0),
         rate: plan.rate,
         seed: seed::stream(plan.seed, "clients"),

@@ -24,7 +24,7 @@ pub fn start() {
         .unwrap_or_else(|| Targets::new().with_default(Level::INFO));
     let to_file = fmt::layer().with_writer(FileLogger).with_ansi(false);
     // Tests may start logging more than once.
-    let _already = tracing_subscriber::registry()
+    let _ignored = tracing_subscriber::registry()
         .with(filter)
         .with(to_file)
         .try_init();
@@ -32,16 +32,16 @@ pub fn start() {
 
 pub fn to_file(path: &Path) {
     match OpenOptions::new().create(true).append(true).open(path) {
-        Ok(file) => set(Some(file)),
+        Ok(file) => set_file(Some(file)),
         Err(e) => tracing::warn!("cannot log to {}: {e}", path.display()),
     }
 }
 
 pub fn to_nowhere() {
-    set(None);
+    set_file(None);
 }
 
-fn set(file: Option<File>) {
+fn set_file(file: Option<File>) {
     *lock(&FILE) = file;
 }
 
@@ -60,8 +60,8 @@ impl Write for FileLogger {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match lock(&FILE).as_mut() {
             Some(file) => {
-                // The subscriber writes each event by one call.
-                let text = secrets::mask(&String::from_utf8_lossy(bytes));
+                // The subscriber writes each event in one call, so no secret is split between calls.
+                let text = secrets::mask_secrets(&String::from_utf8_lossy(bytes));
                 file.write_all(text.as_bytes()).map(|()| bytes.len())
             }
             None => Ok(bytes.len()),

@@ -1,12 +1,12 @@
 //! The journal of messages between nodes: when each was sent, and delivered or lost.
 //!
-//! A [`FabricJournal`] joins two sources when the nodes have stopped: nodes keep the order of their
-//! events and their logical clocks ([`stamp`]), and the fabric knows when each message passed,
-//! arrived or was lost.
+//! A [`FabricJournal`] joins two sources after the nodes have stopped. Nodes record the order of
+//! their events and their logical clocks ([`stamp`]). The fabric records when each message was
+//! sent, delivered or lost.
 //!
-//! If the controller itself carries the lines of a target, a [`LineJournal`] is written during the
-//! run. Its events have no clocks; the steps of a node are in the order in which its lines were
-//! carried.
+//! If the controller itself routes the messages of a target, it writes a [`LineJournal`] during the
+//! run. Its events have no clocks, and a node's steps are in the order in which its messages were
+//! routed.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -18,8 +18,8 @@ use rustc_hash::FxHashMap;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use tribunal_nemesis::fabric::Tap;
-use tribunal_results::journal::index::NameInterner;
-use tribunal_results::message::{
+use tribunal_results::history::journal::index::NameInterner;
+use tribunal_results::history::message::{
     ClockReadings, MessageAction, MessageAlteration, MessageEvent, MessageJournalWriter,
     MessageLoss,
 };
@@ -31,17 +31,18 @@ use tribunal_targets::node::stamp::{self, StampedEvent};
 use crate::program::clock::RunClock;
 use crate::program::lock;
 
-/// How many messages a [`FabricJournal`] follows; later ones have no delivery times.
+/// How many messages a [`FabricJournal`] tracks. Later ones have no delivery times.
 const FABRIC_MESSAGES_MAX: usize = 1 << 22;
 const LINE_MESSAGES_MAX: u64 = 1 << 20;
-const WRITTEN_BYTES: usize = 1 << 16;
-/// The longest description of a message's object, in characters.
-const OBJECT_MAX: usize = 60;
-/// How deep in a message its object is searched, and among how many elements of each list.
+const FLUSH_BYTES: usize = 1 << 16;
+/// The maximum length, in characters, of the key or payload that is shown in a message's description.
+const SUMMARY_CHARS_MAX: usize = 60;
+/// The limits of the search for a key in a message's body: the nesting depth, and the number of
+/// elements per list.
 const DEPTH_MAX: u32 = 8;
 const ELEMENTS_MAX: usize = 8;
-/// Fields of Maelstrom's messages that say what is carried without a key.
-const CARRIED_FIELDS: [&str; 5] = ["element", "message", "delta", "echo", "txn"];
+/// The fields that hold the payload in those Maelstrom messages that have no key.
+const PAYLOAD_FIELDS: [&str; 5] = ["element", "message", "delta", "echo", "txn"];
 
 #[derive(Debug)]
 struct JournalFile {
@@ -63,10 +64,10 @@ impl JournalFile {
             Some(description) => self.writer.append_named(event, description)?,
             None => self.writer.append(event)?,
         }
-        self.write_beyond(WRITTEN_BYTES)
+        self.flush_if_more_than(FLUSH_BYTES)
     }
 
-    fn write_beyond(&mut self, bytes: usize) -> io::Result<()> {
+    fn flush_if_more_than(&mut self, bytes: usize) -> io::Result<()> {
         if self.writer.pending() > bytes {
             self.file.write_all(&self.writer.take())?;
         }
@@ -74,7 +75,7 @@ impl JournalFile {
     }
 
     fn finish(&mut self) -> io::Result<()> {
-        self.write_beyond(0)?;
+        self.flush_if_more_than(0)?;
         self.file.flush()
     }
 }
@@ -84,7 +85,7 @@ impl JournalFile {
 pub struct FabricJournal {
     clock: RunClock,
     nodes: Vec<NodeId>,
-    seen: Mutex<ObservedMessages>,
+    observed: Mutex<ObservedMessages>,
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +94,7 @@ struct ObservedMessages {
     /// Messages that the fabric changed, with the time and how.
     alterations: Vec<(u64, Nanos, &'static str)>,
     descriptions: NameInterner,
-    /// How many messages came after the limit.
+    /// How many messages were sent after [`FABRIC_MESSAGES_MAX`] was reached, and so have no times.
     untimed: u64,
 }
 
@@ -116,55 +117,57 @@ impl FabricJournal {
         Self {
             clock,
             nodes: nodes.to_vec(),
-            seen: Mutex::default(),
+            observed: Mutex::default(),
         }
     }
 
     /// Writes the file, when the nodes have stopped.
     pub fn write(&self, dir: &RunDir) -> io::Result<()> {
-        let seen = lock(&self.seen);
-        if seen.untimed > 0 {
+        let observed = lock(&self.observed);
+        if observed.untimed > 0 {
             tracing::warn!(
                 "the journal has no times for the last {} messages",
-                seen.untimed
+                observed.untimed
             );
         }
         let mut file = JournalFile::create(&dir.messages(), &self.nodes)?;
         let mut nodes = Vec::new();
-        for (own, id) in self.nodes.iter().enumerate() {
-            let kept = stamp::kept(&dir.node(id).join("data"), self.nodes.len(), own)?;
-            nodes.push(seen.with_times(kept).peekable());
+        for (node_index, id) in self.nodes.iter().enumerate() {
+            let events =
+                stamp::read_events(&dir.node(id).join("data"), self.nodes.len(), node_index)?;
+            nodes.push(observed.assign_times(events).peekable());
         }
         // Merges the events of all nodes by time.
         while let Some((_, node)) = (0..nodes.len())
-            .filter_map(|at| Some((nodes.get_mut(at)?.peek()?.0, at)))
+            .filter_map(|index| Some((nodes.get_mut(index)?.peek()?.0, index)))
             .min()
         {
             let next = nodes.get_mut(node).and_then(Iterator::next);
             if let Some((time, event)) = next {
-                seen.write_event(&mut file, node as u32, time, event)?;
+                observed.write_event(&mut file, node as u32, time, event)?;
             }
         }
-        for &(message, time, how) in &seen.alterations {
+        for &(message, time, how) in &observed.alterations {
             let how = how.into();
             let alteration = MessageAlteration { message, time, how };
             file.writer.altered(&alteration)?;
-            file.write_beyond(WRITTEN_BYTES)?;
+            file.flush_if_more_than(FLUSH_BYTES)?;
         }
         file.finish()
     }
 
-    fn end(&self, message: u64, end: ObservedDelivery) {
+    fn record_delivery(&self, message: u64, end: ObservedDelivery) {
         let now = self.clock.now();
-        if let Some(message) = lock(&self.seen).messages.get_mut(&message) {
+        if let Some(message) = lock(&self.observed).messages.get_mut(&message) {
             message.end = Some((now, end));
         }
     }
 }
 
 impl ObservedMessages {
-    /// Adds times to a node's events: those of the fabric, or of the event before.
-    fn with_times(
+    /// Pairs each event of a node with the time that the fabric observed. An event that was not
+    /// observed gets the time of the previous one.
+    fn assign_times(
         &self,
         events: impl Iterator<Item = StampedEvent>,
     ) -> impl Iterator<Item = (Nanos, StampedEvent)> {
@@ -176,6 +179,7 @@ impl ObservedMessages {
                 (Some(message), false) => message.end.map(|(time, _)| time),
                 (None, _) => None,
             };
+            // Times must not decrease, or the merge would reorder this node's events.
             last = time.unwrap_or(last).max(last);
             (last, event)
         })
@@ -190,7 +194,7 @@ impl ObservedMessages {
     ) -> io::Result<()> {
         let StampedEvent { stamp, sent, step } = event;
         let message = self.messages.get(&stamp.message);
-        let act = match sent {
+        let action = match sent {
             true => MessageAction::Send {
                 message: stamp.message,
                 to: message.map(|message| message.to),
@@ -208,23 +212,24 @@ impl ObservedMessages {
             node,
             step,
             time,
-            act,
+            act: action,
             clocks,
         };
         if !sent {
             return file.append(&event, None);
         }
-        let description = message.map(|it| self.descriptions.name(it.description));
+        let description =
+            message.map(|sent_message| self.descriptions.name(sent_message.description));
         file.append(&event, description)?;
-        let (lost, why) = match message.map(|message| message.end) {
-            Some(Some((time, ObservedDelivery::Lost(why)))) => (time, why),
+        let (lost, reason) = match message.map(|message| message.end) {
+            Some(Some((time, ObservedDelivery::Lost(reason)))) => (time, reason),
             None if self.messages.len() < FABRIC_MESSAGES_MAX => (time, "it never left its node"),
             _ => return Ok(()),
         };
         Ok(file.writer.lost(&MessageLoss {
             message: stamp.message,
             time: lost,
-            why: why.into(),
+            why: reason.into(),
         })?)
     }
 }
@@ -235,34 +240,34 @@ impl Tap for FabricJournal {
         let number = body.get("clocks")?.get("message")?.as_u64()?;
         let to = self.nodes.iter().position(|node| node == to)? as u32;
         let now = self.clock.now();
-        let mut seen = lock(&self.seen);
-        if seen.messages.len() == FABRIC_MESSAGES_MAX {
-            seen.untimed += 1;
+        let mut observed = lock(&self.observed);
+        if observed.messages.len() == FABRIC_MESSAGES_MAX {
+            observed.untimed += 1;
             return None;
         }
         let message = ObservedMessage {
             to,
-            description: seen.descriptions.number(&describe(&body)),
+            description: observed.descriptions.number(&describe_message(&body)),
             sent: now,
             end: None,
         };
-        seen.messages.insert(number, message);
+        observed.messages.insert(number, message);
         Some(number)
     }
 
     fn delivered(&self, message: u64) {
-        self.end(message, ObservedDelivery::Delivered);
+        self.record_delivery(message, ObservedDelivery::Delivered);
     }
 
-    fn lost(&self, message: u64, why: &'static str) {
-        self.end(message, ObservedDelivery::Lost(why));
+    fn lost(&self, message: u64, reason: &'static str) {
+        self.record_delivery(message, ObservedDelivery::Lost(reason));
     }
 
     fn altered(&self, message: u64, how: &'static str) {
         let now = self.clock.now();
-        let mut seen = lock(&self.seen);
-        if seen.alterations.len() < FABRIC_MESSAGES_MAX {
-            seen.alterations.push((message, now, how));
+        let mut observed = lock(&self.observed);
+        if observed.alterations.len() < FABRIC_MESSAGES_MAX {
+            observed.alterations.push((message, now, how));
         }
     }
 }
@@ -272,54 +277,58 @@ struct ObservedLine {
     body: Map<String, Json>,
 }
 
-/// Describes a message by its type and the first object in it: `store k3 = 5`.
-fn describe(body: &Map<String, Json>) -> String {
+/// Describes a message by its type and the first key or payload in it, such as `store k3 = 5`.
+fn describe_message(body: &Map<String, Json>) -> String {
     let kind = body.get("type").and_then(Json::as_str).unwrap_or_default();
-    // In the journal, the type ends at the first blank.
+    // The journal separates the message type from the rest by a space, so the type must not contain
+    // one.
     let kind = kind.replace(' ', "-");
-    let carried = || CARRIED_FIELDS.iter().find_map(|field| body.get(*field));
-    let object = find_object(body, DEPTH_MAX).or_else(|| carried().map(plain));
+    let payload = || PAYLOAD_FIELDS.iter().find_map(|field| body.get(*field));
+    let object = find_key_summary(body, DEPTH_MAX).or_else(|| payload().map(format_value));
     match object {
-        Some(object) => format!("{kind} {}", clip(&object, OBJECT_MAX)),
+        Some(object) => format!("{kind} {}", clip(&object, SUMMARY_CHARS_MAX)),
         None => kind,
     }
 }
 
-/// A value as people write it: texts without quotes.
-fn plain(value: &Json) -> String {
+/// Formats a value for display: strings have no quotes.
+fn format_value(value: &Json) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn find_object(body: &Map<String, Json>, depth: u32) -> Option<String> {
+fn find_key_summary(body: &Map<String, Json>, depth: u32) -> Option<String> {
     let named = |name: &str| {
         body.get(name)
             .filter(|value| value.is_string() || value.is_number())
     };
-    if let Some(key) = named("key").or_else(|| named("lock")).map(plain) {
+    if let Some(key) = named("key").or_else(|| named("lock")).map(format_value) {
         return Some(match (named("value"), named("from"), named("to")) {
-            (Some(value), ..) => format!("{key} = {}", plain(value)),
-            (None, Some(from), Some(to)) => format!("{key}: {} → {}", plain(from), plain(to)),
+            (Some(value), ..) => format!("{key} = {}", format_value(value)),
+            (None, Some(from), Some(to)) => {
+                format!("{key}: {} → {}", format_value(from), format_value(to))
+            }
             _ => key,
         });
     }
-    body.values().find_map(|value| find_inside(value, depth))
+    body.values()
+        .find_map(|value| find_nested_summary(value, depth))
 }
 
-fn find_inside(value: &Json, depth: u32) -> Option<String> {
+fn find_nested_summary(value: &Json, depth: u32) -> Option<String> {
     let depth = depth.checked_sub(1)?;
     match value {
-        Json::Object(fields) => find_object(fields, depth),
+        Json::Object(fields) => find_key_summary(fields, depth),
         Json::Array(list) => {
             let mut first = list.iter().take(ELEMENTS_MAX);
-            first.find_map(|element| find_inside(element, depth))
+            first.find_map(|element| find_nested_summary(element, depth))
         }
         _ => None,
     }
 }
 
-/// The journal of a run whose lines the controller carries.
+/// The journal of a run whose messages the controller routes.
 #[derive(Debug)]
 pub struct LineJournal {
     clock: RunClock,
@@ -330,10 +339,10 @@ pub struct LineJournal {
 #[derive(Debug)]
 struct LineJournalWriter {
     file: JournalFile,
-    /// The receiver of each message. Messages are numbered from 0.
+    /// The receiver of each message, indexed by message number.
     receivers: Vec<u32>,
     steps: Vec<u64>,
-    /// How many messages came after the limit.
+    /// How many messages were left out because the journal had reached its size limit.
     omitted: u64,
     error: Option<io::Error>,
 }
@@ -346,7 +355,7 @@ struct CarriedLine<'a> {
 }
 
 impl LineJournal {
-    /// Begins the file. The last endpoint stands for all clients.
+    /// Creates the file. The last endpoint stands for all clients.
     pub fn create(path: &Path, endpoints: &[NodeId], clock: RunClock) -> io::Result<Self> {
         let writer = LineJournalWriter {
             file: JournalFile::create(path, endpoints)?,
@@ -362,7 +371,7 @@ impl LineJournal {
         })
     }
 
-    /// Writes the rest.
+    /// Flushes the remaining events.
     ///
     /// # Errors
     /// If anything could not be written, now or before.
@@ -375,29 +384,35 @@ impl LineJournal {
         writer.error.take().map_or(Ok(()), Err)
     }
 
-    fn position(&self, endpoint: &NodeId) -> Option<u32> {
-        let at = self.endpoints.iter().position(|known| known == endpoint)?;
-        u32::try_from(at).ok()
+    fn endpoint_index(&self, endpoint: &NodeId) -> Option<u32> {
+        let index = self.endpoints.iter().position(|known| known == endpoint)?;
+        u32::try_from(index).ok()
     }
 }
 
 impl LineJournalWriter {
-    fn record(&mut self, node: u32, time: Nanos, act: MessageAction, description: Option<&str>) {
+    fn record_event(
+        &mut self,
+        node: u32,
+        time: Nanos,
+        action: MessageAction,
+        description: Option<&str>,
+    ) {
         let steps = self.steps.get_mut(node as usize);
         let step = steps.map_or(0, |steps| std::mem::replace(steps, *steps + 1));
         let event = MessageEvent {
             node,
             step,
             time,
-            act,
+            act: action,
             clocks: ClockReadings::default(),
         };
-        let done = self.file.append(&event, description);
-        self.keep_error(done);
+        let result = self.file.append(&event, description);
+        self.keep_first_error(result);
     }
 
-    fn keep_error(&mut self, done: io::Result<()>) {
-        if let Err(error) = done {
+    fn keep_first_error(&mut self, result: io::Result<()>) {
+        if let Err(error) = result {
             self.error.get_or_insert(error);
         }
     }
@@ -405,11 +420,12 @@ impl LineJournalWriter {
 
 impl Tap for LineJournal {
     fn sent(&self, from: &NodeId, to: &NodeId, line: &[u8]) -> Option<u64> {
-        let (node, receiver) = (self.position(from)?, self.position(to)?);
+        let (node, receiver) = (self.endpoint_index(from)?, self.endpoint_index(to)?);
         let line: CarriedLine<'_> = serde_json::from_slice(line).ok()?;
-        // Clients share the last endpoint, and have names of their own.
+        // The sender that a message names must match its endpoint. Clients are exempt: they all
+        // share the last endpoint, but each has its own name.
         let is_own = *line.src == **from || node + 1 == self.endpoints.len() as u32;
-        let mut description = describe(&line.body);
+        let mut description = describe_message(&line.body);
         if !is_own {
             description.push_str(" (in the name of another)");
         }
@@ -422,41 +438,45 @@ impl Tap for LineJournal {
         }
         writer.receivers.push(receiver);
         let to = Some(receiver);
-        let act = MessageAction::Send { message, to };
-        writer.record(node, now, act, Some(&description));
+        let action = MessageAction::Send { message, to };
+        writer.record_event(node, now, action, Some(&description));
         Some(message)
     }
 
     fn delivered(&self, message: u64) {
         let now = self.clock.now();
         let mut writer = lock(&self.writer);
-        let at = usize::try_from(message).ok();
-        if let Some(receiver) = at.and_then(|at| writer.receivers.get(at).copied()) {
-            writer.record(receiver, now, MessageAction::Receive { message }, None);
+        let index = usize::try_from(message).ok();
+        if let Some(receiver) = index.and_then(|index| writer.receivers.get(index).copied()) {
+            writer.record_event(receiver, now, MessageAction::Receive { message }, None);
         }
     }
 
-    fn lost(&self, message: u64, why: &'static str) {
-        let (time, why) = (self.clock.now(), why.into());
+    fn lost(&self, message: u64, reason: &'static str) {
+        let (time, reason) = (self.clock.now(), reason.into());
         let mut writer = lock(&self.writer);
-        let loss = MessageLoss { message, time, why };
-        let done = writer.file.writer.lost(&loss);
-        writer.keep_error(done.map_err(Into::into));
+        let loss = MessageLoss {
+            message,
+            time,
+            why: reason,
+        };
+        let result = writer.file.writer.lost(&loss);
+        writer.keep_first_error(result.map_err(Into::into));
     }
 
     fn altered(&self, message: u64, how: &'static str) {
         let (time, how) = (self.clock.now(), how.into());
         let mut writer = lock(&self.writer);
         let alteration = MessageAlteration { message, time, how };
-        let done = writer.file.writer.altered(&alteration);
-        writer.keep_error(done.map_err(Into::into));
+        let result = writer.file.writer.altered(&alteration);
+        writer.keep_first_error(result.map_err(Into::into));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tribunal_results::message;
+    use tribunal_results::history::message;
 
     #[test]
     fn a_message_is_described_by_its_first_object() {
@@ -484,19 +504,22 @@ mod tests {
             (r#"{"type":"deep","a":[[[[[[[[{"key":"b"}]]]]]]]]}"#, "deep"),
         ];
         for (body, description) in bodies {
-            assert_eq!(describe(&serde_json::from_str(body).unwrap()), description);
+            assert_eq!(
+                describe_message(&serde_json::from_str(body).unwrap()),
+                description
+            );
         }
     }
 
     #[test]
-    fn what_was_sent_taken_and_lost_is_read_back_with_names_and_reasons() {
+    fn a_line_journal_reads_back_with_descriptions_and_losses() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("messages.jsonl");
         let ends = ["n1", "n2", "clients"].map(NodeId::from);
         let journal = LineJournal::create(&path, &ends, RunClock::start()).unwrap();
         let line = br#"{"id":1,"src":"c7","dest":"n1","body":{"type":"read"}}"#;
-        let asked = journal.sent(&ends[2], &ends[0], line).unwrap();
-        journal.delivered(asked);
+        let request = journal.sent(&ends[2], &ends[0], line).unwrap();
+        journal.delivered(request);
         let relayed = journal.sent(&ends[0], &ends[1], line).unwrap();
         journal.altered(relayed, "it was duplicated");
         journal.delivered(relayed);

@@ -2,8 +2,8 @@
 //!
 //! To follow a run, read in this order:
 //!
-//! 1. start: `execute`, which lists all steps; `directory`, `stage`, `network`, `cluster/processes`,
-//!    `cluster/node`
+//! 1. start: `execute`, which lists all steps; `directory`, `resources`, `network`; then `processes`
+//!    and `node` in [`cluster`](crate::cluster)
 //! 2. clients: `load`, [`drive`], [`recorder`]
 //! 3. faults: `conduct` in `nemesis/src/schedule`; `monitor`
 //! 4. verdict: `child` and `conclude` in `harness/src/judge`; `harness/src/record.rs`
@@ -11,33 +11,30 @@
 //! | module | what it does |
 //! |---|---|
 //! | `execute` | the steps of a run |
-//! | `context` | what a run is given and returns; runtimes, times of phases |
+//! | `context` | the inputs and outcome of a run; runtimes; phase timing |
 //! | `directory` | the run directory, with plan and `run.json` |
-//! | `stage` | begins the record, opens the network, starts the nodes; takes everything down |
+//! | `resources` | opens the record and the network, starts the nodes, and releases them all |
 //! | `network` | links between nodes and clients, and their addresses |
-//! | [`cluster`] | node processes: addresses, spawning, guarding, readiness |
-//! | `load`, [`drive`] | clients and generators; invokes operations and records how they end |
+//! | `load`, [`drive`] | clients and generators; invokes operations and records their completions |
 //! | `finale` | the operations after all faults are healed |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
 //! | [`recorder`] | timestamps events and writes the history |
 //! | `redact` | removes secrets from events, and from the output of nodes and clients |
 //! | [`messages`] | the journal of messages between nodes |
-//! | `assertions` | collects what assertions inside nodes and clients write |
-//! | `monitor` | status and logs of nodes; pauses them at the first anomaly |
-//! | [`stalls`] | notices when this machine, not the system, is slow |
-//! | `debts` | notes which nodes a command of the suite has to heal |
+//! | `assertions` | collects the assertion records of nodes and clients |
+//! | `monitor` | follows the status and logs of nodes; pauses them at the first anomaly |
+//! | [`stalls`] | detects when this machine, not the system under test, is slow |
 //! | [`leftovers`] | lists what could outlive a run, and removes it |
-//! | [`status`], [`logging`] | what the user sees, and the log |
-//! | [`deterministic`], `guest`, `standstill` | runs in the deterministic machine: on the host, and inside |
+//! | [`status`], [`logging`] | the progress display, and the log |
+//! | [`deterministic`], `guest`, `breakpoint` | runs in the deterministic machine: on the host, and inside |
 
-// Parts of the command line: tests in Rust use `tribunal::Test`.
+// Internal to the command line. Tests in Rust use `tribunal::Test`.
 #![doc(hidden)]
 
 mod assertions;
-pub mod cluster;
+mod breakpoint;
 mod context;
 pub mod critical_sections;
-pub(crate) mod debts;
 pub mod deterministic;
 pub(crate) mod directory;
 pub mod drive;
@@ -52,9 +49,8 @@ mod monitor;
 mod network;
 pub mod recorder;
 mod redact;
-mod stage;
+mod resources;
 pub mod stalls;
-mod standstill;
 pub mod status;
 
 pub use self::context::{ControllerRuntimes, RunContext, RunOutcome};

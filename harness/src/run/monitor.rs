@@ -1,8 +1,8 @@
-//! Watches a run while its clients are busy.
+//! Monitors the nodes while the workload runs.
 //!
-//! [`NodeMonitors`] ask each node for its status and read its log: changes of leader go into the
-//! record, and the nemesis learns what its steps wait for. With `--fail-fast`, [`FailFastMonitor`]
-//! pauses all nodes at the first anomaly, so that they can be inspected.
+//! [`NodeMonitors`] poll each node's status and read its log, to record changes of leader and to
+//! trigger steps of the nemesis. With `--fail-fast`, [`FailFastMonitor`] pauses all nodes at the
+//! first anomaly, so that they can be inspected.
 
 use std::io::{IsTerminal as _, SeekFrom};
 use std::net::SocketAddr;
@@ -23,23 +23,24 @@ use tribunal_targets::{Status, System};
 
 use super::assertions::stop_faults;
 use super::recorder::Recorder;
-use super::stage::RunningSystem;
+use super::resources::RunningSystem;
 use crate::judge::streaming::FileGrowthWatcher;
 use crate::judge::{FrozenRun, LiveCheckProcess};
 use crate::record;
 
-/// How often nodes are asked for their status, if only the record needs it.
-const ASK_EVERY: Duration = Duration::from_millis(100);
-/// How often, if a step of the nemesis waits for it.
-const ASK_EVERY_FOR_STEPS: Duration = Duration::from_millis(20);
-/// How often, if the target is described by a suite: each question may start a process.
-const ASK_CONFIGURED_EVERY: Duration = Duration::from_millis(500);
-const ANSWER_WITHIN: Duration = Duration::from_millis(200);
-const ANSWER_CONFIGURED_WITHIN: Duration = Duration::from_secs(2);
+/// The interval between status polls if they only serve to record changes of leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between status polls if a step of the nemesis waits for a certain status.
+const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval between status polls for a target that is defined in a suite file, where each poll
+/// may start a process.
+const CONFIGURED_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
+const CONFIGURED_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const DETAIL_MAX: usize = 200;
-/// The longest log line that is looked at, in bytes; the rest is taken for the next.
+/// The longest log line, in bytes. The rest of a longer one counts as a new line.
 const LINE_MAX: usize = 64 << 10;
-const CHUNK: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// The monitoring tasks of a run. Dropping this stops them.
 pub(super) struct NodeMonitors {
@@ -50,35 +51,43 @@ impl NodeMonitors {
     pub(super) fn start(
         triggers: &Arc<StepTriggers>,
         system: &RunningSystem<'_>,
-        field: &FaultContext,
+        fault_context: &FaultContext,
         dir: &RunDir,
     ) -> anyhow::Result<Self> {
         let mut tasks = JoinSet::new();
         if triggers.want_operations() {
-            system.recorder.tell(Arc::clone(triggers));
+            system.recorder.subscribe(Arc::clone(triggers));
         }
         for (node, address) in system.status_addresses() {
             let monitor = StatusMonitor {
                 target: system.target.clone(),
                 node,
                 address,
-                field: field.clone(),
+                fault_context: fault_context.clone(),
                 triggers: triggers.want_status().then(|| Arc::clone(triggers)),
                 recorder: Arc::clone(system.recorder),
             };
             tasks.spawn(monitor.poll_status());
         }
-        for node in field.nodes.iter().filter(|_| triggers.want_lines()) {
+        for node in fault_context.nodes.iter().filter(|_| triggers.want_lines()) {
             for name in ["stdout", "stderr"] {
                 let path = dir.node(node).join(name);
                 let growth = FileGrowthWatcher::of(&path)?;
-                tasks.spawn(read_log(path, growth, node.clone(), Arc::clone(triggers)));
+                tasks.spawn(feed_log_to_triggers(
+                    path,
+                    growth,
+                    node.clone(),
+                    Arc::clone(triggers),
+                ));
             }
         }
         if !system.target.test_commands()?.is_empty() {
-            let nodes = field.nodes.iter().map(|node| dir.node(node));
-            let directories = nodes.chain([record::clients(dir)]).collect();
-            tasks.spawn(stop_faults::serve(directories, Arc::clone(triggers)));
+            let nodes = fault_context.nodes.iter().map(|node| dir.node(node));
+            let directories = nodes.chain([record::clients_dir(dir)]).collect();
+            tasks.spawn(stop_faults::serve_stop_requests(
+                directories,
+                Arc::clone(triggers),
+            ));
         }
         Ok(Self { _tasks: tasks })
     }
@@ -88,36 +97,36 @@ struct StatusMonitor {
     target: System,
     node: NodeId,
     address: SocketAddr,
-    field: FaultContext,
-    /// The steps of the nemesis, if any waits for a status.
+    fault_context: FaultContext,
+    /// The triggers of the nemesis's steps. `None` unless some step waits for a node status.
     triggers: Option<Arc<StepTriggers>>,
     recorder: Arc<Recorder>,
 }
 
 impl StatusMonitor {
     async fn poll_status(self) {
-        let (every, within) = match (&self.target, &self.triggers) {
-            (System::Configured(_), _) => (ASK_CONFIGURED_EVERY, ANSWER_CONFIGURED_WITHIN),
-            (System::Registered(_), None) => (ASK_EVERY, ANSWER_WITHIN),
-            (System::Registered(_), Some(_)) => (ASK_EVERY_FOR_STEPS, ANSWER_WITHIN),
+        let (period, limit) = match (&self.target, &self.triggers) {
+            (System::Configured(_), _) => (CONFIGURED_POLL_INTERVAL, CONFIGURED_STATUS_TIMEOUT),
+            (System::Registered(_), None) => (POLL_INTERVAL, STATUS_TIMEOUT),
+            (System::Registered(_), Some(_)) => (TRIGGER_POLL_INTERVAL, STATUS_TIMEOUT),
         };
-        let mut ticks = interval(every);
+        let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_recorded_leader = false;
         let mut last = (false, String::new());
         let mut probe = self.target.probe(self.address);
         loop {
             ticks.tick().await;
-            let state = self.field.processes.state(&self.node);
+            let state = self.fault_context.processes.state(&self.node);
             let answer = match state {
                 NodeState::Ready | NodeState::Starting => {
                     let answer = match &mut probe {
                         Some(probe) => probe.status(),
                         None => self.target.status_of(&self.node, self.address),
                     };
-                    timeout(within, answer).await
+                    timeout(limit, answer).await
                 }
-                // It cannot answer.
+                // A node in any other state cannot answer.
                 _ => Ok(Ok(Status::default())),
             };
             let answer = answer.ok().and_then(Result::ok);
@@ -128,46 +137,46 @@ impl StatusMonitor {
         }
     }
 
-    /// Records whether the node leads, if that has changed. The last answer of a node that is
-    /// paused or does not answer stays valid; a node that does not run is no leader.
-    fn record_leader(&self, recorded: &mut bool, state: NodeState, answer: Option<&Status>) {
-        let leads = match (state, answer) {
+    /// Records a leader event if the node has gained or lost leadership. A paused or unresponsive
+    /// node keeps its last role; a node that is down is not a leader.
+    fn record_leader(&self, was_leader: &mut bool, state: NodeState, answer: Option<&Status>) {
+        let is_leader = match (state, answer) {
             (NodeState::Paused, _) | (NodeState::Ready | NodeState::Unresponsive, None) => return,
             (NodeState::Ready | NodeState::Starting, Some(status)) => {
                 status.is_of_leader(&self.node)
             }
             _ => false,
         };
-        if leads == *recorded {
+        if is_leader == *was_leader {
             return;
         }
-        *recorded = leads;
+        *was_leader = is_leader;
         let detail = answer.map_or("", |status| status.detail.as_str());
         let event = LeaderEvent {
             node: self.node.clone(),
-            leads,
+            leads: is_leader,
             detail: detail.chars().take(DETAIL_MAX).collect(),
         };
         self.recorder
             .record(Process::Nemesis, None, EventBody::Leader(event));
     }
 
-    /// Reports a new leader, and a new text of the status.
+    /// Notifies the triggers of a new leader, and of a changed status text.
     fn trigger_steps(&self, triggers: &StepTriggers, last: &mut (bool, String), status: Status) {
-        let leads = status.is_of_leader(&self.node);
-        if leads && !last.0 {
-            triggers.saw(&TriggerEvent::Leader(&self.node));
+        let is_leader = status.is_of_leader(&self.node);
+        if is_leader && !last.0 {
+            triggers.observe(&TriggerEvent::Leader(&self.node));
         }
         let text = format!("{}: {}", status.role, status.detail);
         if text != last.1 {
-            triggers.saw(&TriggerEvent::Status(&self.node, &text));
+            triggers.observe(&TriggerEvent::Status(&self.node, &text));
         }
-        *last = (leads, text);
+        *last = (is_leader, text);
     }
 }
 
-/// Reports each line that a node prints from now on.
-async fn read_log(
+/// Passes each new line of a node's log to the triggers.
+async fn feed_log_to_triggers(
     path: PathBuf,
     growth: FileGrowthWatcher,
     node: NodeId,
@@ -186,7 +195,7 @@ async fn follow_log(
 ) -> std::io::Result<()> {
     let mut file = File::open(path).await?;
     file.seek(SeekFrom::End(0)).await?;
-    let (mut line, mut chunk) = (Vec::new(), vec![0; CHUNK]);
+    let (mut line, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
     loop {
         let count = file.read(&mut chunk).await?;
         if count == 0 {
@@ -198,7 +207,7 @@ async fn follow_log(
                 line.push(*byte);
                 continue;
             }
-            triggers.saw(&TriggerEvent::Line(node, &String::from_utf8_lossy(&line)));
+            triggers.observe(&TriggerEvent::Line(node, &String::from_utf8_lossy(&line)));
             line.clear();
         }
     }
@@ -211,16 +220,16 @@ pub(super) struct FailFastMonitor {
 }
 
 impl FailFastMonitor {
-    /// At an anomaly, the nemesis is aborted without healing, and every node is stopped (SIGSTOP).
-    /// Then, and also when the user stops the run, clients are told to halt.
+    /// Starts the monitor. At the first anomaly, it aborts the nemesis without healing, pauses
+    /// every node (SIGSTOP), and halts the clients. It also halts them if the user stops the run.
     pub(super) fn start(
         mut live_check: LiveCheckProcess,
-        field: &FaultContext,
+        fault_context: &FaultContext,
         nemesis: AbortHandle,
         stop: &watch::Receiver<bool>,
     ) -> Self {
         let (halt, halted) = watch::channel(false);
-        let (field, mut stop) = (field.clone(), stop.clone());
+        let (fault_context, mut stop) = (fault_context.clone(), stop.clone());
         let task = tokio::spawn(async move {
             let anomaly = tokio::select! {
                 biased;
@@ -232,7 +241,7 @@ impl FailFastMonitor {
             let frozen = match anomaly {
                 Some(verdict) => {
                     nemesis.abort();
-                    Some(pause_nodes(&field, &verdict).await)
+                    Some(pause_nodes(&fault_context, &verdict).await)
                 }
                 None => None,
             };
@@ -242,55 +251,55 @@ impl FailFastMonitor {
         Self { task, halted }
     }
 
-    /// Turns true when clients have to stop.
-    pub(super) fn halted(&self) -> watch::Receiver<bool> {
+    /// Becomes true when the clients must stop.
+    pub(super) fn halt_signal(&self) -> watch::Receiver<bool> {
         self.halted.clone()
     }
 
     /// Returns the paused nodes, if there was an anomaly. To be called when clients have stopped.
-    pub(super) async fn end(self) -> Option<FrozenRun> {
+    pub(super) async fn finish(self) -> Option<FrozenRun> {
         let Self { task, halted } = self;
         drop(halted);
         task.await.unwrap_or_else(|e| {
-            tracing::error!("the watch failed: {e}");
+            tracing::error!("the fail-fast monitor failed: {e}");
             None
         })
     }
 }
 
-async fn pause_nodes(field: &FaultContext, verdict: &Verdict) -> FrozenRun {
+async fn pause_nodes(fault_context: &FaultContext, verdict: &Verdict) -> FrozenRun {
     let mut pauses = JoinSet::new();
-    for node in &field.nodes {
-        let (node, processes) = (node.clone(), Arc::clone(&field.processes));
+    for node in &fault_context.nodes {
+        let (node, processes) = (node.clone(), Arc::clone(&fault_context.processes));
         pauses.spawn(async move {
             if processes.state(&node) != NodeState::Paused
                 && let Err(e) = processes.pause(&node).await
             {
-                tracing::warn!("{node} is not stopped: {e}");
+                tracing::warn!("cannot pause {node}: {e}");
             }
         });
     }
     pauses.join_all().await;
-    let pid = |node: &NodeId| Some((node.to_string(), field.processes.pid(node)?));
+    let pid = |node: &NodeId| Some((node.to_string(), fault_context.processes.pid(node)?));
     FrozenRun {
         finding: verdict.summary.clone(),
-        nodes: field.nodes.iter().filter_map(pid).collect(),
+        nodes: fault_context.nodes.iter().filter_map(pid).collect(),
     }
 }
 
-/// Leaves the paused nodes to the person at the terminal, if there is one.
+/// Lets the user inspect the paused nodes, if there is a terminal.
 pub(super) async fn await_inspection(frozen: &FrozenRun, stop: &mut watch::Receiver<bool>) {
     let list: Vec<String> = frozen
         .nodes
         .iter()
         .map(|(node, pid)| format!("{node} (pid {pid})"))
         .collect();
-    note!("frozen at the first contradiction: {}", frozen.finding);
+    note!("frozen at the first anomaly: {}", frozen.finding);
     note!("stopped with SIGSTOP: {}", list.join(", "));
     if !std::io::stdin().is_terminal() {
         return;
     }
-    note!("inspect them now; Ctrl-C ends the run and starts the checkers");
-    // If the sender is gone, nobody can stop the run any more.
-    let _gone = stop.wait_for(|stopped| *stopped).await;
+    note!("inspect the nodes now; Ctrl-C ends the run and starts the checkers");
+    // If the sender is gone, no stop can arrive, so the run ends now.
+    let _ignored = stop.wait_for(|stopped| *stopped).await;
 }

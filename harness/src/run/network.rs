@@ -7,14 +7,14 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tokio::sync::mpsc;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
-use tribunal_nemesis::fabric::{Fabric, FabricKind, LinkSpec, Nature, TapSetup};
+use tribunal_nemesis::fabric::{Fabric, FabricKind, FabricOptions, LinkSpec, TapSetup};
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId};
 use tribunal_targets::{NodeSpec, Router, System, Target};
 
-use super::cluster::{AddressBlock, ClusterSetup, ProcfsSocketOwners};
 use super::context::ActiveRun;
 use super::messages::{FabricJournal, LineJournal};
+use crate::cluster::{AddressBlock, ClusterSetup, ProcfsSocketOwners};
 use crate::program::clock::RunClock;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
@@ -28,14 +28,14 @@ pub(super) struct RunNetwork {
 }
 
 enum MessageLog {
-    /// Nodes keep files of them; the fabric adds when each arrived.
+    /// Nodes log their messages, and the fabric adds the delivery times.
     Nodes(Arc<FabricJournal>),
-    /// The controller carries the lines, and sees everything itself.
+    /// The controller routes the messages, and so observes all of them.
     Controller(Arc<LineJournal>),
 }
 
 impl RunNetwork {
-    /// Reserves addresses, and opens a proxy for every link between them, or a switch.
+    /// Reserves addresses, and opens the fabric: a proxy for every link, or a switch.
     pub(super) async fn open(
         run: ActiveRun<'_>,
         nodes: &[NodeId],
@@ -44,36 +44,42 @@ impl RunNetwork {
         let plan = run.plan;
         let block =
             Arc::new(AddressBlock::reserve(None).context("cannot reserve loopback addresses")?);
-        let services = carried_services(plan);
+        let services = routed_services(plan);
         let messages = plan
             .messages
-            .then(|| MessageLog::begin(services, run.dir, nodes, clock))
+            .then(|| MessageLog::create(services, run.dir, nodes, clock))
             .transpose()?;
         let seed = seed::stream(plan.seed, "links");
-        let one_address = has_one_address(plan);
-        let nature = Nature {
+        let one_address = advertises_one_address(plan);
+        let fabric_options = FabricOptions {
             owners: one_address
                 .then(|| Arc::new(ProcfsSocketOwners::of(&block, CLIENTS.into())) as _),
             base: plan.topology.rules(nodes, services.unwrap_or_default()),
-            listener: messages.as_ref().map(|log| log.tap(nodes, services)),
+            listener: messages.as_ref().map(|log| log.tap_setup(nodes, services)),
             // Reference nodes speak the wire protocol, and so do their clients.
             is_framed: plan
-                .ask(|target, _| target.reference().is_some())
+                .with_target(|target, _| target.reference().is_some())
                 .unwrap_or(false),
         };
         let fabric = match plan.fabric {
             _ if services.is_some() => {
                 let listens = |(i, id): (usize, &NodeId)| (id.clone(), block.node(i + 1));
                 let addresses: Vec<_> = nodes.iter().enumerate().map(listens).collect();
-                Fabric::open_lines(nature, &endpoints(nodes, services), &addresses, seed)
+                Fabric::open_lines(
+                    fabric_options,
+                    &endpoints(nodes, services),
+                    &addresses,
+                    seed,
+                )
             }
             FabricKind::Proxy => {
-                let opening = Fabric::open_as(nature, links(nodes, &block, one_address), seed);
+                let opening =
+                    Fabric::open_as(fabric_options, link_specs(nodes, &block, one_address), seed);
                 run.context.fabric.spawn(opening).await?
             }
             FabricKind::Switch => {
                 let private = run.context.private.clone().map_err(anyhow::Error::msg)?;
-                Fabric::open_switch(private, &nature, nodes, &CLIENTS.into(), seed)
+                Fabric::open_switch(private, &fabric_options, nodes, &CLIENTS.into(), seed)
             }
         };
         Ok(Self {
@@ -105,12 +111,12 @@ impl RunNetwork {
             asserts: plan.assertions,
             ready: plan.ready.0,
             needs: plan.nemesis.needs(),
-            versions: plan.versions_told()?,
+            versions: plan.reported_versions()?,
             events,
         })
     }
 
-    /// Closes the network and writes the message journal; returns what went wrong.
+    /// Closes the network and writes the message journal. Returns the error, if any.
     pub(super) async fn close(self, dir: &RunDir) -> Option<String> {
         self.fabric.close().await;
         let written = match self.messages? {
@@ -123,7 +129,7 @@ impl RunNetwork {
 }
 
 impl MessageLog {
-    fn begin(
+    fn create(
         services: Option<&[&str]>,
         dir: &RunDir,
         nodes: &[NodeId],
@@ -133,11 +139,11 @@ impl MessageLog {
             return Ok(Self::Nodes(Arc::new(FabricJournal::new(nodes, clock))));
         }
         let journal = LineJournal::create(&dir.messages(), &endpoints(nodes, services), clock);
-        let journal = journal.context("cannot begin the message journal")?;
+        let journal = journal.context("cannot create the message journal")?;
         Ok(Self::Controller(Arc::new(journal)))
     }
 
-    fn tap(&self, nodes: &[NodeId], services: Option<&[&str]>) -> TapSetup {
+    fn tap_setup(&self, nodes: &[NodeId], services: Option<&[&str]>) -> TapSetup {
         match self {
             Self::Nodes(journal) => TapSetup {
                 tap: Arc::clone(journal) as _,
@@ -151,25 +157,26 @@ impl MessageLog {
     }
 }
 
-/// The services besides nodes and clients, if the target has the controller carry their lines.
-fn carried_services(plan: &Plan) -> Option<&'static [&'static str]> {
-    plan.ask(|target, _| target.carries_lines())?
+/// The services besides nodes and clients, if the controller routes the target's messages.
+fn routed_services(plan: &Plan) -> Option<&'static [&'static str]> {
+    plan.with_target(|target, _| target.carries_lines())?
 }
 
-/// Everything that has links: nodes, services and clients, in this order.
+/// All endpoints of the network: the nodes, the services and the clients, in this order.
 fn endpoints(nodes: &[NodeId], services: Option<&[&str]>) -> Vec<NodeId> {
     let services = services.into_iter().flatten().copied().map(NodeId::from);
     let others = services.chain([CLIENTS.into()]);
     nodes.iter().cloned().chain(others).collect()
 }
 
-fn has_one_address(plan: &Plan) -> bool {
-    plan.ask(Target::advertises_one_address).unwrap_or(false)
+fn advertises_one_address(plan: &Plan) -> bool {
+    plan.with_target(Target::advertises_one_address)
+        .unwrap_or(false)
 }
 
-/// Returns every directed link between nodes, and from the clients to each node. Usually each has a
-/// listening address of its own; if nodes advertise one address, all links to it begin there.
-fn links(nodes: &[NodeId], block: &AddressBlock, one_address: bool) -> Vec<LinkSpec> {
+/// Returns every directed link between nodes, and from the clients to each node. Usually each link
+/// has its own listening address. If nodes advertise one address, all links to a node share it.
+fn link_specs(nodes: &[NodeId], block: &AddressBlock, one_address: bool) -> Vec<LinkSpec> {
     let mut links = Vec::new();
     for (j, to) in nodes.iter().enumerate().map(|(j, to)| (j + 1, to)) {
         let mut link = |from: NodeId, listen: SocketAddr| {
@@ -182,11 +189,11 @@ fn links(nodes: &[NodeId], block: &AddressBlock, one_address: bool) -> Vec<LinkS
         };
         link(CLIENTS.into(), block.link(0, j));
         if one_address {
-            link(CLIENTS.into(), advertised(block, j));
+            link(CLIENTS.into(), advertised_address(block, j));
         }
         for (i, from) in nodes.iter().enumerate().map(|(i, from)| (i + 1, from)) {
             if one_address {
-                link(from.clone(), advertised(block, j));
+                link(from.clone(), advertised_address(block, j));
             } else if i != j {
                 link(from.clone(), block.link(i, j));
             }
@@ -195,8 +202,9 @@ fn links(nodes: &[NodeId], block: &AddressBlock, one_address: bool) -> Vec<LinkS
     links
 }
 
-/// The one address that node `j` advertises: that of the link from the node to itself.
-fn advertised(block: &AddressBlock, j: usize) -> SocketAddr {
+/// The address that node `j` advertises if all its peers must use the same one. It is the proxy
+/// address of the link from the node to itself.
+fn advertised_address(block: &AddressBlock, j: usize) -> SocketAddr {
     block.link(j, j)
 }
 
@@ -207,7 +215,7 @@ fn node_specs(
     block: &AddressBlock,
     fabric: &Fabric,
 ) -> anyhow::Result<Vec<NodeSpec>> {
-    let one_address = has_one_address(plan);
+    let one_address = advertises_one_address(plan);
     let spec = |(i, id): (usize, &NodeId)| {
         let peers = nodes.iter().filter(|peer| *peer != id).map(|peer| {
             let address = fabric
@@ -215,14 +223,14 @@ fn node_specs(
                 .ok_or_else(|| anyhow::anyhow!("the fabric has no link {id} → {peer}"))?;
             Ok((peer.clone(), address))
         });
-        let (listen, reached) = match fabric.home(id) {
+        let (listen, reachable_at) = match fabric.home(id) {
             Some(home) => (home.listen, home.listen),
-            None => (block.node(i + 1), advertised(block, i + 1)),
+            None => (block.node(i + 1), advertised_address(block, i + 1)),
         };
         Ok(NodeSpec {
             id: id.clone(),
             listen,
-            advertised: one_address.then_some(reached),
+            advertised: one_address.then_some(reachable_at),
             peers: peers.collect::<anyhow::Result<_>>()?,
             nodes: nodes.to_vec(),
             data: dir.node(id).join("data"),
@@ -243,17 +251,18 @@ mod tests {
         let nodes: Vec<NodeId> = ["n1", "n2", "n3"].map(NodeId::from).into();
         let block = AddressBlock::reserve(None).unwrap();
         let own: Vec<_> = (1..=3).map(|i| block.node(i)).collect();
-        let links = links(&nodes, &block, one_address);
-        let told = links.into_iter().filter(|link| &*link.from != CLIENTS);
-        told.map(|link| {
-            assert!(!own.contains(&link.listen), "{link:?}");
-            (link.to.to_string(), link.listen)
-        })
-        .collect()
+        let links = link_specs(&nodes, &block, one_address);
+        let peer_links = links.into_iter().filter(|link| &*link.from != CLIENTS);
+        peer_links
+            .map(|link| {
+                assert!(!own.contains(&link.listen), "{link:?}");
+                (link.to.to_string(), link.listen)
+            })
+            .collect()
     }
 
     #[test]
-    fn all_dial_a_node_at_one_address_only_if_it_advertises_one() {
+    fn links_share_an_address_only_if_the_node_advertises_one() {
         assert_eq!(addresses(false).len(), 6);
         assert_eq!(addresses(true).len(), 3);
     }

@@ -17,22 +17,23 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tribunal_nemesis::schedule::{StepTriggers, TriggerEvent};
-use tribunal_results::journal::{JournalHeader, JournalWriter};
+use tribunal_results::history::journal::{JournalHeader, JournalWriter};
 use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
 };
 
-use super::{redact, standstill};
+use super::{breakpoint, redact};
 use crate::program::clock::RunClock;
 use crate::program::lock;
 
-/// How often events are written: a fifth of the time that may be lost.
+/// How often events are written to the file. At most the last 100 ms of events may be lost if the
+/// controller is killed, and this interval is a fifth of that bound.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 const SYNC_INTERVAL: Duration = Duration::from_millis(800);
-/// With more bytes in the buffer, the recorder waits for the disk.
+/// When the buffer exceeds this size, `record` blocks until the writer has emptied it.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 
-/// How many operations have ended so far, for the live status.
+/// The number of completed operations by outcome, for the live status.
 #[derive(Debug, Default)]
 pub struct OperationTotals {
     pub ok: AtomicU64,
@@ -54,7 +55,8 @@ struct SharedRecorderState {
     written: Condvar,
     wake: Condvar,
     closing: AtomicBool,
-    /// Whether [`JournalState::error`] is set; read often, so without the lock.
+    /// Whether [`JournalState::error`] is set. This flag duplicates it so that frequent checks need
+    /// no lock.
     lost: AtomicBool,
     totals: OperationTotals,
     cluster: Mutex<ClusterState>,
@@ -69,7 +71,7 @@ struct JournalState {
 }
 
 impl Recorder {
-    /// Begins the history file at `path`; its times count from the clock's origin.
+    /// Creates the history file at `path`. Its times count from the clock's origin.
     pub fn create(path: &Path, header: &JournalHeader, clock: RunClock) -> std::io::Result<Self> {
         let file = File::create_new(path)?;
         let synced = file.try_clone()?;
@@ -87,7 +89,7 @@ impl Recorder {
             cluster: Mutex::default(),
             triggers: OnceLock::new(),
         });
-        let (sync, due) = sync_channel::<()>(1);
+        let (sync, sync_requests) = sync_channel::<()>(1);
         let in_writer = Arc::clone(&shared);
         let in_syncer = Arc::clone(&shared);
         let writer = std::thread::Builder::new()
@@ -96,9 +98,9 @@ impl Recorder {
         let syncer = std::thread::Builder::new()
             .name("journal-sync".into())
             .spawn(move || {
-                while due.recv().is_ok() {
+                while sync_requests.recv().is_ok() {
                     if let Err(e) = synced.sync_data() {
-                        in_syncer.fail(&format!("cannot sync the history: {e}"));
+                        in_syncer.record_error(&format!("cannot sync the history: {e}"));
                     }
                 }
             })?;
@@ -113,8 +115,9 @@ impl Recorder {
         &self.clock
     }
 
-    /// Reports each successful operation from now on. Only the first call has an effect.
-    pub fn tell(&self, triggers: Arc<StepTriggers>) {
+    /// Notifies the triggers of each successful operation from now on. Only the first call has an
+    /// effect.
+    pub fn subscribe(&self, triggers: Arc<StepTriggers>) {
         let _ = self.shared.triggers.set(triggers);
     }
 
@@ -122,16 +125,16 @@ impl Recorder {
         &self.shared.totals
     }
 
-    pub fn scene(&self) -> MutexGuard<'_, ClusterState> {
+    pub fn cluster_state(&self) -> MutexGuard<'_, ClusterState> {
         lock(&self.shared.cluster)
     }
 
-    /// Why the file could not be written: the record is incomplete, a harness error.
+    /// The write error, if any. The record is then incomplete, which is a harness error.
     pub fn error(&self) -> Option<String> {
         lock(&self.shared.state).error.clone()
     }
 
-    /// Whether there is an [`error`](Self::error), so that the run may as well end.
+    /// Whether there is an [`error`](Self::error), which makes it pointless to continue the run.
     pub fn is_lost(&self) -> bool {
         self.shared.lost.load(Ordering::Acquire)
     }
@@ -139,8 +142,8 @@ impl Recorder {
     /// Records an event, and returns its time. After an [`error`](Self::error), events are dropped:
     /// no thread would empty the buffer.
     pub fn record(&self, process: Process, node: Option<NodeId>, mut body: EventBody) -> Nanos {
-        redact::event(&mut body);
-        self.count(&body);
+        redact::mask_event(&mut body);
+        self.update_totals(&body);
         let mut state = lock(&self.shared.state);
         while state.journal.pending_bytes() > PENDING_BYTES_MAX && state.error.is_none() {
             self.shared.wake.notify_one();
@@ -150,6 +153,7 @@ impl Recorder {
                 .wait(state)
                 .unwrap_or_else(PoisonError::into_inner);
         }
+        // Read the clock under the lock, so that times never decrease with the index.
         let time = self.clock.now();
         let event = HistoryEvent {
             index: state.journal.next_index(),
@@ -164,13 +168,13 @@ impl Recorder {
         if let Err(e) = state.journal.append(&event) {
             drop(state);
             self.shared
-                .fail(&format!("cannot put an event into JSON: {e}"));
+                .record_error(&format!("cannot serialize an event: {e}"));
         }
-        standstill::reach(time);
+        breakpoint::on_event(time);
         time
     }
 
-    /// Writes and fsyncs the rest.
+    /// Writes the remaining events, syncs the file, and stops the writer threads.
     ///
     /// # Errors
     /// If the file could not be written, during the run or now.
@@ -181,17 +185,17 @@ impl Recorder {
         for thread in threads {
             if thread.join().is_err() {
                 self.shared
-                    .fail("the thread that writes the history panicked");
+                    .record_error("the thread that writes the history panicked");
             }
         }
         self.error().map_or(Ok(()), Err)
     }
 
-    fn count(&self, body: &EventBody) {
+    fn update_totals(&self, body: &EventBody) {
         if let (EventBody::Complete(operation, Outcome::Ok(_)), Some(triggers)) =
             (body, self.shared.triggers.get())
         {
-            triggers.saw(&TriggerEvent::Ok(operation.kind()));
+            triggers.observe(&TriggerEvent::Ok(operation.kind()));
         }
         let totals = &self.shared.totals;
         let counter = match body {
@@ -200,7 +204,7 @@ impl Recorder {
             EventBody::Complete(_, Outcome::Info(_)) => &totals.info,
             EventBody::Invoke(_) | EventBody::Machine(_) => return,
             EventBody::Fault(_) | EventBody::Node(_) | EventBody::Leader(_) => {
-                return self.scene().see(self.clock.now(), body);
+                return self.cluster_state().see(self.clock.now(), body);
             }
         };
         counter.fetch_add(1, Ordering::Relaxed);
@@ -216,7 +220,7 @@ impl Drop for Recorder {
 }
 
 impl SharedRecorderState {
-    fn fail(&self, error: &str) {
+    fn record_error(&self, error: &str) {
         lock(&self.state)
             .error
             .get_or_insert_with(|| error.to_owned());
@@ -229,18 +233,19 @@ fn write_until_closed(shared: &SharedRecorderState, mut file: File, sync: &SyncS
     let clock = RunClock::start();
     let mut synced: Nanos = 0;
     loop {
+        // Read the flag before taking the buffer, so that the last round includes every event.
         let closing = shared.closing.load(Ordering::Acquire);
         let bytes = lock(&shared.state).journal.take();
         shared.written.notify_all();
         if let Err(e) = file.write_all(&bytes) {
-            shared.fail(&format!(
+            shared.record_error(&format!(
                 "cannot write the history: {e}; free some space and run again"
             ));
             return;
         }
         if closing {
             if let Err(e) = file.sync_all() {
-                shared.fail(&format!("cannot sync the history: {e}"));
+                shared.record_error(&format!("cannot sync the history: {e}"));
             }
             return;
         }
@@ -248,6 +253,7 @@ fn write_until_closed(shared: &SharedRecorderState, mut file: File, sync: &SyncS
         if now - synced > SYNC_INTERVAL.as_nanos() as u64 {
             match sync.try_send(()) {
                 Ok(()) => synced = now,
+                // The previous sync is still pending. Try again after the next flush.
                 Err(TrySendError::Full(())) => {}
                 Err(TrySendError::Disconnected(())) => return,
             }
@@ -265,13 +271,13 @@ fn pause_between_flushes(shared: &SharedRecorderState) {
     drop(shared.wake.wait_timeout(state, FLUSH_INTERVAL));
 }
 
-/// The state of nodes and faults, by the events recorded so far.
+/// The state of nodes and faults, according to the events recorded so far.
 #[derive(Debug, Default, Serialize)]
 pub struct ClusterState {
     pub nodes: BTreeMap<NodeId, NodeState>,
     /// The nodes that claim to lead.
     pub leaders: BTreeSet<NodeId>,
-    /// The faults in force, by their ids.
+    /// The active faults, by id.
     #[serde(rename = "faults")]
     pub active: BTreeMap<u64, ActiveFault>,
     /// How many faults of each kind have had an effect.
@@ -301,12 +307,16 @@ impl ClusterState {
             }
             EventBody::Fault(event) => match event.phase {
                 FaultPhase::Injected if event.skipped.is_none() => {
-                    let what = event.description().to_owned();
-                    let active = ActiveFault { what, since: time };
+                    let description = event.description().to_owned();
+                    let active = ActiveFault {
+                        what: description,
+                        since: time,
+                    };
                     self.active.insert(event.id, active);
                 }
                 FaultPhase::Healed => {
-                    // Healing is repeated at the end of a run; only the first time counts.
+                    // All faults are healed again at the end of a run, so count only the first heal
+                    // of each fault.
                     let was_active = self.active.remove(&event.id).is_some();
                     if was_active && event.bit == Some(true) {
                         *self.bitten.entry(event.fault.clone()).or_default() += 1;
@@ -337,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_active_from_injection_to_cure_and_counts_once_if_it_bit() {
+    fn a_fault_is_active_until_healed_and_counts_once_if_effective() {
         let mut state = ClusterState::default();
         state.see(1, &fault(0, FaultPhase::Inject, None, None));
         assert!(state.active.is_empty());

@@ -7,13 +7,14 @@ use tribunal_results::{Answer, EventBody, Outcome};
 use crate::program::secrets;
 use crate::record;
 
-/// Masks the texts for people in an event. The values that checkers judge stay as they are.
-pub(super) fn event(body: &mut EventBody) {
-    let mask = |text: &mut String| *text = secrets::mask(text);
+/// Masks the human-readable text of an event. The values that checkers judge stay unchanged.
+pub(super) fn mask_event(body: &mut EventBody) {
+    let mask = |text: &mut String| *text = secrets::mask_secrets(text);
     match body {
         EventBody::Complete(_, Outcome::Fail(reason) | Outcome::Info(reason)) => {
             mask(&mut reason.text);
-            // Checkers compare codes, but an adapter may put a whole message there.
+            // Checkers compare reason codes, so a normal code must stay unchanged. But an adapter
+            // may put a whole error message there, which must be masked.
             if !reason
                 .code
                 .chars()
@@ -31,9 +32,10 @@ pub(super) fn event(body: &mut EventBody) {
             mask(&mut event.what);
             event.skipped.iter_mut().for_each(mask);
             secrets::mask_json(&mut event.proof);
-            // `replay` repeats the injection, so it needs references instead of masks.
+            // `replay` repeats the injection, so its secrets are stored as `{{env.NAME}}`
+            // references, which can be restored, instead of `***`.
             if let Some(detail) = event.injection.get_mut("detail") {
-                secrets::conceal(detail);
+                secrets::conceal_secrets(detail);
             }
         }
         EventBody::Node(event) => mask(&mut event.detail),
@@ -45,7 +47,7 @@ pub(super) fn event(body: &mut EventBody) {
 }
 
 /// Masks the files of nodes and clients, which must have stopped.
-pub(super) fn output_files(dir: &RunDir) {
+pub(super) fn mask_output_files(dir: &RunDir) {
     secrets::mask_files(&dir.nodes());
-    secrets::mask_files(&record::clients(dir));
+    secrets::mask_files(&record::clients_dir(dir));
 }

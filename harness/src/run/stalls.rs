@@ -1,9 +1,8 @@
 //! Detects stalls of this machine, so that they are not blamed on the system under test.
 //!
-//! A timer of the controller that fires late shows that the processors were busy; a slow append to
-//! a file on the run's disk shows that the disk was. The kernel also counts how long nodes waited
-//! for a processor ([`StarvationTracker`]). Stalls go into the record, and do not count towards
-//! time limits.
+//! A late timer in the controller shows that the CPU was starved. A slow append to a file on the
+//! run's disk shows that the disk stalled. The kernel also counts how long nodes waited for a CPU
+//! ([`StarvationTracker`]). Stalls are recorded, and do not count towards time limits.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,22 +11,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::AbortHandle;
-use tribunal_results::fault::covered;
+use tribunal_results::history::fault::covered;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, MachineStall, Nanos, Process};
 
+use crate::cluster::{Cluster, StarvationTracker};
 use crate::program::clock::{nanos, rest};
 use crate::program::lock;
-use crate::run::cluster::{Cluster, StarvationTracker};
 use crate::run::recorder::Recorder;
 
 /// How often timer and disk are probed.
-const PROBE_EVERY: Duration = Duration::from_millis(200);
-/// Shorter delays are normal for a loaded machine or a slow disk.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// The shortest delay that counts as a stall. Shorter delays are normal for a loaded machine or a
+/// slow disk.
 const STALL_MIN: Duration = Duration::from_millis(500);
 /// The shortest pause between two measurements of starvation.
-const MEASURE_EVERY: Duration = Duration::from_millis(500);
-/// Stalls extend a time limit at most to this multiple.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(500);
+/// Stalls can extend a time limit to at most this multiple of its original length.
 const EXTENSION_MAX: u32 = 4;
 
 /// Watches this machine until it is dropped.
@@ -45,7 +45,7 @@ pub struct StallMonitor {
 #[derive(Debug)]
 struct StarvationMonitor {
     recorder: Arc<Recorder>,
-    seen: Mutex<(StarvationTracker, StarvationPeriods)>,
+    state: Mutex<(StarvationTracker, StarvationPeriods)>,
 }
 
 #[derive(Debug, Default)]
@@ -56,19 +56,21 @@ struct StarvationPeriods {
 }
 
 impl StarvationMonitor {
-    /// Measures the time since the last call, and returns all periods, with short ones together.
-    fn measure(&self, is_last: bool) -> Vec<(Nanos, Nanos)> {
-        let mut seen = lock(&self.seen);
-        let (starvation, starved) = &mut *seen;
+    /// Measures how long nodes were starved of CPU since the last call, and returns the start and
+    /// end of all such periods so far. Short periods are recorded in the history only once they add
+    /// up to [`STALL_MIN`], or if `is_last` is set.
+    fn update_periods(&self, is_last: bool) -> Vec<(Nanos, Nanos)> {
+        let mut state = lock(&self.state);
+        let (starvation, starved) = &mut *state;
         let now = self.recorder.clock().now();
-        let lasted = starvation.look(now);
+        let lasted = starvation.measure(now);
         if lasted > 0 {
             starved.past.push((now - lasted.min(now), now));
             starved.unrecorded += lasted;
         }
         if starved.unrecorded >= nanos(STALL_MIN) || (is_last && starved.unrecorded > 0) {
             let lasted = std::mem::take(&mut starved.unrecorded);
-            record(&self.recorder, MachineStall::NODES, lasted);
+            record_stall(&self.recorder, MachineStall::NODES, lasted);
         }
         starved.past.clone()
     }
@@ -77,9 +79,9 @@ impl StarvationMonitor {
 /// Notices when a repeated action takes too long.
 #[derive(Debug)]
 struct StallProbe {
-    what: &'static str,
+    resource: &'static str,
     recorder: Arc<Recorder>,
-    seen: Mutex<StallPeriods>,
+    state: Mutex<StallPeriods>,
 }
 
 #[derive(Debug, Default)]
@@ -91,66 +93,74 @@ struct StallPeriods {
 }
 
 impl StallProbe {
-    fn new(what: &'static str, recorder: &Arc<Recorder>) -> Arc<Self> {
+    fn new(resource: &'static str, recorder: &Arc<Recorder>) -> Arc<Self> {
         Arc::new(Self {
-            what,
+            resource,
             recorder: Arc::clone(recorder),
-            seen: Mutex::default(),
+            state: Mutex::default(),
         })
     }
 
-    fn begin(&self, takes: Duration) {
-        lock(&self.seen).due = Some(self.recorder.clock().now() + nanos(takes));
+    fn start_action(&self, expected: Duration) {
+        lock(&self.state).due = Some(self.recorder.clock().now() + nanos(expected));
     }
 
-    fn end(&self) {
+    fn finish_action(&self) {
         let now = self.recorder.clock().now();
-        let mut seen = lock(&self.seen);
-        let Some(period) = seen.due.take().and_then(|due| stall(due, now)) else {
+        let mut state = lock(&self.state);
+        let Some(period) = state.due.take().and_then(|due| stall_period(due, now)) else {
             return;
         };
-        seen.past.push(period);
-        drop(seen);
+        state.past.push(period);
+        drop(state);
         let lasted = period.1 - period.0;
-        tracing::warn!("the {} stalled for {} ms", self.what, lasted / 1_000_000);
-        record(&self.recorder, self.what, lasted);
+        tracing::warn!(
+            "the {} stalled for {} ms",
+            self.resource,
+            lasted / 1_000_000
+        );
+        record_stall(&self.recorder, self.resource, lasted);
     }
 
-    /// All stalls, with the current one.
+    /// All stalls, including an ongoing one.
     fn periods(&self, now: Nanos) -> Vec<(Nanos, Nanos)> {
-        let seen = lock(&self.seen);
-        let open = seen.due.and_then(|due| stall(due, now));
-        seen.past.iter().copied().chain(open).collect()
+        let state = lock(&self.state);
+        let ongoing = state.due.and_then(|due| stall_period(due, now));
+        state.past.iter().copied().chain(ongoing).collect()
     }
 }
 
-fn record(recorder: &Recorder, what: &str, lasted: Nanos) {
-    let what = what.into();
-    let stall = MachineStall { what, lasted };
+fn record_stall(recorder: &Recorder, resource: &str, lasted: Nanos) {
+    let resource = resource.into();
+    let stall = MachineStall {
+        what: resource,
+        lasted,
+    };
     recorder.record(Process::Nemesis, None, EventBody::Machine(stall));
 }
 
-/// The stall between the time when something was due and now, if it is long enough to count.
-fn stall(due: Nanos, now: Nanos) -> Option<(Nanos, Nanos)> {
+/// The period from `due` to `now`, if it is long enough to count as a stall.
+fn stall_period(due: Nanos, now: Nanos) -> Option<(Nanos, Nanos)> {
     (now >= due + nanos(STALL_MIN)).then_some((due, now))
 }
 
 impl StallMonitor {
     /// Begins to watch the processors, and the disk of the run directory.
     pub fn watch(recorder: &Arc<Recorder>, dir: &RunDir) -> std::io::Result<Self> {
-        let [processor, disk] = ["processor", "disk"].map(|what| StallProbe::new(what, recorder));
+        let [processor, disk] =
+            ["processor", "disk"].map(|resource| StallProbe::new(resource, recorder));
         // The file has no name, and is removed when it is closed.
         let file = tempfile::tempfile_in(dir.path())?;
-        let (stop_disk, ended) = channel::<()>();
+        let (stop_disk, stop_signal) = channel::<()>();
         let probe = Arc::clone(&disk);
-        // A write to a stalled disk cannot be interrupted, so nobody waits for this thread.
+        // A write to a stalled disk cannot be interrupted, so this thread is never joined.
         std::thread::Builder::new()
             .name("disk-pulse".into())
             .spawn(move || {
-                while ended.recv_timeout(PROBE_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    probe.begin(Duration::ZERO);
-                    let written = append(&file);
-                    probe.end();
+                while stop_signal.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    probe.start_action(Duration::ZERO);
+                    let written = append_and_sync(&file);
+                    probe.finish_action();
                     if let Err(e) = written {
                         tracing::warn!("cannot monitor the disk any longer: {e}");
                         return;
@@ -160,9 +170,9 @@ impl StallMonitor {
         let probe = Arc::clone(&processor);
         let timer = tokio::spawn(async move {
             loop {
-                probe.begin(PROBE_EVERY);
-                tokio::time::sleep(PROBE_EVERY).await;
-                probe.end();
+                probe.start_action(PROBE_INTERVAL);
+                tokio::time::sleep(PROBE_INTERVAL).await;
+                probe.finish_action();
             }
         });
         Ok(Self {
@@ -179,18 +189,18 @@ impl StallMonitor {
         let starvation = StarvationTracker::of(cluster, self.now());
         let monitor = Arc::new(StarvationMonitor {
             recorder: Arc::clone(&self.recorder),
-            seen: Mutex::new((starvation, StarvationPeriods::default())),
+            state: Mutex::new((starvation, StarvationPeriods::default())),
         });
-        let (stop, ended) = channel::<()>();
+        let (stop, stop_signal) = channel::<()>();
         self.nodes = Some((Arc::clone(&monitor), stop));
         std::thread::Builder::new()
             .name("starvation".into())
             .spawn(move || {
-                let (clock, mut pause) = (monitor.recorder.clock(), MEASURE_EVERY);
-                while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-                    let begun = clock.now();
-                    monitor.measure(false);
-                    pause = rest(MEASURE_EVERY, clock.now() - begun);
+                let (clock, mut pause) = (monitor.recorder.clock(), MEASURE_INTERVAL);
+                while stop_signal.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                    let started_at = clock.now();
+                    monitor.update_periods(false);
+                    pause = rest(MEASURE_INTERVAL, clock.now() - started_at);
                 }
             })?;
         Ok(())
@@ -200,15 +210,16 @@ impl StallMonitor {
         self.recorder.clock().now()
     }
 
-    /// How much of `bound` is left since `from`, without stalls, up to [`EXTENSION_MAX`] times.
+    /// The time remaining of the limit `bound`, which started at `from`. Stalls extend the limit,
+    /// to at most [`EXTENSION_MAX`] times its length.
     pub fn left(&self, from: Nanos, bound: Duration) -> Duration {
         let (now, stalled) = self.stalled_since(from);
         let due = (from + nanos(bound) + stalled).min(from + nanos(bound * EXTENSION_MAX));
         Duration::from_nanos(due.saturating_sub(now))
     }
 
-    /// How much time has passed since `from`, without stalls.
-    pub fn had(&self, from: Nanos) -> Duration {
+    /// The time since `from`, not counting stalls.
+    pub fn elapsed_since(&self, from: Nanos) -> Duration {
         let (now, stalled) = self.stalled_since(from);
         Duration::from_nanos(now.saturating_sub(from).saturating_sub(stalled))
     }
@@ -216,9 +227,10 @@ impl StallMonitor {
     /// The time now, and for how long the machine has stalled since `from`.
     fn stalled_since(&self, from: Nanos) -> (Nanos, Nanos) {
         let nodes = self.nodes.as_ref();
-        let mut periods = nodes.map_or_else(Vec::new, |(monitor, _)| monitor.measure(false));
+        let mut periods = nodes.map_or_else(Vec::new, |(monitor, _)| monitor.update_periods(false));
         let now = self.now();
         periods.extend(self.probes.iter().flat_map(|probe| probe.periods(now)));
+        // The periods of different probes may overlap, so take their union.
         (now, covered(periods, from, now))
     }
 }
@@ -227,15 +239,15 @@ impl Drop for StallMonitor {
     fn drop(&mut self) {
         self.timer.abort();
         if let Some((monitor, _)) = &self.nodes {
-            monitor.measure(true);
+            monitor.update_periods(true);
         }
         for probe in &self.probes {
-            probe.end();
+            probe.finish_action();
         }
     }
 }
 
-fn append(mut file: &File) -> std::io::Result<()> {
+fn append_and_sync(mut file: &File) -> std::io::Result<()> {
     file.write_all(b"tribunal")?;
     file.sync_data()
 }
@@ -243,7 +255,7 @@ fn append(mut file: &File) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tribunal_results::journal::{self, JournalHeader};
+    use tribunal_results::history::journal::{self, JournalHeader};
 
     fn recorder() -> (tempfile::TempDir, Arc<Recorder>) {
         let dir = tempfile::tempdir().unwrap();
@@ -255,24 +267,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_runtime_that_stood_still_is_on_the_record_and_its_time_is_given_back() {
+    async fn a_stalled_runtime_is_recorded_and_extends_the_deadline() {
         let (dir, recorder) = recorder();
         let run = RunDir::at(dir.path());
         let stalls = StallMonitor::watch(&recorder, &run).unwrap();
         // The first tick has begun.
         tokio::time::sleep(Duration::from_millis(20)).await;
         let since = stalls.now();
-        // Nothing else runs on this thread: for the runtime the processors are gone.
+        // Blocking the runtime's only thread looks like a starved CPU.
         #[expect(
             clippy::disallowed_methods,
-            reason = "standing still is what is tested"
+            reason = "the test blocks the thread on purpose, to cause a stall"
         )]
         std::thread::sleep(Duration::from_millis(1_000));
         // 1,000 ms have passed of 1,500, but about 800 of them did not count.
         let left = stalls.left(since, Duration::from_millis(1_500));
         assert!(left > Duration::from_millis(1_100), "{left:?}");
         assert!(left < Duration::from_millis(1_500), "{left:?}");
-        // At most four times the bound in all, and it is over.
+        // The extension is capped at four times the bound, which has passed.
         let none = stalls.left(since, Duration::from_millis(200));
         assert!(none.is_zero(), "{none:?}");
         drop(stalls);
@@ -280,24 +292,27 @@ mod tests {
         recorder.close().unwrap();
         let file = std::fs::read(run.history()).unwrap();
         let history = journal::read(file.as_slice()).unwrap().history;
-        let still = history.stood_still(0, last);
-        assert!((500_000_000..last).contains(&still), "{still} of {last}");
+        let stalled = history.stood_still(0, last);
+        assert!(
+            (500_000_000..last).contains(&stalled),
+            "{stalled} of {last}"
+        );
     }
 
     #[test]
-    fn what_is_late_by_little_is_no_standstill_and_what_has_not_ended_is_one() {
+    fn a_short_delay_is_no_stall_but_an_ongoing_one_counts() {
         let (_dir, recorder) = recorder();
         let probe = StallProbe::new("disk", &recorder);
-        probe.begin(Duration::ZERO);
-        probe.end();
+        probe.start_action(Duration::ZERO);
+        probe.finish_action();
         let now = recorder.clock().now();
         assert_eq!(probe.periods(now), []);
-        probe.begin(Duration::ZERO);
-        let begun = lock(&probe.seen).due.unwrap();
-        assert_eq!(probe.periods(begun + 499_000_000), []);
-        let later = begun + 3_000_000_000;
-        assert_eq!(probe.periods(later), [(begun, later)]);
-        probe.end();
+        probe.start_action(Duration::ZERO);
+        let started_at = lock(&probe.state).due.unwrap();
+        assert_eq!(probe.periods(started_at + 499_000_000), []);
+        let later = started_at + 3_000_000_000;
+        assert_eq!(probe.periods(later), [(started_at, later)]);
+        probe.finish_action();
         assert_eq!(probe.periods(later), []);
     }
 }

@@ -16,7 +16,8 @@ use crate::suite::plan::Plan;
 
 const LIVE_INTERVAL: Duration = Duration::from_millis(200);
 const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
-/// How often, inside the deterministic machine, whose host shows the lines.
+/// The interval between status lines inside the deterministic machine, whose host relays the lines
+/// to the user.
 const RELAYED_INTERVAL: Duration = Duration::from_secs(1);
 /// The rate of operations is measured over this many updates.
 const RATE_SAMPLES: usize = 6;
@@ -28,7 +29,7 @@ pub struct StatusDisplay {
 
 struct SharedDisplayState {
     mode: DisplayMode,
-    now: Mutex<RunProgress>,
+    progress: Mutex<RunProgress>,
 }
 
 #[derive(Default)]
@@ -37,7 +38,7 @@ struct RunProgress {
     goals: RunGoals,
     phase: String,
     /// When the workload began, on the recorder's clock.
-    begun: Option<Nanos>,
+    workload_start: Option<Nanos>,
     checked: Option<Arc<AtomicU64>>,
 }
 
@@ -81,24 +82,25 @@ impl StatusLines {
 impl StatusDisplay {
     /// Shows the run called `name`; nothing if `quiet`.
     pub fn new(name: &str, quiet: bool) -> Self {
-        let mode = match (quiet, terminal::remarks_are_seen()) {
+        let mode = match (quiet, terminal::is_stderr_terminal()) {
             (true, _) => DisplayMode::Quiet,
             (false, true) => DisplayMode::Live(Box::new(StatusLines::new())),
             (false, false) => DisplayMode::Plain(PLAIN_INTERVAL),
         };
-        Self::with(mode, name)
+        Self::with_mode(mode, name)
     }
 
-    /// For a run inside the deterministic machine, whose host shows the lines.
-    pub(crate) fn relayed(name: &str) -> Self {
-        Self::with(DisplayMode::Plain(RELAYED_INTERVAL), name)
+    /// Creates the display for a run inside the deterministic machine. The host relays its lines to
+    /// the user.
+    pub(crate) fn for_guest(name: &str) -> Self {
+        Self::with_mode(DisplayMode::Plain(RELAYED_INTERVAL), name)
     }
 
-    fn with(mode: DisplayMode, name: &str) -> Self {
+    fn with_mode(mode: DisplayMode, name: &str) -> Self {
         Self {
             shared: Arc::new(SharedDisplayState {
                 mode,
-                now: Mutex::new(RunProgress {
+                progress: Mutex::new(RunProgress {
                     name: name.to_owned(),
                     ..RunProgress::default()
                 }),
@@ -107,7 +109,7 @@ impl StatusDisplay {
     }
 
     /// Shows a line that the display of another process printed.
-    pub(crate) fn relay(&self, line: &str) {
+    pub(crate) fn relay_line(&self, line: &str) {
         match &self.shared.mode {
             DisplayMode::Live(lines) => lines.head.set_message(line.to_owned()),
             DisplayMode::Plain(_) => note!("{line}"),
@@ -117,9 +119,9 @@ impl StatusDisplay {
 
     pub fn phase(&self, phase: &str) {
         let name = {
-            let mut now = lock(&self.shared.now);
-            phase.clone_into(&mut now.phase);
-            now.name.clone()
+            let mut current = lock(&self.shared.progress);
+            phase.clone_into(&mut current.phase);
+            current.name.clone()
         };
         match &self.shared.mode {
             DisplayMode::Live(lines) if phase == "done" => lines.clear(),
@@ -129,26 +131,26 @@ impl StatusDisplay {
         }
     }
 
-    /// The workload begins: from now on, the rest of its time is shown.
+    /// Marks the start of the workload. From now on, its remaining time is shown.
     pub fn begin(&self, recorder: &Recorder) {
-        lock(&self.shared.now).begun = Some(recorder.clock().now());
+        lock(&self.shared.progress).workload_start = Some(recorder.clock().now());
     }
 
     /// Shows how many operations the live check has seen.
     pub fn follow(&self, checked: Arc<AtomicU64>) {
-        lock(&self.shared.now).checked = Some(checked);
+        lock(&self.shared.progress).checked = Some(checked);
     }
 
-    /// The run continues with another plan.
-    pub(crate) fn turn_to(&self, plan: &Plan) {
-        let mut now = lock(&self.shared.now);
-        plan.name.clone_into(&mut now.name);
-        now.goals = RunGoals::of(plan);
+    /// Shows the name and goals of the plan that the run continues with.
+    pub(crate) fn switch_plan(&self, plan: &Plan) {
+        let mut current = lock(&self.shared.progress);
+        plan.name.clone_into(&mut current.name);
+        current.goals = RunGoals::from_plan(plan);
     }
 
     /// Shows the totals of a recorder until it is dropped. Must be called in a tokio runtime.
     pub fn watch(&self, recorder: &Arc<Recorder>, plan: &Plan) {
-        lock(&self.shared.now).goals = RunGoals::of(plan);
+        lock(&self.shared.progress).goals = RunGoals::from_plan(plan);
         let interval = match self.shared.mode {
             DisplayMode::Live(_) => LIVE_INTERVAL,
             DisplayMode::Plain(interval) => interval,
@@ -163,35 +165,38 @@ impl StatusDisplay {
                 let Some(recorder) = recorder.upgrade() else {
                     return;
                 };
-                shared.show(&recorder, measure(&recorder, &mut samples));
+                shared.show_progress(&recorder, measure_progress(&recorder, &mut samples));
             }
         });
     }
 }
 
 impl SharedDisplayState {
-    fn show(&self, recorder: &Recorder, progress: OperationProgress) {
+    fn show_progress(&self, recorder: &Recorder, progress: OperationProgress) {
         let time = recorder.clock().now();
         let (head, goals) = {
-            let now = lock(&self.now);
-            let (phase, left) = (&now.phase, time_line(time, now.begun, &now.goals));
-            let checked = now.checked.as_ref();
+            let current = lock(&self.progress);
+            let (phase, left) = (
+                &current.phase,
+                format_time(time, current.workload_start, &current.goals),
+            );
+            let checked = current.checked.as_ref();
             let checked = checked.map(|count| count.load(Ordering::Relaxed));
-            let ended = operations_line(progress, checked);
-            let head = format!("{}  {phase}  {left}  {ended}", now.name);
-            (head, now.goals.clone())
+            let operations = format_operations(progress, checked);
+            let head = format!("{}  {phase}  {left}  {operations}", current.name);
+            (head, current.goals.clone())
         };
-        let state = recorder.scene();
+        let state = recorder.cluster_state();
         match &self.mode {
             DisplayMode::Live(lines) => {
                 let [nodes, faults, evidence] = &lines.more;
                 lines.head.set_message(head);
-                nodes.set_message(format!("  nodes     {}", nodes_line(&state)));
-                faults.set_message(format!("  faults    {}", faults_line(&state, time)));
-                let so_far = evidence_line(&state, progress, &goals);
+                nodes.set_message(format!("  nodes     {}", format_nodes(&state)));
+                faults.set_message(format!("  faults    {}", format_faults(&state, time)));
+                let so_far = format_evidence(&state, progress, &goals);
                 evidence.set_message(format!("  evidence  {so_far}"));
             }
-            DisplayMode::Plain(_) => note!("{head}  {}", faults_line(&state, time)),
+            DisplayMode::Plain(_) => note!("{head}  {}", format_faults(&state, time)),
             DisplayMode::Quiet => {}
         }
     }
@@ -206,7 +211,10 @@ impl Drop for StatusDisplay {
 }
 
 /// Returns the totals now, and the rate since the oldest of the samples.
-fn measure(recorder: &Recorder, samples: &mut VecDeque<(Nanos, u64)>) -> OperationProgress {
+fn measure_progress(
+    recorder: &Recorder,
+    samples: &mut VecDeque<(Nanos, u64)>,
+) -> OperationProgress {
     let totals = recorder.totals();
     let [ok, fail, info] =
         [&totals.ok, &totals.fail, &totals.info].map(|total| total.load(Ordering::Relaxed));
@@ -216,8 +224,8 @@ fn measure(recorder: &Recorder, samples: &mut VecDeque<(Nanos, u64)>) -> Operati
         samples.pop_front();
     }
     samples.push_back((now, all));
-    let passed = u128::from(now.saturating_sub(then).max(1));
-    let rate = u128::from(all.saturating_sub(before)) * 1_000_000_000 / passed;
+    let elapsed = u128::from(now.saturating_sub(then).max(1));
+    let rate = u128::from(all.saturating_sub(before)) * 1_000_000_000 / elapsed;
     OperationProgress {
         ok,
         fail,
@@ -226,7 +234,7 @@ fn measure(recorder: &Recorder, samples: &mut VecDeque<(Nanos, u64)>) -> Operati
     }
 }
 
-/// How many faults are named; the others are counted.
+/// The maximum number of active faults that are listed by name.
 const ACTIVE_NAMED_MAX: usize = 4;
 
 #[derive(Clone, Debug, Default)]
@@ -239,15 +247,15 @@ struct RunGoals {
 }
 
 impl RunGoals {
-    fn of(plan: &Plan) -> Self {
-        let floor = plan.evidence.faults_of_each;
+    fn from_plan(plan: &Plan) -> Self {
+        let minimum = plan.evidence.faults_of_each;
         Self {
             time: clock::nanos(plan.time.0),
             ok: plan.evidence.ok_operations,
             faults: plan
                 .nemesis
                 .kinds()
-                .map(|kind| (kind.to_owned(), floor))
+                .map(|kind| (kind.to_owned(), minimum))
                 .collect(),
         }
     }
@@ -258,21 +266,22 @@ struct OperationProgress {
     ok: u64,
     fail: u64,
     info: u64,
-    /// Operations that ended in a second, measured over the last updates.
+    /// Completions per second, measured over the last updates.
     rate: u64,
 }
 
-/// `3 s` before the workload, `5 s left` while it runs.
-fn time_line(now: Nanos, begun: Option<Nanos>, goals: &RunGoals) -> String {
-    let Some(begun) = begun else {
+/// Formats the elapsed time before the workload (`3 s`), or its remaining time (`5 s left`).
+fn format_time(now: Nanos, workload_start: Option<Nanos>, goals: &RunGoals) -> String {
+    let Some(workload_start) = workload_start else {
         return format!("{} s", now / 1_000_000_000);
     };
-    let left = (begun + goals.time).saturating_sub(now);
+    let left = (workload_start + goals.time).saturating_sub(now);
     format!("{} s left", left.div_ceil(1_000_000_000))
 }
 
-/// `1,204 ok · 3 fail · 1 info · 412/s · 1,190 checked`, the last only if there is a live check.
-fn operations_line(progress: OperationProgress, checked: Option<u64>) -> String {
+/// Formats the operation counts: `1,204 ok · 3 fail · 1 info · 412/s · 1,190 checked`. The last
+/// part appears only with a live check.
+fn format_operations(progress: OperationProgress, checked: Option<u64>) -> String {
     let checked = checked.map(|n| format!(" · {} checked", count(n)));
     format!(
         "{} ok · {} fail · {} info · {}/s{}",
@@ -284,9 +293,9 @@ fn operations_line(progress: OperationProgress, checked: Option<u64>) -> String 
     )
 }
 
-/// `n1 ● ready  n2 ‖ paused`
-fn nodes_line(state: &ClusterState) -> String {
-    let each = state.nodes.iter().map(|(node, node_state)| {
+/// Formats the state of each node: `n1 ● ready  n2 ‖ paused`.
+fn format_nodes(state: &ClusterState) -> String {
+    let entries = state.nodes.iter().map(|(node, node_state)| {
         let (sign, word) = match node_state {
             NodeState::Starting => ('○', "starting"),
             NodeState::Ready => ('●', "ready"),
@@ -300,31 +309,31 @@ fn nodes_line(state: &ClusterState) -> String {
         let rank = if leads { " ★ leader" } else { "" };
         format!("{node} {sign} {word}{rank}")
     });
-    each.collect::<Vec<_>>().join("  ")
+    entries.collect::<Vec<_>>().join("  ")
 }
 
-/// `pause n2 (500 ms), and 2 more`
-fn faults_line(state: &ClusterState, now: Nanos) -> String {
+/// Formats the active faults with their ages: `pause n2 (500 ms), and 2 more`.
+fn format_faults(state: &ClusterState, now: Nanos) -> String {
     let named = state.active.values().map(|active| {
         let since = duration(now.saturating_sub(active.since) / 1_000_000 * 1_000_000);
         format!("{} ({since})", active.what)
     });
     match state.active.is_empty() {
-        true => "none now".into(),
+        true => "no active faults".into(),
         false => some_of(named, ACTIVE_NAMED_MAX).join(", "),
     }
 }
 
-/// `✓ ok 60 of 50  – kill 0 of 1`: how far the run has reached its goals.
-fn evidence_line(state: &ClusterState, progress: OperationProgress, goals: &RunGoals) -> String {
+/// Formats the progress towards the minimum evidence: `✓ ok 60 (min 50)  – kill 0 (min 1)`.
+fn format_evidence(state: &ClusterState, progress: OperationProgress, goals: &RunGoals) -> String {
     let item = |name: &str, have: u64, least: u64| {
         let sign = if have >= least { '✓' } else { '–' };
-        format!("{sign} {name} {} of {}", count(have), count(least))
+        format!("{sign} {name} {} (min {})", count(have), count(least))
     };
     let mut parts = vec![item("ok", progress.ok, goals.ok)];
     parts.extend(goals.faults.iter().map(|(kind, least)| {
-        let bitten = state.bitten.get(kind).copied().unwrap_or(0);
-        item(kind, bitten, *least)
+        let effective = state.bitten.get(kind).copied().unwrap_or(0);
+        item(kind, effective, *least)
     }));
     parts.join("  ")
 }
@@ -334,9 +343,9 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    fn scene() -> ClusterState {
-        let active = |what: &str, since| ActiveFault {
-            what: what.into(),
+    fn cluster_state() -> ClusterState {
+        let active = |description: &str, since| ActiveFault {
+            what: description.into(),
             since,
         };
         ClusterState {
@@ -354,50 +363,59 @@ mod tests {
 
     #[test]
     fn states_have_a_sign_and_a_word() {
-        assert_eq!(nodes_line(&scene()), "n1 ● ready ★ leader  n2 ‖ paused");
+        assert_eq!(
+            format_nodes(&cluster_state()),
+            "n1 ● ready ★ leader  n2 ‖ paused"
+        );
     }
 
     #[test]
-    fn what_is_checked_is_said_only_where_it_is_while_the_run_goes_on() {
-        let pace = OperationProgress {
+    fn the_checked_count_is_shown_only_with_a_live_check() {
+        let progress = OperationProgress {
             ok: 1_204,
             fail: 3,
             info: 1,
             rate: 412,
         };
-        let words = "1,204 ok · 3 fail · 1 info · 412/s";
-        assert_eq!(operations_line(pace, None), words);
+        let expected = "1,204 ok · 3 fail · 1 info · 412/s";
+        assert_eq!(format_operations(progress, None), expected);
         assert_eq!(
-            operations_line(pace, Some(1_190)),
-            format!("{words} · 1,190 checked")
+            format_operations(progress, Some(1_190)),
+            format!("{expected} · 1,190 checked")
         );
     }
 
     #[test]
-    fn many_faults_are_counted_and_none_is_said_too() {
-        let text = faults_line(&scene(), 1_500_000_000);
+    fn the_faults_line_handles_many_faults_and_none() {
+        let text = format_faults(&cluster_state(), 1_500_000_000);
         assert!(text.starts_with("pause n2 (500 ms), "), "{text}");
         assert!(text.ends_with("and 2 more"), "{text}");
-        assert_eq!(faults_line(&ClusterState::default(), 0), "none now");
+        assert_eq!(
+            format_faults(&ClusterState::default(), 0),
+            "no active faults"
+        );
     }
 
     #[test]
     fn evidence_is_ticked_when_it_reaches_the_floor() {
-        let asked = RunGoals {
+        let goals = RunGoals {
             time: 6_000_000_000,
             ok: 50,
             faults: BTreeMap::from([("kill".into(), 1), ("pause".into(), 1)]),
         };
-        let pace = OperationProgress {
+        let progress = OperationProgress {
             ok: 49,
             ..OperationProgress::default()
         };
-        let text = evidence_line(&scene(), pace, &asked);
-        assert_eq!(text, "– ok 49 of 50  – kill 0 of 1  ✓ pause 2 of 1");
+        let text = format_evidence(&cluster_state(), progress, &goals);
         assert_eq!(
-            time_line(2_500_000_000, Some(1_000_000_000), &asked),
+            text,
+            "– ok 49 (min 50)  – kill 0 (min 1)  ✓ pause 2 (min 1)"
+        );
+        assert_eq!(
+            format_time(2_500_000_000, Some(1_000_000_000), &goals),
             "5 s left"
         );
-        assert_eq!(time_line(99_000_000_000, Some(0), &asked), "0 s left");
+        assert_eq!(format_time(99_000_000_000, Some(0), &goals), "0 s left");
     }
 }

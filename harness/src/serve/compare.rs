@@ -9,12 +9,12 @@ use tribunal_results::run::RunDir;
 use tribunal_results::verdict::Evidence;
 use tribunal_results::{Anomaly, RunVerdict};
 
-use super::shelf::{RunId, RunOverview};
+use super::run_cache::{RunId, RunOverview};
 use super::trends::LatencyPercentiles;
-use super::{Refusal, SharedServerState, html, reading, run};
-use crate::judge::show;
+use super::{PageError, SharedServerState, html_response, run, run_blocking};
+use crate::record;
 
-/// In characters.
+/// Maximum length of a cell, in characters.
 const CELL_MAX: usize = 600;
 
 struct CompareRow {
@@ -24,7 +24,7 @@ struct CompareRow {
     change: String,
 }
 
-fn row(name: impl Into<String>, values: [String; 2]) -> CompareRow {
+fn text_row(name: impl Into<String>, values: [String; 2]) -> CompareRow {
     let [a, b] = &values;
     CompareRow {
         name: name.into(),
@@ -34,22 +34,22 @@ fn row(name: impl Into<String>, values: [String; 2]) -> CompareRow {
     }
 }
 
-fn numbers(name: &str, values: [Option<u64>; 2], told: fn(u64) -> String) -> CompareRow {
+fn number_row(name: &str, values: [Option<u64>; 2], describe: fn(u64) -> String) -> CompareRow {
     let change = match values {
-        [Some(a), Some(b)] if a != b => change(a, b),
+        [Some(a), Some(b)] if a != b => format_change(a, b),
         _ => String::new(),
     };
-    let values = values.map(|value| value.map_or_else(|| "–".to_owned(), told));
+    let values = values.map(|value| value.map_or_else(|| "–".to_owned(), describe));
     CompareRow {
         change,
-        ..row(name, values)
+        ..text_row(name, values)
     }
 }
 
-fn change(from: u64, to: u64) -> String {
+fn format_change(from: u64, to: u64) -> String {
     let (from, to) = (from as f64, to as f64);
     match to / from {
-        _ if from == 0.0 => "from none".into(),
+        _ if from == 0.0 => "up from 0".into(),
         times if times >= 2.0 => format!("× {times:.1}"),
         times => format!("{:+.0} %", (times - 1.0) * 100.0).replace('-', "−"),
     }
@@ -69,38 +69,38 @@ struct ComparePage {
     groups: Vec<(&'static str, Vec<CompareRow>)>,
 }
 
-/// `/compare?run=SUITE/NAME&run=SUITE/NAME`
-pub(super) async fn page(
+/// Serves `/compare?run=SUITE/NAME&run=SUITE/NAME`: two runs side by side.
+pub(super) async fn show_comparison(
     State(site): State<SharedServerState>,
-    asked: Result<Query<Vec<(String, String)>>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, Refusal> {
-    let Query(asked) = asked.map_err(|e| Refusal::Wrong(e.body_text()))?;
-    let named: Vec<RunId> = asked
+    query: Result<Query<Vec<(String, String)>>, axum::extract::rejection::QueryRejection>,
+) -> Result<Response, PageError> {
+    let Query(query) = query.map_err(|e| PageError::BadRequest(e.body_text()))?;
+    let named: Vec<RunId> = query
         .iter()
         .filter(|(name, _)| name == "run")
         .filter_map(|(_, run)| RunId::parse(run))
         .collect();
     let Ok([a, b]) = <[RunId; 2]>::try_from(named) else {
-        return Err(Refusal::Wrong(
-            "two runs can be compared: tick two in the list of runs".into(),
+        return Err(PageError::BadRequest(
+            "a comparison needs exactly two runs: select two in the list of runs".into(),
         ));
     };
-    reading(move || {
-        let sides = [side(&site, a)?, side(&site, b)?];
+    run_blocking(move || {
+        let sides = [load_compared_run(&site, a)?, load_compared_run(&site, b)?];
         let groups = vec![
-            ("Figures", figures(&site, &sides)),
-            ("Run", setting(&sides)),
-            ("Faults", faults(&sides)),
-            ("Checkers", checkers(&sides)),
+            ("Figures", metric_rows(&site, &sides)),
+            ("Run", run_rows(&sides)),
+            ("Faults", fault_rows(&sides)),
+            ("Checkers", checker_rows(&sides)),
         ];
-        html(&ComparePage { sides, groups })
+        html_response(&ComparePage { sides, groups })
     })
     .await
 }
 
-fn side(site: &SharedServerState, id: RunId) -> Result<ComparedRun, Refusal> {
-    let (dir, run) = run::find(site, id.suite, id.name)?;
-    let verdict: Option<RunVerdict> = show::read_json(&dir.verdict()).ok();
+fn load_compared_run(site: &SharedServerState, id: RunId) -> Result<ComparedRun, PageError> {
+    let (dir, run) = run::find_run(site, id.suite, id.name)?;
+    let verdict: Option<RunVerdict> = record::read_json(&dir.verdict()).ok();
     let first = verdict.as_ref().and_then(RunVerdict::headline);
     Ok(ComparedRun {
         contradiction: first.cloned(),
@@ -110,65 +110,65 @@ fn side(site: &SharedServerState, id: RunId) -> Result<ComparedRun, Refusal> {
     })
 }
 
-fn setting(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
-    let of = |name: &str, value: fn(&RunOverview) -> String| {
-        row(name, sides.each_ref().map(|side| value(&side.run)))
+fn run_rows(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
+    let field_row = |name: &str, value: fn(&RunOverview) -> String| {
+        text_row(name, sides.each_ref().map(|side| value(&side.run)))
     };
     vec![
-        of("outcome", |run| {
+        field_row("outcome", |run| {
             format!("{} {}", run.sign(), run.class_name())
         }),
-        of("reason", |run| run.verdict.reason.clone()),
-        of("claim", |run| run.verdict.claim.clone()),
-        of("test", |run| {
+        field_row("reason", |run| run.verdict.reason.clone()),
+        field_row("claim", |run| run.verdict.claim.clone()),
+        field_row("test", |run| {
             format!("{} / {}", run.info.suite, run.info.plan)
         }),
-        of("target", RunOverview::target),
-        of("workload", |run| run.info.workload.clone()),
-        of("faults asked for", |run| run.info.faults.join(", ")),
-        of("seed", |run| run.info.seed.to_string()),
-        of("clients", |run| run.info.clients.to_string()),
-        of("started", |run| run.info.started.clone()),
-        of("took", |run| duration((run.took_ms() * 1e6) as u64)),
+        field_row("target", RunOverview::target),
+        field_row("workload", |run| run.info.workload.clone()),
+        field_row("planned faults", |run| run.info.faults.join(", ")),
+        field_row("seed", |run| run.info.seed.to_string()),
+        field_row("clients", |run| run.info.clients.to_string()),
+        field_row("started", |run| run.info.started.clone()),
+        field_row("took", |run| duration((run.took_ms() * 1e6) as u64)),
     ]
 }
 
-fn figures(site: &SharedServerState, sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
+fn metric_rows(site: &SharedServerState, sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
     let evidence = sides.each_ref().map(|side| {
         let verdict = side.verdict.as_ref();
         verdict.map(|verdict| &verdict.evidence)
     });
-    let of = |name: &str, value: fn(&Evidence) -> u64| {
-        numbers(name, evidence.map(|it| it.map(value)), count)
+    let field_row = |name: &str, value: fn(&Evidence) -> u64| {
+        number_row(name, evidence.map(|it| it.map(value)), count)
     };
     let latencies = sides.each_ref().map(|side| {
         let history = side.dir.history();
-        site.latencies.of(&history)
+        site.latencies.get_or_read(&history)
     });
-    let took = |name: &str, value: fn(LatencyPercentiles) -> u64| {
-        numbers(name, latencies.map(|it| it.map(value)), duration)
+    let latency_row = |name: &str, value: fn(LatencyPercentiles) -> u64| {
+        number_row(name, latencies.map(|it| it.map(value)), duration)
     };
     let text = |name: &str, value: fn(&Evidence) -> String| {
-        row(
+        text_row(
             name,
             evidence.map(|it| it.map_or_else(|| "–".to_owned(), value)),
         )
     };
     vec![
-        of("ok", |e| e.total.ok),
-        of("fail", |e| e.total.fail),
-        of("info", |e| e.total.info),
-        took("latency p50", |latency| latency.p50),
-        took("latency p99", |latency| latency.p99),
-        of("operations at once, at most", |e| e.concurrency_peak),
-        of("saw others' work", |e| e.cross_observations),
+        field_row("ok", |e| e.total.ok),
+        field_row("fail", |e| e.total.fail),
+        field_row("info", |e| e.total.info),
+        latency_row("latency p50", |latency| latency.p50),
+        latency_row("latency p99", |latency| latency.p99),
+        field_row("peak concurrent operations", |e| e.concurrency_peak),
+        field_row("saw another client's write", |e| e.cross_observations),
         text("overlapped a fault", |e| percent(e.overlap)),
-        of("final reads", |e| e.final_reads),
+        field_row("final reads", |e| e.final_reads),
         text("evidence", evidence_line),
     ]
 }
 
-fn faults(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
+fn fault_rows(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
     let evidence = sides
         .each_ref()
         .map(|side| side.verdict.as_ref().map(|v| &v.evidence));
@@ -176,38 +176,44 @@ fn faults(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
         let counted = [&e.faults_bitten, &e.faults_idle, &e.faults_skipped];
         counted
             .into_iter()
-            .flat_map(|of| of.keys())
+            .flat_map(|counts| counts.keys())
             .chain(e.recoveries.keys())
     });
     let mut names: Vec<&String> = names.collect();
     names.sort();
     names.dedup();
-    let told = |evidence: Option<&Evidence>, name: &String| {
+    let describe = |evidence: Option<&Evidence>, name: &String| {
         let Some(e) = evidence else {
             return "–".to_owned();
         };
-        let n = |of: &std::collections::BTreeMap<String, u64>| of.get(name).copied().unwrap_or(0);
-        let mut text = format!("{} bit", n(&e.faults_bitten));
-        for (count, what) in [
+        let n = |counts: &std::collections::BTreeMap<String, u64>| {
+            counts.get(name).copied().unwrap_or(0)
+        };
+        let mut text = format!("{} took effect", n(&e.faults_bitten));
+        for (count, label) in [
             (n(&e.faults_idle), "idle"),
             (n(&e.faults_skipped), "skipped"),
         ] {
             if count > 0 {
-                text.push_str(&format!(", {count} {what}"));
+                text.push_str(&format!(", {count} {label}"));
             }
         }
-        if let Some(back) = e.recoveries.get(name).filter(|back| back.measured > 0) {
-            let (median, slowest) = (duration(back.median), duration(back.slowest));
-            text.push_str(&format!(", back after {median} (slowest {slowest})"));
+        if let Some(recovery) = e
+            .recoveries
+            .get(name)
+            .filter(|recovery| recovery.measured > 0)
+        {
+            let (median, slowest) = (duration(recovery.median), duration(recovery.slowest));
+            text.push_str(&format!(", recovered after {median} (slowest {slowest})"));
         }
         text
     };
     let rows = names.into_iter().take(100);
-    rows.map(|name| row(clip(name, 120), evidence.map(|e| told(e, name))))
+    rows.map(|name| text_row(clip(name, 120), evidence.map(|e| describe(e, name))))
         .collect()
 }
 
-fn checkers(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
+fn checker_rows(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
     let verdicts = sides.each_ref().map(|side| {
         side.verdict
             .as_ref()
@@ -222,8 +228,10 @@ fn checkers(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
         .collect();
     names.sort();
     names.dedup();
-    let told = |of: &[tribunal_results::Verdict], name: &String| {
-        let found = of.iter().find(|verdict| verdict.checker == *name);
+    let describe = |verdicts_of_run: &[tribunal_results::Verdict], name: &String| {
+        let found = verdicts_of_run
+            .iter()
+            .find(|verdict| verdict.checker == *name);
         found.map_or("–".into(), |verdict| {
             let validity = serde_json::to_value(verdict.validity).ok();
             let validity = validity.as_ref().and_then(Json::as_str).unwrap_or_default();
@@ -231,20 +239,25 @@ fn checkers(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
         })
     };
     let rows = names.into_iter().take(100);
-    rows.map(|name| row(clip(name, 120), verdicts.map(|of| told(of, name))))
-        .collect()
+    rows.map(|name| {
+        text_row(
+            clip(name, 120),
+            verdicts.map(|verdicts_of_run| describe(verdicts_of_run, name)),
+        )
+    })
+    .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::change;
+    use super::format_change;
 
     #[test]
-    fn a_change_is_told_as_people_say_it() {
-        assert_eq!(change(100, 86), "−14 %");
-        assert_eq!(change(100, 110), "+10 %");
-        assert_eq!(change(40, 100), "× 2.5");
-        assert_eq!(change(5, 0), "−100 %");
-        assert_eq!(change(0, 5), "from none");
+    fn changes_are_shown_as_percentages_or_factors() {
+        assert_eq!(format_change(100, 86), "−14 %");
+        assert_eq!(format_change(100, 110), "+10 %");
+        assert_eq!(format_change(40, 100), "× 2.5");
+        assert_eq!(format_change(5, 0), "−100 %");
+        assert_eq!(format_change(0, 5), "up from 0");
     }
 }

@@ -1,20 +1,19 @@
-//! What fails lately: the tests whose last run found something, and those that were mended.
+//! Groups recent failures: tests whose last run failed, and tests that were just fixed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribunal_results::ResultClass;
 
-use super::list::RunsByTest;
-use super::shelf::RunOverview;
+use super::run_cache::{RunOverview, RunsByTest};
 
-/// The most groups that are shown.
+/// Maximum number of groups that are shown.
 const GROUPS_MAX: usize = 12;
 
-/// New ones come first.
+/// Whether a test's failure is new, ongoing or resolved. The variants are in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FailureState {
-    /// Only the last run failed so.
+    /// The last run failed, and the one before it did not fail for the same reason.
     New,
     Ongoing,
     /// The last run passed, and the one before failed.
@@ -35,11 +34,11 @@ impl FailureState {
 #[derive(Debug)]
 pub(super) struct FailureGroup {
     pub(super) state: FailureState,
-    /// The last run that failed so.
+    /// The latest run that failed for this reason.
     pub(super) run: Arc<RunOverview>,
     /// How many other tests fail for the same reason.
     pub(super) others: usize,
-    /// How many runs in a row failed so.
+    /// How many runs in a row failed for this reason.
     pub(super) runs: usize,
 }
 
@@ -48,19 +47,25 @@ fn has_failed(run: &RunOverview) -> bool {
     matches!(run.class, Some(Violation | Regression | HarnessError))
 }
 
-/// How a test fails, by its runs; the newest comes first. `None` if its last two runs passed.
-fn of_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
-    // Those that were stopped, or found out nothing, say neither.
-    let is_told = |run: &&&Arc<RunOverview>| {
+/// Classifies a test's failure as new, ongoing or resolved from its `runs`, which are sorted newest
+/// first. Returns `None` if neither of the last two runs that passed or failed is a failure.
+fn classify_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
+    // Interrupted and inconclusive runs are neither passes nor failures.
+    let is_decided = |run: &&&Arc<RunOverview>| {
         !run.is_on && (has_failed(run) || run.class == Some(ResultClass::Pass))
     };
-    let told: Vec<&Arc<RunOverview>> = runs.iter().filter(is_told).copied().collect();
-    let last = told.iter().position(|run| has_failed(run))?;
-    let run = Arc::clone(told.get(last)?);
-    let same = |other: &&&Arc<RunOverview>| {
+    let decided: Vec<&Arc<RunOverview>> = runs.iter().filter(is_decided).copied().collect();
+    let last = decided.iter().position(|run| has_failed(run))?;
+    let run = Arc::clone(decided.get(last)?);
+    let has_same_reason = |other: &&&Arc<RunOverview>| {
         has_failed(other) && other.verdict.reason == run.verdict.reason
     };
-    let streak = told.iter().skip(last).take_while(same).count();
+    let streak = decided
+        .iter()
+        .skip(last)
+        .take_while(has_same_reason)
+        .count();
+    // `last` is the number of passes since the latest failure.
     let state = match (last, streak) {
         (0, 1) => FailureState::New,
         (0, _) => FailureState::Ongoing,
@@ -75,20 +80,24 @@ fn of_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
     })
 }
 
-/// The groups of all tests, new ones first.
-pub(super) fn groups(tests: &RunsByTest<'_>) -> Vec<FailureGroup> {
+/// Groups the failing and just-fixed tests by state, target and reason. New failures come first.
+pub(super) fn group_failures(tests: &RunsByTest<'_>) -> Vec<FailureGroup> {
     let mut groups: BTreeMap<(FailureState, String, String), FailureGroup> = BTreeMap::new();
-    let mut of_tests: Vec<FailureGroup> = tests.values().filter_map(|runs| of_test(runs)).collect();
-    of_tests.sort_by(|a, b| b.run.info.started.cmp(&a.run.info.started));
-    for found in of_tests {
-        let run = &found.run;
-        let key = (found.state, run.target(), run.verdict.reason.clone());
+    let mut per_test: Vec<FailureGroup> = tests
+        .values()
+        .filter_map(|runs| classify_test(runs))
+        .collect();
+    // Newest first, so that each group is represented by its latest run.
+    per_test.sort_by(|a, b| b.run.info.started.cmp(&a.run.info.started));
+    for failure in per_test {
+        let run = &failure.run;
+        let key = (failure.state, run.target(), run.verdict.reason.clone());
         match groups.get_mut(&key) {
             Some(group) => {
                 group.others += 1;
-                group.runs = group.runs.max(found.runs);
+                group.runs = group.runs.max(failure.runs);
             }
-            None => drop(groups.insert(key, found)),
+            None => drop(groups.insert(key, failure)),
         }
     }
     let mut groups: Vec<FailureGroup> = groups.into_values().collect();
@@ -135,9 +144,9 @@ mod tests {
         ] {
             let runs = newest_first.chars().enumerate();
             let runs: Vec<_> = runs.map(|(at, result)| run(result, "p", at)).collect();
-            let found = of_test(&runs.iter().collect::<Vec<_>>());
-            let found = found.map(|group| (group.state, group.runs));
-            assert_eq!(found, expected, "{newest_first}");
+            let failure = classify_test(&runs.iter().collect::<Vec<_>>());
+            let failure = failure.map(|group| (group.state, group.runs));
+            assert_eq!(failure, expected, "{newest_first}");
         }
     }
 
@@ -159,10 +168,10 @@ mod tests {
         });
         let by_test = tests.iter().zip(&runs);
         let by_test = by_test.map(|((plan, _), runs)| (("s", *plan), runs.iter().collect()));
-        let groups = groups(&by_test.collect());
-        let told: Vec<_> = groups.iter().map(|it| (it.state, it.others)).collect();
+        let groups = group_failures(&by_test.collect());
+        let states: Vec<_> = groups.iter().map(|it| (it.state, it.others)).collect();
         assert_eq!(
-            told,
+            states,
             [
                 (FailureState::New, 1),
                 (FailureState::New, 0),

@@ -1,5 +1,6 @@
-//! The indexes of the latest histories, each built once on its own thread, and the lanes of their
-//! operations, in which an interval is found by binary search.
+//! Caches the indexes of recently viewed histories, each built once on its own thread. An index
+//! sorts operations into *lanes*, the rows of the timeline. Within a lane, the operations of a time
+//! interval are found by binary search.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -12,19 +13,20 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use serde_json::Value as Json;
 use tokio::sync::watch;
-use tribunal_results::journal::index::{IndexedOperation, JournalIndex};
+use tribunal_results::history::journal::index::{IndexedOperation, JournalIndex};
 use tribunal_results::report::RunReport;
 use tribunal_results::report::window::{self, lane_count};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Nanos, ResultClass, RunVerdict};
 
-use super::Refusal;
-use super::shelf::RunOverview;
-use crate::judge::show;
+use super::PageError;
+use super::run_cache::RunOverview;
 use crate::program::lock;
+use crate::record;
 
-const KEPT_MAX: usize = 3;
-/// How long a request waits for an index before it gets the progress instead.
+const CACHED_MAX: usize = 3;
+/// How long a request waits for an index to be built. After that, the response reports the progress
+/// of the build instead.
 const WAIT: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]
@@ -32,13 +34,15 @@ pub(super) struct OperationsIndex {
     pub timeline: Timeline,
     /// The data of the timeline, without operations.
     pub frame: Json,
-    /// Operations of anomalies, which are always shown.
+    /// The index positions of the operations that are part of anomalies. These are shown at every
+    /// zoom level.
     pub pinned: Vec<u32>,
 }
 
 type IndexBuildResult = Option<Result<Arc<OperationsIndex>, String>>;
 
-/// The index of a history with this time of change and length.
+/// The cached index of a history. It is valid as long as the file's modification time and length
+/// are unchanged.
 struct CachedIndex {
     path: std::path::PathBuf,
     stamp: Option<(SystemTime, u64)>,
@@ -48,55 +52,63 @@ struct CachedIndex {
 
 pub(super) enum IndexState {
     Ready(Arc<OperationsIndex>),
-    /// Bytes that were read, of how many.
+    /// The bytes read so far, and the total.
     Reading(u64, u64),
 }
 
-/// The latest indexes. The oldest one is dropped first.
+/// A cache of indexes. The least recently used one is evicted first.
 #[derive(Default)]
 pub(super) struct IndexCache(Mutex<VecDeque<CachedIndex>>);
 
 impl IndexCache {
-    /// The index of a run. Builds it if it is missing, or if the history has changed.
-    pub(super) async fn of(&self, dir: &RunDir, run: &RunOverview) -> Result<IndexState, Refusal> {
-        let (read, mut built, length) = self.slot(dir, run)?;
-        let waited = tokio::time::timeout(WAIT, built.wait_for(Option::is_some)).await;
-        match waited {
-            Err(_) => Ok(IndexState::Reading(read.load(Ordering::Relaxed), length)),
-            Ok(Ok(built)) => match built.as_ref() {
-                Some(Ok(loaded)) => Ok(IndexState::Ready(Arc::clone(loaded))),
-                Some(Err(why)) => Err(Refusal::Failed(why.clone())),
-                None => Err(Refusal::Failed("the index was not built".into())),
-            },
-            Ok(Err(_)) => Err(Refusal::Failed("the index could not be built".into())),
-        }
-    }
-
-    /// Finds the index of a history, or starts to build it.
-    fn slot(
+    /// Returns the index of a run, or the progress of its build if that takes longer than `WAIT`.
+    /// Starts a build if the index is missing or stale.
+    pub(super) async fn get_or_wait(
         &self,
         dir: &RunDir,
         run: &RunOverview,
-    ) -> Result<(Arc<AtomicU64>, watch::Receiver<IndexBuildResult>, u64), Refusal> {
+    ) -> Result<IndexState, PageError> {
+        let (read, mut built, length) = self.find_or_build(dir, run)?;
+        let waited = tokio::time::timeout(WAIT, built.wait_for(Option::is_some)).await;
+        match waited {
+            // The build continues in the background, and the page polls again.
+            Err(_) => Ok(IndexState::Reading(read.load(Ordering::Relaxed), length)),
+            Ok(Ok(built)) => match built.as_ref() {
+                Some(Ok(loaded)) => Ok(IndexState::Ready(Arc::clone(loaded))),
+                Some(Err(reason)) => Err(PageError::Failed(reason.clone())),
+                None => Err(PageError::Failed("the history index was not built".into())),
+            },
+            Ok(Err(_)) => Err(PageError::Failed("the history could not be indexed".into())),
+        }
+    }
+
+    /// Finds the index of a history, or starts to build it. Returns the counter of bytes read, a
+    /// channel for the result, and the file's length.
+    fn find_or_build(
+        &self,
+        dir: &RunDir,
+        run: &RunOverview,
+    ) -> Result<(Arc<AtomicU64>, watch::Receiver<IndexBuildResult>, u64), PageError> {
         let path = dir.history();
         let file = std::fs::metadata(&path)
-            .map_err(|_| Refusal::Missing("the run has no history yet".into()))?;
+            .map_err(|_| PageError::NotFound("the run has no history yet".into()))?;
         let stamp = file.modified().ok().map(|time| (time, file.len()));
         let mut slots = lock(&self.0);
         let at = slots.iter().position(|slot| slot.path == path);
-        let kept = at.and_then(|at| slots.remove(at));
-        // An index that is being built is not started again when the history grows.
-        let fits = |slot: &CachedIndex| slot.stamp == stamp || slot.built.borrow().is_none();
-        let slot = match kept.filter(fits) {
+        // Removing the entry and pushing it back marks it as the most recently used.
+        let cached = at.and_then(|at| slots.remove(at));
+        // Do not restart a build when the history grows, or it might never finish.
+        let is_usable = |slot: &CachedIndex| slot.stamp == stamp || slot.built.borrow().is_none();
+        let slot = match cached.filter(is_usable) {
             Some(slot) => slot,
             None => start_building(dir.clone(), run.info.clients, stamp),
         };
-        let given = (Arc::clone(&slot.read), slot.built.clone(), file.len());
+        let handle = (Arc::clone(&slot.read), slot.built.clone(), file.len());
         slots.push_back(slot);
-        while slots.len() > KEPT_MAX {
+        while slots.len() > CACHED_MAX {
             slots.pop_front();
         }
-        Ok(given)
+        Ok(handle)
     }
 }
 
@@ -110,26 +122,30 @@ fn start_building(dir: RunDir, clients: usize, stamp: Option<(SystemTime, u64)>)
         built,
     };
     tokio::task::spawn_blocking(move || {
-        let loaded = build(&dir, clients, &read);
+        let loaded = build_index(&dir, clients, &read);
         done.send_replace(Some(loaded.map(Arc::new).map_err(|e| format!("{e:#}"))));
     });
     slot
 }
 
-fn build(dir: &RunDir, clients: usize, read: &AtomicU64) -> anyhow::Result<OperationsIndex> {
+fn build_index(
+    dir: &RunDir,
+    clients: usize,
+    bytes_read: &AtomicU64,
+) -> anyhow::Result<OperationsIndex> {
     let path = dir.history();
-    let timeline = Timeline::read(&path, clients, read)
+    let timeline = Timeline::read(&path, clients, bytes_read)
         .with_context(|| format!("cannot read {}", path.display()))?;
     let index = &timeline.index;
-    let info: RunInfo = show::read_json(&dir.info())?;
-    let verdict = show::read_json(&dir.verdict()).unwrap_or_else(|_| unjudged());
+    let info: RunInfo = record::read_json(&dir.info())?;
+    let verdict = record::read_json(&dir.verdict()).unwrap_or_else(|_| placeholder_verdict());
     let logs: Vec<_> = info
         .nodes
         .iter()
         .take(100)
-        .map(|node| show::last_lines(dir, node))
+        .map(|node| record::last_lines(dir, node))
         .collect();
-    let colours = show::colours();
+    let colours = record::colours();
     let report = RunReport {
         futures: &[],
         info: &info,
@@ -139,12 +155,12 @@ fn build(dir: &RunDir, clients: usize, read: &AtomicU64) -> anyhow::Result<Opera
         logs: &logs,
         plan_yaml: "",
         colours: &colours,
-        cutting: &show::cutting(&[]),
+        cutting: &record::cutting(&[]),
     };
     let mut frame = window::frame(&report)?;
     frame["end"] = index.end.into();
     frame["lanes"] = timeline.lanes.len().into();
-    frame["series"] = density(index);
+    frame["series"] = completion_histogram(index);
     frame["total"] = index.entries.len().into();
     frame["cut"] = index.cut.into();
     let calls = verdict.anomalies().flat_map(|anomaly| &anomaly.calls);
@@ -159,28 +175,28 @@ fn build(dir: &RunDir, clients: usize, read: &AtomicU64) -> anyhow::Result<Opera
     })
 }
 
-fn unjudged() -> RunVerdict {
+fn placeholder_verdict() -> RunVerdict {
     RunVerdict {
         class: ResultClass::Interrupted,
         ..RunVerdict::default()
     }
 }
 
-/// Counts the operations that ended in each interval, for the overview.
-fn density(index: &JournalIndex) -> Json {
-    const STRETCHES: u64 = 240;
-    let width = index.end / STRETCHES + 1;
-    let mut counts = [const { [0_u64; STRETCHES as usize] }; 3];
+/// Counts the operations that completed in each time bucket, for the overview of the timeline.
+fn completion_histogram(index: &JournalIndex) -> Json {
+    const BUCKETS: u64 = 240;
+    let width = index.end / BUCKETS + 1;
+    let mut counts = [const { [0_u64; BUCKETS as usize] }; 3];
     for entry in &index.entries {
         let at = usize::try_from(entry.until / width).unwrap_or(0);
         let count = counts
             .get_mut(usize::from(entry.outcome))
-            .and_then(|of| of.get_mut(at));
+            .and_then(|buckets| buckets.get_mut(at));
         if let Some(count) = count {
             *count += 1;
         }
     }
-    let [ok, fail, info] = counts.map(|of| of.to_vec());
+    let [ok, fail, info] = counts.map(|buckets| buckets.to_vec());
     serde_json::json!({"width": width, "kinds": {"all": {"ok": ok, "fail": fail, "info": info}}})
 }
 
@@ -188,8 +204,9 @@ fn density(index: &JournalIndex) -> Json {
 pub(super) struct OperationLane {
     /// Positions in the index, ascending.
     pub ids: Vec<u32>,
-    /// For each operation, the latest end of all operations up to it.
-    pub reach: Vec<Nanos>,
+    /// For each operation, the latest end time among it and all earlier operations of the lane.
+    /// Unlike the end times themselves, this is sorted, which allows binary search.
+    pub max_ends: Vec<Nanos>,
 }
 
 #[derive(Debug)]
@@ -199,31 +216,32 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    /// Reads a history file of so many `clients` (0 if unknown), and counts the bytes in `read`.
-    pub(super) fn read(path: &Path, clients: usize, read: &AtomicU64) -> io::Result<Self> {
+    /// Indexes a history that has this number of `clients` (0 if unknown). Reports its progress by
+    /// updating `bytes_read`.
+    pub(super) fn read(path: &Path, clients: usize, bytes_read: &AtomicU64) -> io::Result<Self> {
         let input = BufReader::with_capacity(1 << 18, File::open(path)?);
-        let index = JournalIndex::read(input, |at| read.store(at, Ordering::Relaxed))?;
+        let index = JournalIndex::read(input, |at| bytes_read.store(at, Ordering::Relaxed))?;
         let count = lane_count(clients, index.entries.iter().map(|entry| entry.process));
         let count = usize::try_from(count).unwrap_or(1);
         let mut lanes: Vec<OperationLane> = std::iter::repeat_with(OperationLane::default)
             .take(count)
             .collect();
         for (place, entry) in (0..).zip(&index.entries) {
-            if let Some(lane) = lanes.get_mut(lane_of(entry, count)) {
-                let before = lane.reach.last().copied().unwrap_or(0);
+            if let Some(lane) = lanes.get_mut(lane_index(entry, count)) {
+                let before = lane.max_ends.last().copied().unwrap_or(0);
                 lane.ids.push(place);
-                lane.reach.push(before.max(entry.until));
+                lane.max_ends.push(before.max(entry.until));
             }
         }
         Ok(Self { index, lanes })
     }
 
-    pub(super) fn lane(&self, entry: &IndexedOperation) -> u64 {
-        lane_of(entry, self.lanes.len()) as u64
+    pub(super) fn lane_number(&self, entry: &IndexedOperation) -> u64 {
+        lane_index(entry, self.lanes.len()) as u64
     }
 }
 
-fn lane_of(entry: &IndexedOperation, lanes: usize) -> usize {
+fn lane_index(entry: &IndexedOperation, lanes: usize) -> usize {
     usize::try_from(entry.process % lanes.max(1) as u64).unwrap_or(0)
 }
 
@@ -274,7 +292,7 @@ pub(super) mod tests {
         let lanes = four.lanes.iter().map(|lane| lane.ids.len());
         assert_eq!(lanes.sum::<usize>(), 20);
         for lane in &four.lanes {
-            assert!(lane.ids.is_sorted() && lane.reach.is_sorted());
+            assert!(lane.ids.is_sorted() && lane.max_ends.is_sorted());
         }
         assert_eq!(timeline(2).lanes.len(), 2);
     }

@@ -1,6 +1,6 @@
 //! The list of runs: filtered and paged on the server.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use askama::Template;
@@ -10,51 +10,52 @@ use serde::Deserialize;
 use tribunal_results::report::text::{self, count, duration};
 
 use super::failures::{self, FailureGroup};
-use super::shelf::{RunOverview, encoded};
-use super::{Refusal, SharedServerState, html, reading};
+use super::run_cache::{RunOverview, RunsByTest, percent_encode};
+use super::{PageError, SharedServerState, html_response, run_blocking};
 
-const PAGE: usize = 100;
-/// Entries of a filter that are offered, at most.
+const PAGE_SIZE: usize = 100;
+/// Maximum number of choices that a filter offers.
 const CHOICES_MAX: usize = 500;
-const CLASSES: [&str; 8] = [
+const CLASSES: [&str; 9] = [
     "pass",
     "violation",
     "inconclusive",
     "insufficient",
+    "regression",
     "harness-error",
     "interrupted",
     "running",
     "unreadable",
 ];
 
-/// Empty filters accept all runs.
+/// The filters and the page number of the run list. An empty filter accepts all runs.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RunListQuery {
     class: String,
     suite: String,
     target: String,
-    /// All of these words must occur in what is known of a run.
+    /// Search words, all of which must occur in a run's description.
     q: String,
-    /// Counted from 1.
+    /// The page number, counted from 1.
     page: usize,
 }
 
 impl RunListQuery {
-    fn takes(&self, run: &RunOverview, words: &[String]) -> bool {
-        let is = |asked: &str, name: &str| asked.is_empty() || asked == name;
-        self.is_of_class(run)
-            && is(&self.suite, &run.info.suite)
-            && is(&self.target, &run.info.target)
+    fn matches(&self, run: &RunOverview, words: &[String]) -> bool {
+        let accepts = |query: &str, name: &str| query.is_empty() || query == name;
+        self.matches_class(run)
+            && accepts(&self.suite, &run.info.suite)
+            && accepts(&self.target, &run.info.target)
             && (words.is_empty() || contains_words(run, words))
     }
 
-    fn is_of_class(&self, run: &RunOverview) -> bool {
+    fn matches_class(&self, run: &RunOverview) -> bool {
         self.class.is_empty() || self.class == run.class_name()
     }
 
     /// The address of a page with the same filters.
-    fn address(&self, page: usize) -> String {
+    fn page_url(&self, page: usize) -> String {
         let mut address = format!("/?page={page}");
         for (name, value) in [
             ("class", &self.class),
@@ -63,7 +64,7 @@ impl RunListQuery {
             ("q", &self.q),
         ] {
             if !value.is_empty() {
-                address.push_str(&format!("&{name}={}", encoded(value)));
+                address.push_str(&format!("&{name}={}", percent_encode(value)));
             }
         }
         address
@@ -94,11 +95,11 @@ struct RunListRow {
     run: Arc<RunOverview>,
     took: String,
     started: String,
-    /// The address that compares it with another run of the same test.
+    /// The URL of the page that compares this run with another run of the same test.
     compared: Option<String>,
 }
 
-/// The number of runs with a class, and the address of their list.
+/// A tab above the run list: the number of runs with one result class, and the URL that lists them.
 struct ResultClassTab {
     name: &'static str,
     count: String,
@@ -110,8 +111,8 @@ struct ResultClassTab {
 #[template(path = "serve/list.html")]
 struct RunListPage {
     place: String,
-    asked: RunListQuery,
-    /// Only of the unfiltered list.
+    query: RunListQuery,
+    /// The groups of recent failures. Empty unless this is the first page of the unfiltered list.
     failures: Vec<FailureGroup>,
     rows: Vec<RunListRow>,
     tabs: Vec<ResultClassTab>,
@@ -125,26 +126,26 @@ struct RunListPage {
     next: Option<String>,
 }
 
-/// `/`: the list.
-pub(super) async fn page(
+/// Serves `/`: the filtered list of runs.
+pub(super) async fn show_run_list(
     State(site): State<SharedServerState>,
-    asked: Result<Query<RunListQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, Refusal> {
-    let Query(asked) = asked.map_err(|e| Refusal::Wrong(e.body_text()))?;
-    let page = reading(move || {
-        Ok(list_page(
-            site.shelf.runs(),
-            asked,
-            site.shelf.out().display().to_string(),
+    query: Result<Query<RunListQuery>, axum::extract::rejection::QueryRejection>,
+) -> Result<Response, PageError> {
+    let Query(query) = query.map_err(|e| PageError::BadRequest(e.body_text()))?;
+    let page = run_blocking(move || {
+        Ok(build_list_page(
+            site.run_cache.refreshed_runs(),
+            query,
+            site.run_cache.out_dir().display().to_string(),
         ))
     })
     .await?;
-    html(&page)
+    html_response(&page)
 }
 
-fn list_page(runs: Vec<Arc<RunOverview>>, asked: RunListQuery, place: String) -> RunListPage {
-    let names = |of: fn(&RunOverview) -> &String| {
-        let names: BTreeSet<&String> = runs.iter().map(|run| of(run)).collect();
+fn build_list_page(runs: Vec<Arc<RunOverview>>, query: RunListQuery, place: String) -> RunListPage {
+    let names = |field: fn(&RunOverview) -> &String| {
+        let names: BTreeSet<&String> = runs.iter().map(|run| field(run)).collect();
         names
             .into_iter()
             .filter(|n| !n.is_empty())
@@ -153,36 +154,38 @@ fn list_page(runs: Vec<Arc<RunOverview>>, asked: RunListQuery, place: String) ->
             .collect()
     };
     let (suites, targets) = (names(|run| &run.info.suite), names(|run| &run.info.target));
-    let words: Vec<String> = asked
+    let words: Vec<String> = query
         .q
         .to_lowercase()
         .split_whitespace()
         .map(str::to_owned)
         .collect();
+    // The tabs count the runs of every class, so apply all filters but the class first.
     let any = RunListQuery {
         class: String::new(),
-        ..asked.clone()
+        ..query.clone()
     };
-    let alike: Vec<_> = runs.iter().filter(|run| any.takes(run, &words)).collect();
-    let tabs = tabs(&alike, &asked);
-    let of_class = alike.into_iter().filter(|run| asked.is_of_class(run));
+    let matching: Vec<_> = runs.iter().filter(|run| any.matches(run, &words)).collect();
+    let tabs = class_tabs(&matching, &query);
+    let of_class = matching.into_iter().filter(|run| query.matches_class(run));
     let found: Vec<_> = of_class.collect();
-    let pages = found.len().div_ceil(PAGE).max(1);
-    let page = asked.page.clamp(1, pages);
-    let from = (page - 1) * PAGE;
-    let tests = tests(&runs);
-    let rows = found.iter().skip(from).take(PAGE);
-    let rows: Vec<RunListRow> = rows.map(|run| row(run, &tests)).collect();
-    let is_whole = asked.address(1) == RunListQuery::default().address(1) && page == 1;
+    let pages = found.len().div_ceil(PAGE_SIZE).max(1);
+    // A missing or too large page number shows the nearest page.
+    let page = query.page.clamp(1, pages);
+    let from = (page - 1) * PAGE_SIZE;
+    let tests = group_by_test(&runs);
+    let rows = found.iter().skip(from).take(PAGE_SIZE);
+    let rows: Vec<RunListRow> = rows.map(|run| build_row(run, &tests)).collect();
+    let is_unfiltered = query.page_url(1) == RunListQuery::default().page_url(1) && page == 1;
     RunListPage {
         place,
-        failures: match is_whole {
-            true => failures::groups(&tests),
+        failures: match is_unfiltered {
+            true => failures::group_failures(&tests),
             false => Vec::new(),
         },
-        previous: (page > 1).then(|| asked.address(page - 1)),
-        next: (page < pages).then(|| asked.address(page + 1)),
-        asked,
+        previous: (page > 1).then(|| query.page_url(page - 1)),
+        next: (page < pages).then(|| query.page_url(page + 1)),
+        query,
         from: if rows.is_empty() { 0 } else { from + 1 },
         to: from + rows.len(),
         rows,
@@ -195,16 +198,16 @@ fn list_page(runs: Vec<Arc<RunOverview>>, asked: RunListQuery, place: String) ->
 }
 
 /// A tab for all runs, and one for each class.
-fn tabs(runs: &[&Arc<RunOverview>], asked: &RunListQuery) -> Vec<ResultClassTab> {
+fn class_tabs(runs: &[&Arc<RunOverview>], query: &RunListQuery) -> Vec<ResultClassTab> {
     let tab = |name: &'static str, class: &str, count: usize| ResultClassTab {
         name,
         count: text::count(count as u64),
         address: RunListQuery {
             class: class.into(),
-            ..asked.clone()
+            ..query.clone()
         }
-        .address(1),
-        chosen: class == asked.class,
+        .page_url(1),
+        chosen: class == query.class,
     };
     let classes = CLASSES.into_iter().map(|class| {
         let of_class = runs.iter().filter(|run| run.class_name() == class);
@@ -216,10 +219,7 @@ fn tabs(runs: &[&Arc<RunOverview>], asked: &RunListQuery) -> Vec<ResultClassTab>
         .collect()
 }
 
-/// By suite and plan, the newest run first.
-pub(super) type RunsByTest<'a> = HashMap<(&'a str, &'a str), Vec<&'a Arc<RunOverview>>>;
-
-fn tests(runs: &[Arc<RunOverview>]) -> RunsByTest<'_> {
+fn group_by_test(runs: &[Arc<RunOverview>]) -> RunsByTest<'_> {
     let mut tests = RunsByTest::new();
     for run in runs.iter().filter(|run| !run.info.plan.is_empty()) {
         let test = (run.info.suite.as_str(), run.info.plan.as_str());
@@ -228,26 +228,30 @@ fn tests(runs: &[Arc<RunOverview>]) -> RunsByTest<'_> {
     tests
 }
 
-/// The run to compare with: the latest earlier one of another class, or the next one.
-fn other<'a>(run: &RunOverview, tests: &RunsByTest<'a>) -> Option<&'a Arc<RunOverview>> {
+/// Chooses the run of the same test to compare `run` with: the latest earlier run with a different
+/// result class, or else an adjacent run.
+fn comparison_partner<'a>(
+    run: &RunOverview,
+    tests: &RunsByTest<'a>,
+) -> Option<&'a Arc<RunOverview>> {
     let same = tests.get(&(run.info.suite.as_str(), run.info.plan.as_str()))?;
     let at = same.iter().position(|other| other.id == run.id)?;
     let (newer, older) = (same.get(..at)?, same.get(at + 1..)?);
-    let otherwise = older
+    let other_class = older
         .iter()
         .find(|other| other.class_name() != run.class_name());
     let near = older.first().or(newer.last());
-    otherwise.or(near).copied()
+    other_class.or(near).copied()
 }
 
-fn row(run: &Arc<RunOverview>, tests: &RunsByTest<'_>) -> RunListRow {
+fn build_row(run: &Arc<RunOverview>, tests: &RunsByTest<'_>) -> RunListRow {
     let started = run
         .info
         .started
         .get(..19)
         .map(|text| text.replace('T', " "));
-    let named = |run: &RunOverview| encoded(&format!("{}/{}", run.id.suite, run.id.name));
-    let compared = other(run, tests);
+    let named = |run: &RunOverview| percent_encode(&format!("{}/{}", run.id.suite, run.id.name));
+    let compared = comparison_partner(run, tests);
     RunListRow {
         compared: compared.map(|other| format!("/compare?run={}&run={}", named(other), named(run))),
         took: match run.took_ms() {

@@ -1,4 +1,4 @@
-//! Shows a run that is still going on, by server-sent events from its history.
+//! Shows a run in progress, by server-sent events from its history.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -11,33 +11,34 @@ use std::time::Duration;
 
 use askama::Template;
 use axum::extract::{Path, State};
-use axum::response::sse::{Event as Told, Sse};
+use axum::response::sse::{Event as SseEvent, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures_core::Stream;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tribunal_results::event::{EventBody, EventType};
-use tribunal_results::journal::skim::{SkimmedLine, skim};
+use tribunal_results::history::event::{EventBody, EventType};
+use tribunal_results::history::journal::index::{SkimmedLine, skim};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::{FaultEvent, Nanos};
 
 use super::operations::with_report_scripts;
-use super::shelf::{PartialVerdict, RunOverview};
-use super::{Refusal, SharedServerState, html, reading, run};
-use crate::judge::show;
+use super::run_cache::{PartialVerdict, RunOverview};
+use super::{PageError, SharedServerState, html_response, run, run_blocking};
 use crate::judge::streaming::FileGrowthWatcher;
+use crate::record;
 use crate::run::leftovers;
 use crate::run::recorder::ClusterState;
 
 /// The shortest time between two updates.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// After this time without a change, check whether the run still goes on.
-const QUIET: Duration = Duration::from_secs(2);
-/// Seconds for which rates are shown.
-const SECONDS: usize = 120;
+const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+/// After this time without a change, check whether the run is still active.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of most recent seconds for which the chart shows operation rates.
+const SECONDS_SHOWN: usize = 120;
 const SECOND: Nanos = 1_000_000_000;
-/// Faults that are shown behind the rates, at most; the latest.
+/// Maximum number of faults that are drawn in the background of the chart. The latest faults are
+/// kept.
 const FAULTS_MAX: usize = 200;
 pub(super) const WATCHERS_MAX: usize = 16;
 
@@ -47,30 +48,30 @@ struct LiveRunPage {
     run: Arc<RunOverview>,
 }
 
-/// `/run/SUITE/NAME/live`
-pub(super) async fn page(
+/// Serves `/run/SUITE/NAME/live`: the page of a run in progress.
+pub(super) async fn show_live_run(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
-) -> Result<Response, Refusal> {
-    let (_, run) = run::named(site, suite, name).await?;
-    html(&LiveRunPage { run })
+) -> Result<Response, PageError> {
+    let (_, run) = run::find_run_async(site, suite, name).await?;
+    html_response(&LiveRunPage { run })
 }
 
-/// `/live.js`: the scripts of the report, and the one that draws what is told.
-pub(super) async fn script() -> Response {
+/// `/live.js`: the report's scripts, and the one that draws the status updates.
+pub(super) async fn serve_live_script() -> Response {
     with_report_scripts(include_str!("../../templates/serve/live.js"))
 }
 
-/// When a fault was in force.
+/// The interval in which a fault was active.
 #[derive(Debug, Serialize)]
-struct FaultStretch {
+struct FaultInterval {
     #[serde(skip)]
     id: u64,
     what: String,
-    /// `None` for a fault that is not Tribunal's.
+    /// The colour in which the fault is drawn; `None` if it is not one of Tribunal's built-in faults.
     colour: Option<String>,
     from: Nanos,
-    /// `None` while it is in force.
+    /// When the fault was healed; `None` while it is active.
     to: Option<Nanos>,
 }
 
@@ -78,11 +79,11 @@ struct FaultStretch {
 struct LiveRunStatus {
     /// Time of the last event.
     time: Nanos,
-    /// How long operations are invoked, if known.
+    /// The planned duration of the workload, if known.
     of: Option<Nanos>,
     total: OutcomeCounts,
     outstanding: u64,
-    /// The most operations that were in progress at once.
+    /// The peak number of concurrent operations.
     most: u64,
     /// The second to which the first entry of `rates` belongs.
     since: u64,
@@ -91,9 +92,9 @@ struct LiveRunStatus {
     #[serde(flatten)]
     cluster: ClusterState,
     injected: u64,
-    /// Of the seconds that are shown.
-    stretches: VecDeque<FaultStretch>,
-    /// The first contradiction, as soon as a checker finds it.
+    /// The faults within the seconds that are shown.
+    stretches: VecDeque<FaultInterval>,
+    /// The description of the first anomaly, as soon as a checker finds it.
     found: Option<String>,
     over: bool,
     class: &'static str,
@@ -105,21 +106,21 @@ struct LiveRunStatus {
 impl LiveRunStatus {
     fn add_line(&mut self, line: SkimmedLine<'_>) {
         let time = match line {
-            SkimmedLine::Client(glance) => {
-                let time = glance.stamp.time;
-                match glance.kind {
+            SkimmedLine::Client(summary) => {
+                let time = summary.stamp.time;
+                match summary.kind {
                     EventType::Invoke => {
                         self.outstanding += 1;
                         self.most = self.most.max(self.outstanding);
                     }
-                    ended => self.complete(time, usize::from(ended.outcome_number())),
+                    ended => self.add_completion(time, usize::from(ended.outcome_number())),
                 }
                 time
             }
             SkimmedLine::Nemesis(event) => {
                 self.cluster.see(event.time, &event.body);
                 if let EventBody::Fault(fault) = &event.body {
-                    self.follow_fault(event.time, fault);
+                    self.track_fault(event.time, fault);
                 }
                 event.time
             }
@@ -127,31 +128,31 @@ impl LiveRunStatus {
         self.time = self.time.max(time);
     }
 
-    fn follow_fault(&mut self, time: Nanos, event: &FaultEvent) {
+    fn track_fault(&mut self, time: Nanos, event: &FaultEvent) {
         let is_active = self.cluster.active.contains_key(&event.id);
         let mut open = self.stretches.iter_mut().filter(|it| it.to.is_none());
         match open.find(|it| it.id == event.id) {
             Some(stretch) if !is_active => stretch.to = Some(time),
             None if is_active => {
                 self.injected += 1;
-                self.stretches.push_back(FaultStretch {
+                self.stretches.push_back(FaultInterval {
                     id: event.id,
                     what: event.description().to_owned(),
-                    colour: show::colours().remove(&event.fault),
+                    colour: record::colours().remove(&event.fault),
                     from: time,
                     to: None,
                 });
             }
             _ => {}
         }
-        let is_shown = |it: &FaultStretch| it.to.is_none_or(|to| to >= self.since * SECOND);
+        let is_shown = |it: &FaultInterval| it.to.is_none_or(|to| to >= self.since * SECOND);
         self.stretches.retain(is_shown);
         while self.stretches.len() > FAULTS_MAX {
             self.stretches.pop_front();
         }
     }
 
-    fn complete(&mut self, time: Nanos, outcome: usize) {
+    fn add_completion(&mut self, time: Nanos, outcome: usize) {
         self.outstanding = self.outstanding.saturating_sub(1);
         match outcome {
             0 => self.total.ok += 1,
@@ -162,9 +163,10 @@ impl LiveRunStatus {
         if self.rates.is_empty() {
             self.since = second;
         }
+        // Slide the window up to this second; seconds without completions count as zero.
         while self.since + (self.rates.len() as u64) <= second {
             self.rates.push_back([0; 3]);
-            if self.rates.len() > SECONDS {
+            if self.rates.len() > SECONDS_SHOWN {
                 self.rates.pop_front();
                 self.since += 1;
             }
@@ -178,117 +180,126 @@ impl LiveRunStatus {
 struct HistoryTailReader {
     dir: RunDir,
     at: u64,
-    news: LiveRunStatus,
+    status: LiveRunStatus,
 }
 
 impl HistoryTailReader {
-    fn of(dir: RunDir) -> Self {
-        let info = show::read_json::<RunInfo>(&dir.info()).ok();
+    fn new(dir: RunDir) -> Self {
+        let info = record::read_json::<RunInfo>(&dir.info()).ok();
         let of = info.and_then(|info| Some(info.time_ms? * 1_000_000));
-        let news = LiveRunStatus {
+        let status = LiveRunStatus {
             of,
             ..LiveRunStatus::default()
         };
-        Self { dir, at: 0, news }
+        Self { dir, at: 0, status }
     }
 
-    fn advance(&mut self) -> std::io::Result<()> {
-        // Check this before reading the last bytes, so that none are missed.
-        let judged = show::read_json::<PartialVerdict>(&self.dir.verdict()).ok();
+    /// Adds the history lines that were appended since the last call to the status.
+    fn read_new_events(&mut self) -> std::io::Result<()> {
+        // Check whether the run has ended before reading, so that no bytes written just before its
+        // end are missed.
+        let judged = record::read_json::<PartialVerdict>(&self.dir.verdict()).ok();
         let is_on = leftovers::is_on(&self.dir);
         let mut file = match File::open(self.dir.history()) {
             Ok(file) => file,
+            // An active run may not have created its history yet.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound && is_on => return Ok(()),
             Err(e) => return Err(e),
         };
         file.seek(SeekFrom::Start(self.at))?;
-        let news = &mut self.news;
+        let status = &mut self.status;
         let input = BufReader::with_capacity(1 << 16, file);
-        self.at = skim(input, self.at, |_, line| news.add_line(line))?;
-        news.over = judged.is_some() || !is_on;
+        self.at = skim(input, self.at, |_, line| status.add_line(line))?;
+        status.over = judged.is_some() || !is_on;
         if let Some(judged) = judged {
-            (news.reason, news.claim) = (judged.reason, judged.claim);
+            (status.reason, status.claim) = (judged.reason, judged.claim);
         }
         Ok(())
     }
 }
 
 /// `/run/SUITE/NAME/events`: sends the status of the run whenever it changes, until the run ends.
-pub(super) async fn events(
+pub(super) async fn serve_status_events(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, PageError> {
+    // The permit moves into the streaming task, and is released when that ends.
     let permit = Arc::clone(&site.watchers).try_acquire_owned();
-    let permit =
-        permit.map_err(|_| Refusal::Busy(format!("{WATCHERS_MAX} look already; close a page")))?;
+    let permit = permit.map_err(|_| {
+        PageError::Busy(format!(
+            "{WATCHERS_MAX} live views are open already; close one"
+        ))
+    })?;
     let (suite_too, name_too, shared) = (suite.clone(), name.clone(), Arc::clone(&site));
-    let found = reading(move || {
-        let (dir, _) = run::find(&shared, suite_too, name_too)?;
-        Ok(HistoryTailReader::of(dir))
+    let found = run_blocking(move || {
+        let (dir, _) = run::find_run(&shared, suite_too, name_too)?;
+        Ok(HistoryTailReader::new(dir))
     });
     let tail = found.await?;
-    let (tell, told) = mpsc::channel(2);
+    let (sender, receiver) = mpsc::channel(2);
     tokio::spawn(async move {
-        if let Err(e) = follow(tail, &site, (suite, name), &tell, permit).await {
+        if let Err(e) = stream_status(tail, &site, (suite, name), &sender, permit).await {
             tracing::debug!("a live view ended: {e:#}");
         }
     });
-    Ok(Sse::new(EventStream(told)).into_response())
+    Ok(Sse::new(EventStream(receiver)).into_response())
 }
 
-async fn follow(
+async fn stream_status(
     mut tail: HistoryTailReader,
     site: &SharedServerState,
     id: (String, String),
-    tell: &mpsc::Sender<Told>,
+    sender: &mpsc::Sender<SseEvent>,
     _permit: OwnedSemaphorePermit,
 ) -> anyhow::Result<()> {
     let history = tail.dir.history();
     let mut growth = None;
-    let check = site.live_checks.of(&tail.dir);
-    let mut found = check.found();
+    let check = site.live_checks.get_or_start(&tail.dir);
+    let mut found = check.subscribe();
     loop {
+        // The history may not exist yet, so keep trying to watch it.
         if growth.is_none() {
             growth = FileGrowthWatcher::of(&history).ok();
         }
         let (site, id) = (Arc::clone(site), id.clone());
         tail = tokio::task::spawn_blocking(move || -> anyhow::Result<HistoryTailReader> {
-            tail.advance()?;
-            let (_, run) = run::find(&site, id.0, id.1).map_err(|_| anyhow::anyhow!("gone"))?;
-            (tail.news.class, tail.news.sign) = (run.class_name(), run.sign());
+            tail.read_new_events()?;
+            let (_, run) = run::find_run(&site, id.0, id.1)
+                .map_err(|_| anyhow::anyhow!("the run was deleted"))?;
+            (tail.status.class, tail.status.sign) = (run.class_name(), run.sign());
             Ok(tail)
         })
         .await??;
-        tail.news.found.clone_from(&found.borrow_and_update());
-        let news = Told::default().event("news").json_data(&tail.news)?;
-        tell.send(news).await?;
-        if tail.news.over {
+        tail.status.found.clone_from(&found.borrow_and_update());
+        let update = SseEvent::default().event("news").json_data(&tail.status)?;
+        sender.send(update).await?;
+        if tail.status.over {
             return Ok(());
         }
         tokio::select! {
-            () = tell.closed() => return Ok(()),
+            () = sender.closed() => return Ok(()),
             Ok(()) = found.changed() => {}
-            () = changed(growth.as_mut()) => {}
+            () = wait_for_growth(growth.as_mut()) => {}
         }
     }
 }
 
-/// Waits until the history grows, but neither too briefly nor for ever.
-async fn changed(growth: Option<&mut FileGrowthWatcher>) {
-    tokio::time::sleep(INTERVAL).await;
+/// Waits for the update interval, and then until the history grows or `IDLE_TIMEOUT` passes.
+async fn wait_for_growth(growth: Option<&mut FileGrowthWatcher>) {
+    tokio::time::sleep(UPDATE_INTERVAL).await;
     if let Some(growth) = growth {
-        // After a timeout, the caller checks whether the run still goes on.
-        let _quiet = tokio::time::timeout(QUIET, growth.next()).await;
+        // After a timeout, the caller checks whether the run is still active.
+        let _quiet = tokio::time::timeout(IDLE_TIMEOUT, growth.next()).await;
     }
 }
 
-struct EventStream(mpsc::Receiver<Told>);
+struct EventStream(mpsc::Receiver<SseEvent>);
 
 impl Stream for EventStream {
-    type Item = Result<Told, Infallible>;
+    type Item = Result<SseEvent, Infallible>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(cx).map(|told| told.map(Ok))
+        self.0.poll_recv(cx).map(|event| event.map(Ok))
     }
 }
 
@@ -298,7 +309,7 @@ mod tests {
     use tribunal_results::NodeState;
 
     #[test]
-    fn what_is_told_is_what_the_history_says_so_far() {
+    fn the_status_reflects_the_history_so_far() {
         let text = r#"{"index":0,"time":0,"process":"nemesis","node":"n1","type":"info","f":"node","value":{"state":"starting"}}
 {"index":0,"time":1,"process":"nemesis","node":"n1","type":"info","f":"node","value":{"state":"ready"}}
 {"index":1,"time":1000000000,"process":0,"type":"invoke","f":"read","key":"k"}
@@ -308,9 +319,9 @@ mod tests {
 {"index":5,"time":1300000001,"process":"nemesis","type":"info","f":"kill","value":{"id":0,"phase":"injected","nodes":["n1"],"what":"kill n1"}}
 {"index":6,"time":3400000000,"process":1,"type":"fail","f":"read","key":"k","error":{"code":"refused"}}
 "#;
-        let mut news = LiveRunStatus::default();
+        let mut status = LiveRunStatus::default();
         let mut take = |text: &str| {
-            skim(text.as_bytes(), 0, |_, line| news.add_line(line)).unwrap();
+            skim(text.as_bytes(), 0, |_, line| status.add_line(line)).unwrap();
         };
         take(text);
         take(
@@ -318,15 +329,15 @@ mod tests {
 "#,
         );
         assert_eq!(
-            (news.total.ok, news.total.fail, news.outstanding),
+            (status.total.ok, status.total.fail, status.outstanding),
             (1, 1, 0)
         );
         assert_eq!(
-            (news.since, news.rates.as_slices().0),
+            (status.since, status.rates.as_slices().0),
             (1, &[[1, 0, 0], [0; 3], [0, 1, 0]][..])
         );
-        let cluster = news.cluster;
-        assert_eq!((cluster.active.len(), news.injected), (0, 1));
+        let cluster = status.cluster;
+        assert_eq!((cluster.active.len(), status.injected), (0, 1));
         assert_eq!(cluster.nodes["n1"], NodeState::Ready);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the runs that are watched while they go on: one process for each, however many look.
+//! Checks runs while they are watched live, with one process per run for any number of viewers.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -13,16 +13,18 @@ use crate::judge::LiveCheckProcess;
 #[derive(Default)]
 pub(super) struct LiveChecks(Mutex<HashMap<PathBuf, Weak<LiveCheck>>>);
 
-/// The check of one run, which ends with the last who watches it.
+/// The streaming check of one run in progress. Viewers share it, and it stops when the last of them
+/// drops its reference.
 pub(super) struct LiveCheck {
     found: watch::Receiver<Option<String>>,
     task: JoinHandle<()>,
 }
 
 impl LiveChecks {
-    /// The check of this run; starts it for the first who asks. Must be called in a tokio runtime.
-    pub(super) fn of(&self, dir: &RunDir) -> Arc<LiveCheck> {
+    /// Returns the check of this run, and starts it if necessary. Must be called in a tokio runtime.
+    pub(super) fn get_or_start(&self, dir: &RunDir) -> Arc<LiveCheck> {
         let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The map holds weak references, so that it does not keep a check alive.
         checks.retain(|_, check| check.strong_count() > 0);
         if let Some(check) = checks.get(dir.path()).and_then(Weak::upgrade) {
             return check;
@@ -35,7 +37,7 @@ impl LiveChecks {
 
 impl LiveCheck {
     fn start(dir: &RunDir) -> Self {
-        let (tell, found) = watch::channel(None);
+        let (sender, found) = watch::channel(None);
         let (has_plan, dir) = (dir.plan().exists(), dir.path().to_owned());
         let task = tokio::spawn(async move {
             if !has_plan {
@@ -47,14 +49,16 @@ impl LiveCheck {
             };
             if let Some(verdict) = process.first_contradiction().await {
                 let first = verdict.anomalies.into_iter().next();
-                tell.send_replace(Some(first.map_or(verdict.summary, |it| it.sentence)));
+                sender.send_replace(Some(
+                    first.map_or(verdict.summary, |anomaly| anomaly.sentence),
+                ));
             }
         });
         Self { found, task }
     }
 
-    /// The first contradiction, in a sentence, as soon as there is one.
-    pub(super) fn found(&self) -> watch::Receiver<Option<String>> {
+    /// Returns a channel that receives the description of the first anomaly.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.found.clone()
     }
 }

@@ -1,22 +1,22 @@
-//! Pages on loopback that browse the runs of an output directory.
+//! Local web pages for browsing the runs of an output directory.
 //!
 //! Everything is rendered on the server from the files of the runs. Nothing is written, and no other
 //! host is contacted. Templates escape whatever a file contains, and pages may only load what this
 //! server provides (content security policy).
 //!
-//! The socket is bound to loopback, but any website can make the browser of its reader send requests
-//! there. With a host name that resolves to 127.0.0.1 (DNS rebinding), it could even read the answers.
-//! So only requests that name this machine as their host are answered.
+//! The socket is bound to loopback, but any website can make a visitor's browser send requests to
+//! it. With a host name that resolves to 127.0.0.1 (DNS rebinding), it could even read the
+//! responses. So the server only answers requests whose `Host` header names this machine.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `shelf` | reads the runs, each again only when its files change |
+//! | `run_cache` | reads the runs, and rereads one only when its files change |
 //! | `list` | the list of runs, filtered and paged |
-//! | `failures` | what fails lately |
+//! | `failures` | recent failures |
 //! | `run` | a run and its files |
 //! | `operations`, `indexes` | all operations of a run, fetched as they come into view |
-//! | `live` | a run that is still going on |
-//! | `trends`, `chart` | each test from run to run |
+//! | `live`, `live_checks` | a run in progress, and its streaming check |
+//! | `trends`, `chart` | the results of each test over time |
 //! | `compare` | two runs side by side |
 
 mod chart;
@@ -28,7 +28,7 @@ mod live;
 mod live_checks;
 mod operations;
 mod run;
-mod shelf;
+mod run_cache;
 mod trends;
 
 use std::net::IpAddr;
@@ -48,11 +48,11 @@ use tokio::sync::Semaphore;
 
 use self::indexes::IndexCache;
 use self::live_checks::LiveChecks;
-use self::shelf::RunCache;
+use self::run_cache::RunCache;
 use self::trends::LatencyCache;
 
 struct ServerState {
-    shelf: RunCache,
+    run_cache: RunCache,
     indexes: IndexCache,
     latencies: LatencyCache,
     watchers: Arc<Semaphore>,
@@ -64,7 +64,7 @@ type SharedServerState = Arc<ServerState>;
 /// Serves the runs below `out`, which must be a canonical path, until the future is dropped.
 pub async fn serve(listener: TcpListener, out: PathBuf) -> anyhow::Result<()> {
     let site = Arc::new(ServerState {
-        shelf: RunCache::of(out),
+        run_cache: RunCache::new(out),
         indexes: IndexCache::default(),
         latencies: LatencyCache::default(),
         watchers: Arc::new(Semaphore::new(live::WATCHERS_MAX)),
@@ -72,7 +72,7 @@ pub async fn serve(listener: TcpListener, out: PathBuf) -> anyhow::Result<()> {
     });
     // Read the runs now, so that the first request is fast.
     let ahead = Arc::clone(&site);
-    tokio::task::spawn_blocking(move || ahead.shelf.runs().len());
+    tokio::task::spawn_blocking(move || ahead.run_cache.refreshed_runs().len());
     axum::serve(listener, router(site))
         .await
         .context("cannot accept connections any more")
@@ -80,77 +80,97 @@ pub async fn serve(listener: TcpListener, out: PathBuf) -> anyhow::Result<()> {
 
 fn router(site: SharedServerState) -> Router {
     Router::new()
-        .route("/", get(list::page))
-        .route("/style.css", get(style))
-        .route("/run/{suite}/{name}", get(run::page))
-        .route("/run/{suite}/{name}/file/{*path}", get(run::file))
-        .route("/live.js", get(live::script))
-        .route("/run/{suite}/{name}/live", get(live::page))
-        .route("/run/{suite}/{name}/events", get(live::events))
-        .route("/trends", get(trends::page))
-        .route("/compare", get(compare::page))
-        .route("/operations.js", get(operations::script))
-        .route("/run/{suite}/{name}/operations", get(operations::page))
-        .route("/run/{suite}/{name}/frame.json", get(operations::frame))
-        .route("/run/{suite}/{name}/window.json", get(operations::stretch))
-        .route("/run/{suite}/{name}/call.json", get(operations::call))
-        .fallback(async || Refusal::Missing("there is no such page".into()))
-        .layer(from_fn(guard))
+        .route("/", get(list::show_run_list))
+        .route("/style.css", get(serve_stylesheet))
+        .route("/run/{suite}/{name}", get(run::show_run))
+        .route("/run/{suite}/{name}/file/{*path}", get(run::serve_run_file))
+        .route("/live.js", get(live::serve_live_script))
+        .route("/run/{suite}/{name}/live", get(live::show_live_run))
+        .route("/run/{suite}/{name}/events", get(live::serve_status_events))
+        .route("/trends", get(trends::show_trends))
+        .route("/compare", get(compare::show_comparison))
+        .route("/operations.js", get(operations::serve_timeline_script))
+        .route(
+            "/run/{suite}/{name}/operations",
+            get(operations::show_operations),
+        )
+        .route(
+            "/run/{suite}/{name}/frame.json",
+            get(operations::serve_frame),
+        )
+        .route(
+            "/run/{suite}/{name}/window.json",
+            get(operations::serve_window),
+        )
+        .route(
+            "/run/{suite}/{name}/call.json",
+            get(operations::serve_operation),
+        )
+        .fallback(async || PageError::NotFound("there is no such page".into()))
+        .layer(from_fn(check_request))
         .with_state(site)
 }
 
-async fn style() -> Response {
+async fn serve_stylesheet() -> Response {
     const STYLES: [&str; 2] = [
         tribunal_results::report::html::STYLE,
         include_str!("../../templates/serve/serve.css"),
     ];
-    text("text/css; charset=utf-8", STYLES.concat())
+    text_response("text/css; charset=utf-8", STYLES.concat())
 }
 
-fn text(kind: &'static str, body: impl Into<String>) -> Response {
+fn text_response(content_type: &'static str, body: impl Into<String>) -> Response {
     let mut response = body.into().into_response();
-    let kind = HeaderValue::from_static(kind);
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static(content_type);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
     response
 }
 
-fn html(page: &impl Template) -> Result<Response, Refusal> {
-    let page = page.render().map_err(|e| Refusal::Failed(e.to_string()))?;
-    Ok(text("text/html; charset=utf-8", page))
+fn html_response(page: &impl Template) -> Result<Response, PageError> {
+    let page = page
+        .render()
+        .map_err(|e| PageError::Failed(e.to_string()))?;
+    Ok(text_response("text/html; charset=utf-8", page))
 }
 
 /// Runs blocking work on another thread.
-async fn reading<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
-) -> Result<T, Refusal> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, PageError> + Send + 'static,
+) -> Result<T, PageError> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|e| Refusal::Failed(e.to_string()))?
+        .map_err(|e| PageError::Failed(e.to_string()))?
 }
 
 /// Our pages may load styles, scripts and data from this server only.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
+const PAGE_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
      connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// Rejects other hosts and methods, and adds security headers.
-async fn guard(request: Request, next: Next) -> Response {
+async fn check_request(request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
-    if !host.and_then(|h| h.to_str().ok()).is_some_and(is_loopback) {
-        let why = "refused: the request names another host; open http://127.0.0.1 or \
+    if !host
+        .and_then(|h| h.to_str().ok())
+        .is_some_and(is_loopback_host)
+    {
+        let reason = "refused: the Host header is not this machine; open http://127.0.0.1 or \
                    http://localhost with the port\n";
-        return (StatusCode::MISDIRECTED_REQUEST, why).into_response();
+        return (StatusCode::MISDIRECTED_REQUEST, reason).into_response();
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let why = "refused: pages are only read\n";
-        return (StatusCode::METHOD_NOT_ALLOWED, why).into_response();
+        let reason = "refused: only GET and HEAD are allowed\n";
+        return (StatusCode::METHOD_NOT_ALLOWED, reason).into_response();
     }
     let mut response = next.run(request).await;
-    bind(response.headers_mut());
+    add_security_headers(response.headers_mut());
     response
 }
 
-fn bind(headers: &mut HeaderMap) {
-    let policy = HeaderValue::from_static(POLICY);
+fn add_security_headers(headers: &mut HeaderMap) {
+    // Files of a run set their own policy, which must not be replaced.
+    let policy = HeaderValue::from_static(PAGE_POLICY);
     headers
         .entry(header::CONTENT_SECURITY_POLICY)
         .or_insert(policy);
@@ -163,8 +183,9 @@ fn bind(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether a `Host` header names this machine: `localhost` or a loopback address.
-fn is_loopback(host: &str) -> bool {
+/// Whether a `Host` header is `localhost` or a loopback address.
+fn is_loopback_host(host: &str) -> bool {
+    // Strip the port. An IPv6 address is in brackets, and contains colons itself.
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.split(':').next().unwrap_or_default(),
@@ -174,29 +195,29 @@ fn is_loopback(host: &str) -> bool {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Refusal {
-    Missing(String),
-    Wrong(String),
+enum PageError {
+    NotFound(String),
+    BadRequest(String),
     Busy(String),
     Failed(String),
 }
 
 #[derive(Template)]
-#[template(path = "serve/refusal.html")]
+#[template(path = "serve/error.html")]
 struct ErrorPage {
     title: &'static str,
-    why: String,
+    reason: String,
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for PageError {
     fn into_response(self) -> Response {
-        let (status, title, why) = match self {
-            Self::Missing(why) => (StatusCode::NOT_FOUND, "Not found", why),
-            Self::Wrong(why) => (StatusCode::BAD_REQUEST, "Not understood", why),
-            Self::Busy(why) => (StatusCode::SERVICE_UNAVAILABLE, "Too much at once", why),
-            Self::Failed(why) => (StatusCode::INTERNAL_SERVER_ERROR, "Cannot be shown", why),
+        let (status, title, reason) = match self {
+            Self::NotFound(reason) => (StatusCode::NOT_FOUND, "Not found", reason),
+            Self::BadRequest(reason) => (StatusCode::BAD_REQUEST, "Bad request", reason),
+            Self::Busy(reason) => (StatusCode::SERVICE_UNAVAILABLE, "Too many requests", reason),
+            Self::Failed(reason) => (StatusCode::INTERNAL_SERVER_ERROR, "Cannot be shown", reason),
         };
-        match html(&ErrorPage { title, why }) {
+        match html_response(&ErrorPage { title, reason }) {
             Ok(page) => (status, page).into_response(),
             Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, title).into_response(),
         }
@@ -205,7 +226,7 @@ impl IntoResponse for Refusal {
 
 #[cfg(test)]
 mod tests {
-    use super::is_loopback;
+    use super::is_loopback_host;
 
     #[test]
     fn only_names_of_this_machine_are_answered() {
@@ -216,7 +237,7 @@ mod tests {
             "127.8.9.1:8642",
             "[::1]:8642",
         ] {
-            assert!(is_loopback(host), "{host}");
+            assert!(is_loopback_host(host), "{host}");
         }
         for host in [
             "",
@@ -228,7 +249,7 @@ mod tests {
             "0.0.0.0",
             "2130706433",
         ] {
-            assert!(!is_loopback(host), "{host}");
+            assert!(!is_loopback_host(host), "{host}");
         }
     }
 }

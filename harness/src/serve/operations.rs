@@ -1,5 +1,6 @@
-//! All operations of a run: a page whose script fetches what is in view. Short intervals have all
-//! operations, and long ones those that a screen can distinguish.
+//! Shows all operations of a run, on a page whose script fetches the visible time interval. If the
+//! interval has too many operations, it is *thinned*: operations that would be drawn on the same
+//! pixels as others are omitted.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,17 +12,17 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
-use tribunal_results::event::EventType;
-use tribunal_results::journal::index::{IndexedOperation, JournalIndex};
+use tribunal_results::history::event::EventType;
+use tribunal_results::history::journal::index::{IndexedOperation, JournalIndex};
 use tribunal_results::report::window::{
-    self, SCRIPTS, TimelineOperation as Drawn, TimelineWindow, kind_number,
+    self, SCRIPTS, TimelineOperation, TimelineWindow, kind_number,
 };
 use tribunal_results::run::RunDir;
 use tribunal_results::{Nanos, OperationKind};
 
 use super::indexes::{self, OperationLane, OperationsIndex, Timeline};
-use super::shelf::RunOverview;
-use super::{Refusal, SharedServerState, html, reading, run, text};
+use super::run_cache::RunOverview;
+use super::{PageError, SharedServerState, html_response, run, run_blocking, text_response};
 
 #[derive(Template)]
 #[template(path = "serve/operations.html")]
@@ -29,50 +30,50 @@ struct OperationsPage {
     run: Arc<RunOverview>,
 }
 
-/// `/run/SUITE/NAME/operations`
-pub(super) async fn page(
+/// Serves `/run/SUITE/NAME/operations`: the timeline page.
+pub(super) async fn show_operations(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
-) -> Result<Response, Refusal> {
-    let (_, run) = run::named(site, suite, name).await?;
-    html(&OperationsPage { run })
+) -> Result<Response, PageError> {
+    let (_, run) = run::find_run_async(site, suite, name).await?;
+    html_response(&OperationsPage { run })
 }
 
-/// `/operations.js`
-pub(super) async fn script() -> Response {
+/// Serves `/operations.js`: the script of the timeline page.
+pub(super) async fn serve_timeline_script() -> Response {
     with_report_scripts(include_str!("../../templates/serve/operations.js"))
 }
 
-/// A page's script, after those of the report, by which it draws.
+/// Serves a page's script, preceded by the report's drawing scripts.
 pub(super) fn with_report_scripts(script: &str) -> Response {
-    let mut all = vec!["\"use strict\";"];
-    all.extend(SCRIPTS);
-    all.push(script);
-    text("text/javascript; charset=utf-8", all.join("\n"))
+    let mut scripts = vec!["\"use strict\";"];
+    scripts.extend(SCRIPTS);
+    scripts.push(script);
+    text_response("text/javascript; charset=utf-8", scripts.join("\n"))
 }
 
-/// The index of a run, or a response that says how much of it is built.
-async fn loaded(
+/// The index of a run, or a response with the progress of building it.
+async fn load_index(
     site: &SharedServerState,
     suite: String,
     name: String,
-) -> Result<Result<(RunDir, Arc<OperationsIndex>), Response>, Refusal> {
-    let (dir, run) = run::named(Arc::clone(site), suite, name).await?;
-    Ok(match site.indexes.of(&dir, &run).await? {
+) -> Result<Result<(RunDir, Arc<OperationsIndex>), Response>, PageError> {
+    let (dir, run) = run::find_run_async(Arc::clone(site), suite, name).await?;
+    Ok(match site.indexes.get_or_wait(&dir, &run).await? {
         indexes::IndexState::Ready(loaded) => Ok((dir, loaded)),
-        indexes::IndexState::Reading(read, of) => {
-            let told = Json(serde_json::json!({"read": read, "of": of}));
-            Err((StatusCode::ACCEPTED, told).into_response())
+        indexes::IndexState::Reading(read, total) => {
+            let progress = Json(serde_json::json!({"read": read, "of": total}));
+            Err((StatusCode::ACCEPTED, progress).into_response())
         }
     })
 }
 
-/// `/run/SUITE/NAME/frame.json`: everything but the operations.
-pub(super) async fn frame(
+/// Serves `/run/SUITE/NAME/frame.json`: the timeline's data, without the operations.
+pub(super) async fn serve_frame(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
-) -> Result<Response, Refusal> {
-    Ok(match loaded(&site, suite, name).await? {
+) -> Result<Response, PageError> {
+    Ok(match load_index(&site, suite, name).await? {
         Ok((_, loaded)) => Json(&loaded.frame).into_response(),
         Err(progress) => progress,
     })
@@ -100,58 +101,64 @@ struct WindowResponse {
     window: TimelineWindow,
 }
 
-/// `/run/SUITE/NAME/window.json`: the operations in a stretch of time.
-pub(super) async fn stretch(
+/// `/run/SUITE/NAME/window.json`: the operations in a time interval.
+pub(super) async fn serve_window(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
-    asked: Result<Query<WindowQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, Refusal> {
-    let Query(asked) = asked.map_err(|e| Refusal::Wrong(e.body_text()))?;
-    if asked.to < asked.from {
-        return Err(Refusal::Wrong(
-            "a stretch of time ends after it begins".into(),
+    query: Result<Query<WindowQuery>, axum::extract::rejection::QueryRejection>,
+) -> Result<Response, PageError> {
+    let Query(query) = query.map_err(|e| PageError::BadRequest(e.body_text()))?;
+    if query.to < query.from {
+        return Err(PageError::BadRequest(
+            "`to` must not be before `from`".into(),
         ));
     }
-    match loaded(&site, suite, name).await? {
+    match load_index(&site, suite, name).await? {
         Ok((dir, loaded)) => {
-            let answer = reading(move || Ok(answer(&dir, &loaded, &asked))).await?;
+            let answer = run_blocking(move || Ok(build_window(&dir, &loaded, &query))).await?;
             Ok(Json(answer).into_response())
         }
         Err(progress) => Ok(progress),
     }
 }
 
-fn answer(dir: &RunDir, loaded: &OperationsIndex, asked: &WindowQuery) -> WindowResponse {
+fn build_window(dir: &RunDir, loaded: &OperationsIndex, query: &WindowQuery) -> WindowResponse {
     let timeline = &loaded.timeline;
     let index = &timeline.index;
-    let filter = OperationFilter::of(&asked.filter, index);
+    let filter = OperationFilter::parse(&query.filter, index);
     let found = (!filter.is_empty()).then(|| {
         index
             .entries
             .iter()
-            .filter(|entry| filter.takes(entry))
+            .filter(|entry| filter.matches(entry))
             .count()
     });
+    // Always include the operations of anomalies and the selected operation, even if others are
+    // omitted.
     let mut pinned = loaded.pinned.clone();
-    pinned.extend(asked.op.and_then(|op| index.place(op)));
-    let seen = visible_operations(
+    pinned.extend(query.op.and_then(|op| index.place(op)));
+    let visible = visible_operations(
         timeline,
-        (asked.from, asked.to),
-        asked.pixels,
+        (query.from, query.to),
+        query.pixels,
         &filter,
         &pinned,
     );
-    // Each text is read from the file separately.
-    let file = if seen.thinned {
+    // The description of each operation needs its own read from the history file, so descriptions
+    // are left out if there are so many operations that some were omitted.
+    let file = if visible.thinned {
         None
     } else {
         File::open(dir.history()).ok()
     };
-    let entries = seen.places.iter().filter_map(|place| index.entry(*place));
+    let entries = visible
+        .places
+        .iter()
+        .filter_map(|place| index.entry(*place));
     WindowResponse {
-        from: asked.from,
-        to: asked.to,
-        thinned: seen.thinned,
+        from: query.from,
+        to: query.to,
+        thinned: visible.thinned,
         found,
         window: window::window(
             entries.map(|entry| timeline_operation(timeline, entry, file.as_ref())),
@@ -164,22 +171,23 @@ pub(super) struct OperationQuery {
     op: u64,
 }
 
-/// `/run/SUITE/NAME/call.json`: one operation with its texts.
-pub(super) async fn call(
+/// Serves `/run/SUITE/NAME/call.json`: one operation, including its description.
+pub(super) async fn serve_operation(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
-    which: Result<Query<OperationQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, Refusal> {
-    let Query(OperationQuery { op }) = which.map_err(|e| Refusal::Wrong(e.body_text()))?;
-    let (dir, loaded) = match loaded(&site, suite, name).await? {
+    query: Result<Query<OperationQuery>, axum::extract::rejection::QueryRejection>,
+) -> Result<Response, PageError> {
+    let Query(OperationQuery { op }) = query.map_err(|e| PageError::BadRequest(e.body_text()))?;
+    let (dir, loaded) = match load_index(&site, suite, name).await? {
         Ok(found) => found,
         Err(progress) => return Ok(progress),
     };
-    let window = reading(move || {
+    let window = run_blocking(move || {
         let index = &loaded.timeline.index;
         let entry = index.place(op).and_then(|place| index.entry(place));
-        let entry = entry.ok_or_else(|| Refusal::Missing(format!("event {op} invokes nothing")))?;
-        let file = File::open(dir.history()).map_err(|e| Refusal::Failed(e.to_string()))?;
+        let entry =
+            entry.ok_or_else(|| PageError::NotFound(format!("event {op} is not an invocation")))?;
+        let file = File::open(dir.history()).map_err(|e| PageError::Failed(e.to_string()))?;
         Ok(window::window([timeline_operation(
             &loaded.timeline,
             entry,
@@ -189,12 +197,13 @@ pub(super) async fn call(
     Ok(Json(window.await?).into_response())
 }
 
-/// Up to this many operations are sent in full, with their texts.
-const WHOLE_MAX: usize = 3_000;
+/// If an interval has at most this many operations, all of them are sent, with their descriptions.
+const UNTHINNED_MAX: usize = 3_000;
 /// The approximate maximum of operations in a response.
 const SENT_MAX: usize = 60_000;
 
-/// Each word must match the key, kind, process, node or outcome of an operation.
+/// A search filter. An operation passes if each search word matches its key, kind, process, node or
+/// outcome.
 #[derive(Debug, Default)]
 struct OperationFilter(Vec<FilterTerm>);
 
@@ -208,7 +217,7 @@ struct FilterTerm {
 }
 
 impl OperationFilter {
-    fn of(text: &str, index: &JournalIndex) -> Self {
+    fn parse(text: &str, index: &JournalIndex) -> Self {
         let outcome = |word: &str| match EventType::from_name(word)? {
             EventType::Invoke => None,
             ended => Some(ended.outcome_number()),
@@ -227,7 +236,7 @@ impl OperationFilter {
         self.0.is_empty()
     }
 
-    fn takes(&self, entry: &IndexedOperation) -> bool {
+    fn matches(&self, entry: &IndexedOperation) -> bool {
         self.0.iter().all(|word| {
             word.key == Some(entry.key)
                 || word.kind == Some(entry.kind)
@@ -246,7 +255,8 @@ struct VisibleOperations {
     pub thinned: bool,
 }
 
-/// The operations between `from` and `to` that such a screen can show, and all pinned ones.
+/// Selects the operations between `from` and `to` that can be told apart on a timeline that is
+/// `pixels` wide. The operations in `pinned` are never omitted.
 fn visible_operations(
     timeline: &Timeline,
     (from, to): (Nanos, Nanos),
@@ -255,28 +265,31 @@ fn visible_operations(
     pinned: &[u32],
 ) -> VisibleOperations {
     let Timeline { index, lanes } = timeline;
-    let mut all = Vec::new();
+    // Try to take all operations first, and give up as soon as there are too many.
+    let mut selected = Vec::new();
     for lane in lanes {
-        all.extend(overlapping(index, lane, (from, to), filter).take(WHOLE_MAX + 1));
-        if all.len() > WHOLE_MAX {
+        selected.extend(
+            overlapping_operations(index, lane, (from, to), filter).take(UNTHINNED_MAX + 1),
+        );
+        if selected.len() > UNTHINNED_MAX {
             break;
         }
     }
-    let thinned = all.len() > WHOLE_MAX;
+    let thinned = selected.len() > UNTHINNED_MAX;
     if thinned {
-        all.clear();
+        selected.clear();
         let columns = pixels
             .clamp(100, SENT_MAX / 3 / lanes.len().max(1))
             .max(100);
         for lane in lanes {
-            thin(index, lane, (from, to), columns, filter, &mut all);
+            thin_lane(index, lane, (from, to), columns, filter, &mut selected);
         }
     }
     let overlaps = |place: &&u32| {
         let entry = index.entry(**place);
         entry.is_some_and(|e| e.from <= to && e.until >= from)
     };
-    let places: BTreeSet<u32> = all
+    let places: BTreeSet<u32> = selected
         .into_iter()
         .chain(pinned.iter().filter(overlaps).copied())
         .collect();
@@ -286,23 +299,26 @@ fn visible_operations(
     }
 }
 
-fn overlapping<'a>(
+/// Yields the index positions of a lane's operations that overlap the interval and match the filter.
+fn overlapping_operations<'a>(
     index: &'a JournalIndex,
     lane: &'a OperationLane,
     (from, to): (Nanos, Nanos),
     filter: &'a OperationFilter,
 ) -> impl Iterator<Item = u32> + 'a {
-    let first = lane.reach.partition_point(|end| *end < from);
+    // All operations before `first` ended before `from`. A lane is sorted by start time, so the
+    // scan can stop at the first operation that begins after `to`.
+    let first = lane.max_ends.partition_point(|end| *end < from);
     let ids = lane.ids.get(first..).unwrap_or_default().iter();
     ids.filter_map(|id| Some((*id, index.entry(*id)?)))
         .take_while(move |(_, entry)| entry.from <= to)
-        .filter(move |(_, entry)| entry.until >= from && filter.takes(entry))
+        .filter(move |(_, entry)| entry.until >= from && filter.matches(entry))
         .map(|(id, _)| id)
 }
 
-/// Of operations that are narrower than a pixel column, keeps the first in each column, and those
-/// with a worse outcome than all before them: the others would be drawn on the same pixels.
-fn thin(
+/// Appends a lane's visible operations to `kept`. Operations narrower than a pixel column would
+/// cover each other, so only the first per column and those with a worse outcome are kept.
+fn thin_lane(
     index: &JournalIndex,
     lane: &OperationLane,
     (from, to): (Nanos, Nanos),
@@ -312,50 +328,53 @@ fn thin(
 ) {
     let width = ((to - from) / columns as u64).max(1);
     let mut last: Option<(u64, u8)> = None;
-    let room = kept.len() + 4 * columns;
-    for place in overlapping(index, lane, (from, to), filter) {
+    let limit = kept.len() + 4 * columns;
+    for place in overlapping_operations(index, lane, (from, to), filter) {
         let Some(entry) = index.entry(place) else {
             continue;
         };
         if entry.until - entry.from < width {
             let column = entry.from.saturating_sub(from) / width;
             match last {
+                // Outcomes are numbered ok, fail, info, so a higher number is worse.
                 Some((at, worst)) if at == column && entry.outcome <= worst => continue,
                 _ => last = Some((column, entry.outcome)),
             }
         }
-        // There are only that many if clients share a lane.
-        if kept.len() >= room {
+        // This limit can only be reached if several clients share a lane, so that its operations
+        // overlap.
+        if kept.len() >= limit {
             return;
         }
         kept.push(place);
     }
 }
 
-/// An operation as the script expects it. Its texts are only read if the file is given.
+/// Converts an operation to the format of the page's script. Its description is read from the
+/// history only if `file` is given.
 fn timeline_operation<'a>(
     timeline: &'a Timeline,
     entry: &'a IndexedOperation,
     file: Option<&File>,
-) -> Drawn<'a> {
+) -> TimelineOperation<'a> {
     let (index, kind) = (&timeline.index, entry.kind.name());
     let key = index.keys.name(entry.key);
-    let mut drawn = Drawn {
+    let mut drawn = TimelineOperation {
         index: entry.index,
         returned: (entry.returned > 0).then_some(entry.returned),
         from: entry.from,
         until: entry.until,
         outcome: entry.outcome,
         kind: kind_number(entry.kind),
-        lane: timeline.lane(entry),
+        lane: timeline.lane_number(entry),
         process: entry.process,
         node: index.nodes.name(entry.node).into(),
         key: key.into(),
         asked: format!("{kind} {key}").trim_end().to_owned().into(),
-        ..Drawn::default()
+        ..TimelineOperation::default()
     };
-    if let Some((asked, outcome)) = file.and_then(|file| entry.read(file)) {
-        drawn.asked = asked.to_string().into();
+    if let Some((operation, outcome)) = file.and_then(|file| entry.read(file)) {
+        drawn.asked = operation.to_string().into();
         if let Some(outcome) = outcome {
             drawn.ended = outcome.to_string().into();
             let reason = outcome.reason().map(|reason| reason.text.clone());
@@ -382,14 +401,14 @@ mod tests {
             timeline,
             span,
             1_000,
-            &OperationFilter::of(filter, &timeline.index),
+            &OperationFilter::parse(filter, &timeline.index),
             &[],
         )
         .places
     }
 
     #[test]
-    fn a_stretch_shows_what_overlaps_it_and_a_filter_what_it_names() {
+    fn operations_are_selected_by_interval_and_filter() {
         let (_file, timeline) = timeline(100);
         assert_eq!(places(&timeline, (3_400, 5_200), ""), [2, 3, 4]);
         assert_eq!(places(&timeline, (3_501, 3_999), ""), [] as [u32; 0]);
@@ -406,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_every_column_keeps_its_worst_and_what_is_pinned_stays() {
+    fn thinning_keeps_the_worst_outcome_per_column_and_pinned_operations() {
         let (_file, timeline) = timeline(100_000);
         let span = (0, timeline.index.end);
         let pinned = [50_000, 50_001, 50_002, 50_003];

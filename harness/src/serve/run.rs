@@ -12,21 +12,21 @@ use tribunal_results::report::text::count;
 use tribunal_results::run::RunDir;
 use walkdir::WalkDir;
 
-use super::shelf::{RunId, RunOverview, encoded, is_plain};
-use super::{Refusal, SharedServerState, html, reading, trends};
+use super::run_cache::{RunId, RunOverview, is_plain_name, percent_encode};
+use super::{PageError, SharedServerState, html_response, run_blocking, trends};
 
-/// Files that are listed, at most.
+/// Maximum number of files that are listed.
 const FILES_MAX: usize = 500;
 /// Levels of subdirectories that are listed.
 const DEPTH_MAX: usize = 5;
-/// The policy for all files but the report: in a browser, they may do nothing.
-const NOTHING: &str = "default-src 'none'; sandbox";
+/// The content security policy for all files but the report: it forbids everything.
+const SANDBOX_POLICY: &str = "default-src 'none'; sandbox";
 
 struct RunFile {
     name: String,
     link: String,
     size: String,
-    what: &'static str,
+    description: &'static str,
 }
 
 #[derive(Template)]
@@ -41,48 +41,48 @@ struct RunPage {
     cut: bool,
 }
 
-pub(super) fn find(
+pub(super) fn find_run(
     site: &SharedServerState,
     suite: String,
     name: String,
-) -> Result<(RunDir, Arc<RunOverview>), Refusal> {
+) -> Result<(RunDir, Arc<RunOverview>), PageError> {
     let id = RunId { suite, name };
-    let found = site.shelf.find(&id);
-    found.ok_or_else(|| Refusal::Missing(format!("there is no run {}/{}", id.suite, id.name)))
+    let found = site.run_cache.find_run(&id);
+    found.ok_or_else(|| PageError::NotFound(format!("there is no run {}/{}", id.suite, id.name)))
 }
 
-/// Like [`find`], but does not block.
-pub(super) async fn named(
+/// Like [`find_run`], but does not block.
+pub(super) async fn find_run_async(
     site: SharedServerState,
     suite: String,
     name: String,
-) -> Result<(RunDir, Arc<RunOverview>), Refusal> {
-    reading(move || find(&site, suite, name)).await
+) -> Result<(RunDir, Arc<RunOverview>), PageError> {
+    run_blocking(move || find_run(&site, suite, name)).await
 }
 
-/// `/run/SUITE/NAME`
-pub(super) async fn page(
+/// Serves `/run/SUITE/NAME`: the result and the files of a run.
+pub(super) async fn show_run(
     State(site): State<SharedServerState>,
     Segments((suite, name)): Segments<(String, String)>,
-) -> Result<Response, Refusal> {
-    let page = reading(move || {
-        let (dir, run) = find(&site, suite, name)?;
-        Ok(run_page(&dir, run))
+) -> Result<Response, PageError> {
+    let page = run_blocking(move || {
+        let (dir, run) = find_run(&site, suite, name)?;
+        Ok(build_run_page(&dir, run))
     });
-    html(&page.await?)
+    html_response(&page.await?)
 }
 
-fn run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
-    let mut found = list_files(dir.path());
-    let cut = found.len() > FILES_MAX;
-    found.truncate(FILES_MAX);
+fn build_run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
+    let mut files = list_files(dir.path());
+    let cut = files.len() > FILES_MAX;
+    files.truncate(FILES_MAX);
     let total = run.verdict.evidence.total;
     RunPage {
-        trend: trends::address(&run.info.suite, &run.info.plan),
+        trend: trends::trend_url(&run.info.suite, &run.info.plan),
         has_report: dir.report().exists(),
         has_history: dir.history().exists(),
         total: [total.ok, total.fail, total.info].map(count),
-        files: found
+        files: files
             .iter()
             .map(|(path, bytes)| file_row(path, *bytes))
             .collect(),
@@ -91,8 +91,8 @@ fn run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
     }
 }
 
-/// Lists the files below a directory with their sizes, by name and without links. One more than
-/// [`FILES_MAX`] shows that the list is incomplete.
+/// Lists the files below a directory with their sizes, sorted and without links. Returns up to one
+/// more than [`FILES_MAX`], so that the caller can detect truncation.
 fn list_files(root: &Path) -> Vec<(PathBuf, u64)> {
     WalkDir::new(root)
         .max_depth(DEPTH_MAX + 1)
@@ -112,35 +112,35 @@ fn file_row(path: &Path, bytes: u64) -> RunFile {
     let name = path.display().to_string();
     let parts: Vec<String> = path
         .iter()
-        .map(|part| encoded(&part.to_string_lossy()))
+        .map(|part| percent_encode(&part.to_string_lossy()))
         .collect();
     RunFile {
-        what: what(&name),
+        description: describe_file(&name),
         link: parts.join("/"),
-        size: size(bytes),
+        size: format_size(bytes),
         name,
     }
 }
 
-fn what(name: &str) -> &'static str {
+fn describe_file(name: &str) -> &'static str {
     match name {
-        "report.html" => "to look at",
-        "history.jsonl" => "what happened, an event a line",
-        "messages.jsonl" => "what the nodes sent each other",
-        "verdict.json" => "what it came to",
-        "run.json" => "what was run, on what",
-        "plan.yaml" => "every choice; a suite that repeats the run",
-        "replay.yaml" => "what was executed; a suite",
-        "shrunk.yaml" => "the least of it that still fails; a suite",
-        "junit.xml" => "for CI",
-        "summary.md" => "for pull requests",
-        "tribunal.log" => "what the controller logged",
-        _ if name.ends_with("/stderr") => "what the node wrote",
+        "report.html" => "the report",
+        "history.jsonl" => "the history, one event per line",
+        "messages.jsonl" => "the messages between nodes",
+        "verdict.json" => "the verdict",
+        "run.json" => "the settings and the machine",
+        "plan.yaml" => "a suite that repeats the run",
+        "replay.yaml" => "a suite with the executed faults",
+        "shrunk.yaml" => "the smallest suite that still fails",
+        "junit.xml" => "the result as JUnit XML, for CI",
+        "summary.md" => "a summary for pull requests",
+        "tribunal.log" => "the controller's log",
+        _ if name.ends_with("/stderr") => "the node's standard error",
         _ => "",
     }
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     match bytes {
         0..1_000 => format!("{bytes} B"),
         1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
@@ -149,18 +149,21 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
-/// `/run/SUITE/NAME/file/PATH`: a file as it is. Only the report is served as a page.
-pub(super) async fn file(
+/// Serves `/run/SUITE/NAME/file/PATH`: a file of the run, unchanged. Only the report is served as
+/// HTML.
+pub(super) async fn serve_run_file(
     State(site): State<SharedServerState>,
     Segments((suite, name, path)): Segments<(String, String, String)>,
     request: Request,
-) -> Result<Response, Refusal> {
+) -> Result<Response, PageError> {
     let is_report = path == "report.html";
-    let path = reading(move || {
-        let (dir, _) = find(&site, suite, name)?;
-        inside(&dir, &path).ok_or_else(|| Refusal::Missing(format!("the run has no file {path}")))
+    let path = run_blocking(move || {
+        let (dir, _) = find_run(&site, suite, name)?;
+        resolve_inside(&dir, &path)
+            .ok_or_else(|| PageError::NotFound(format!("the run has no file {path}")))
     });
     let path = path.await?;
+    // Nodes control what their files contain, so those are always served as plain text.
     let kind = if is_report {
         "text/html; charset=utf-8"
     } else {
@@ -168,7 +171,7 @@ pub(super) async fn file(
     };
     let served = ServeFile::new(path).try_call(request).await;
     let mut response = served
-        .map_err(|e| Refusal::Failed(e.to_string()))?
+        .map_err(|e| PageError::Failed(e.to_string()))?
         .into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
@@ -176,7 +179,7 @@ pub(super) async fn file(
     let policy = if is_report {
         "frame-ancestors 'none'"
     } else {
-        NOTHING
+        SANDBOX_POLICY
     };
     headers.insert(
         header::CONTENT_SECURITY_POLICY,
@@ -185,11 +188,12 @@ pub(super) async fn file(
     Ok(response)
 }
 
-/// A regular file of a run. `None` if the path leads out of the run, by name or by link.
-fn inside(dir: &RunDir, path: &str) -> Option<PathBuf> {
-    if !path.split('/').all(is_plain) {
+/// Resolves a regular file of a run. `None` if the path escapes the run, by name or by link.
+fn resolve_inside(dir: &RunDir, path: &str) -> Option<PathBuf> {
+    if !path.split('/').all(is_plain_name) {
         return None;
     }
+    // Resolve symbolic links before comparing, since a node may have created one.
     let path = dir.path().join(path).canonicalize().ok()?;
     (path.starts_with(dir.path()) && path.is_file()).then_some(path)
 }

@@ -11,27 +11,27 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde::Deserialize;
-use tribunal_results::event::EventType;
-use tribunal_results::journal::index::JournalIndex;
-use tribunal_results::proof::MeasuredRate;
+use tribunal_results::history::event::EventType;
+use tribunal_results::history::journal::index::JournalIndex;
 use tribunal_results::report::text::{counted, duration};
 use tribunal_results::run::RunDir;
 use tribunal_results::statistics::percentile;
+use tribunal_results::statistics::proof::MeasuredRate;
 use tribunal_results::{Nanos, ResultClass};
 
 use super::chart::{self, Chart};
-use super::shelf::{RunOverview, encoded};
-use super::{Refusal, SharedServerState, html, reading};
+use super::run_cache::{RunOverview, percent_encode};
+use super::{PageError, SharedServerState, html_response, run_blocking};
 use crate::program::lock;
 
 const TESTS_MAX: usize = 500;
-/// Runs of a test whose results are drawn in the list, at most.
+/// Maximum number of results per test that the list shows.
 const STRIP_MAX: usize = 60;
-/// Runs of one test that are drawn, at most.
+/// Maximum number of runs in a chart.
 const RUNS_MAX: usize = 400;
-/// The number of runs for the recent rate.
-const LAST: usize = 20;
-/// Histories that are read for their latencies, the newest first; and their total size.
+/// Number of most recent runs over which the moving failure rate is computed.
+const RECENT_RUNS: usize = 20;
+/// Limits on the number and total size of histories that are read for latencies, newest first.
 const READ_MAX: usize = 100;
 const READ_BYTES_MAX: u64 = 256 << 20;
 
@@ -53,15 +53,15 @@ struct TestTrend {
 }
 
 impl TestTrend {
-    fn of((suite, plan): (String, String), mut runs: Vec<Arc<RunOverview>>) -> Self {
+    fn new((suite, plan): (String, String), mut runs: Vec<Arc<RunOverview>>) -> Self {
         runs.reverse();
-        let link = address(&suite, &plan);
+        let link = trend_url(&suite, &plan);
         Self {
             suite,
             plan,
             link,
-            failures: rate(&runs, failed),
-            unknown: rate(&runs, unknown),
+            failures: measure_rate(&runs, has_violation),
+            unknown: measure_rate(&runs, is_undecided),
             runs,
         }
     }
@@ -77,17 +77,22 @@ impl TestTrend {
 
     /// The recovery time in the latest run that measured one.
     fn recovery(&self) -> String {
-        let last = self.runs.iter().rev().find_map(|run| recovery(run));
+        let last = self.runs.iter().rev().find_map(|run| slowest_recovery(run));
         last.map_or("–".into(), duration)
     }
 }
 
-pub(super) fn address(suite: &str, plan: &str) -> String {
-    format!("/trends?suite={}&plan={}", encoded(suite), encoded(plan))
+pub(super) fn trend_url(suite: &str, plan: &str) -> String {
+    format!(
+        "/trends?suite={}&plan={}",
+        percent_encode(suite),
+        percent_encode(plan)
+    )
 }
 
-/// `None` if the run has no verdict.
-fn failed(run: &RunOverview) -> Option<bool> {
+/// Returns `Some(true)` if a run found a violation, `Some(false)` if it passed, and `None` for any
+/// other result.
+fn has_violation(run: &RunOverview) -> Option<bool> {
     match run.class.filter(|_| !run.is_on)? {
         ResultClass::Violation => Some(true),
         ResultClass::Pass => Some(false),
@@ -96,7 +101,7 @@ fn failed(run: &RunOverview) -> Option<bool> {
 }
 
 /// Whether a run ended without a clear verdict; `None` if it did not finish.
-fn unknown(run: &RunOverview) -> Option<bool> {
+fn is_undecided(run: &RunOverview) -> Option<bool> {
     match run.class.filter(|_| !run.is_on)? {
         ResultClass::Inconclusive | ResultClass::Insufficient => Some(true),
         ResultClass::Pass | ResultClass::Violation => Some(false),
@@ -104,22 +109,29 @@ fn unknown(run: &RunOverview) -> Option<bool> {
     }
 }
 
-/// The rate over all runs for which `of` returns an answer.
-fn rate(runs: &[Arc<RunOverview>], of: fn(&RunOverview) -> Option<bool>) -> MeasuredRate {
+/// Returns the fraction of runs for which `classify` returns true. Runs for which it returns `None`
+/// are not counted.
+fn measure_rate(
+    runs: &[Arc<RunOverview>],
+    classify: fn(&RunOverview) -> Option<bool>,
+) -> MeasuredRate {
     let (mut hits, mut trials) = (0, 0);
-    for hit in runs.iter().filter_map(|run| of(run)) {
+    for hit in runs.iter().filter_map(|run| classify(run)) {
         (hits, trials) = (hits + u64::from(hit), trials + 1);
     }
     MeasuredRate::of(hits, trials)
 }
 
-/// The median recovery time for the slowest kind of fault.
-fn recovery(run: &RunOverview) -> Option<u64> {
-    let all = run.verdict.evidence.recoveries.values();
-    all.filter(|of| of.measured > 0).map(|of| of.median).max()
+/// Returns the largest of the run's median recovery times, of which there is one for each fault type.
+fn slowest_recovery(run: &RunOverview) -> Option<u64> {
+    let recoveries = run.verdict.evidence.recoveries.values();
+    recoveries
+        .filter(|times| times.measured > 0)
+        .map(|times| times.median)
+        .max()
 }
 
-fn in_words(rate: &MeasuredRate) -> String {
+fn format_rate(rate: &MeasuredRate) -> String {
     if rate.trials == 0 {
         return "–".into();
     }
@@ -148,72 +160,78 @@ struct TrendPage {
 }
 
 /// `/trends`: all tests, or one.
-pub(super) async fn page(
+pub(super) async fn show_trends(
     State(site): State<SharedServerState>,
-    asked: Result<Query<TrendQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, Refusal> {
-    let Query(asked) = asked.map_err(|e| Refusal::Wrong(e.body_text()))?;
-    reading(move || {
+    query: Result<Query<TrendQuery>, axum::extract::rejection::QueryRejection>,
+) -> Result<Response, PageError> {
+    let Query(query) = query.map_err(|e| PageError::BadRequest(e.body_text()))?;
+    run_blocking(move || {
         let mut tests = BTreeMap::<(String, String), Vec<Arc<RunOverview>>>::new();
-        for run in site.shelf.runs() {
+        for run in site.run_cache.refreshed_runs() {
             let test = (run.info.suite.clone(), run.info.plan.clone());
             tests.entry(test).or_default().push(run);
         }
-        let one = (asked.suite, asked.plan);
-        if one == (String::new(), String::new()) {
+        let test_key = (query.suite, query.plan);
+        if test_key == (String::new(), String::new()) {
             let cut = tests.len().saturating_sub(TESTS_MAX);
             let tests = tests.into_iter().take(TESTS_MAX);
             let tests = tests
-                .map(|(test, runs)| TestTrend::of(test, runs))
+                .map(|(test, runs)| TestTrend::new(test, runs))
                 .collect();
-            return html(&TrendListPage { tests, cut });
+            return html_response(&TrendListPage { tests, cut });
         }
-        let found = tests.remove_entry(&one);
-        let found = found.ok_or_else(|| Refusal::Missing("there is no run of that test".into()));
+        let found = tests.remove_entry(&test_key);
+        let found = found.ok_or_else(|| PageError::NotFound("there is no run of that test".into()));
         let (test, runs) = found?;
-        html(&trend(&site, TestTrend::of(test, runs)))
+        html_response(&build_trend_page(&site, TestTrend::new(test, runs)))
     })
     .await
 }
 
-fn trend(site: &SharedServerState, test: TestTrend) -> TrendPage {
+fn build_trend_page(site: &SharedServerState, test: TestTrend) -> TrendPage {
     let runs = test
         .runs
         .get(test.runs.len().saturating_sub(RUNS_MAX)..)
         .unwrap_or_default();
-    let latencies = latencies(site, runs);
-    let p50: Vec<_> = latencies.iter().map(|of| of.map(|l| l.p50)).collect();
-    let p99: Vec<_> = latencies.iter().map(|of| of.map(|l| l.p99)).collect();
+    let latencies = recent_latencies(site, runs);
+    let p50: Vec<_> = latencies
+        .iter()
+        .map(|latency| latency.map(|l| l.p50))
+        .collect();
+    let p99: Vec<_> = latencies
+        .iter()
+        .map(|latency| latency.map(|l| l.p99))
+        .collect();
     let measured = p50.iter().flatten().count();
-    let back: Vec<_> = runs.iter().map(|run| recovery(run)).collect();
-    let each = |of: fn(&RunOverview) -> Option<bool>| -> Vec<Option<bool>> {
-        test.runs.iter().map(|run| of(run)).collect()
+    let recoveries: Vec<_> = runs.iter().map(|run| slowest_recovery(run)).collect();
+    let classify_all = |classify: fn(&RunOverview) -> Option<bool>| -> Vec<Option<bool>> {
+        test.runs.iter().map(|run| classify(run)).collect()
     };
     let charts = vec![
-        chart::rates(
+        chart::rate_chart(
             "Failure rate",
-            "violations of the runs that came to a verdict",
-            &each(failed),
-            LAST,
+            "violations among the runs with a verdict",
+            &classify_all(has_violation),
+            RECENT_RUNS,
             runs,
         ),
-        chart::rates(
+        chart::rate_chart(
             "Unknown rate",
-            "inconclusive and insufficient runs of those that came to their end",
-            &each(unknown),
-            LAST,
+            "inconclusive and insufficient runs among those that finished",
+            &classify_all(is_undecided),
+            RECENT_RUNS,
             runs,
         ),
-        chart::times(
+        chart::duration_chart(
             "Latency",
-            "of the operations that were ok",
+            "of successful operations",
             &[("p50", p50), ("p99", p99)],
             runs,
         ),
-        chart::times(
+        chart::duration_chart(
             "Recovery",
-            "median time until the nodes that a fault had hit served again, of the slowest kind of fault",
-            &[("median", back)],
+            "median time until affected nodes served again, for the fault type with the slowest recovery",
+            &[("median", recoveries)],
             runs,
         ),
     ];
@@ -226,14 +244,19 @@ fn trend(site: &SharedServerState, test: TestTrend) -> TrendPage {
 }
 
 /// The latencies of the newest runs, within the limits for reading.
-fn latencies(
+fn recent_latencies(
     site: &SharedServerState,
     runs: &[Arc<RunOverview>],
 ) -> Vec<Option<LatencyPercentiles>> {
     let mut found = vec![None; runs.len()];
     let (mut left, mut bytes) = (READ_MAX, READ_BYTES_MAX);
     for (run, slot) in runs.iter().zip(&mut found).rev() {
-        let dir = RunDir::at(site.shelf.out().join(&run.id.suite).join(&run.id.name));
+        let dir = RunDir::at(
+            site.run_cache
+                .out_dir()
+                .join(&run.id.suite)
+                .join(&run.id.name),
+        );
         let length = std::fs::metadata(dir.history()).map_or(0, |file| file.len());
         let Some(rest) = bytes.checked_sub(length) else {
             break;
@@ -242,17 +265,17 @@ fn latencies(
             break;
         }
         (left, bytes) = (left - 1, rest);
-        *slot = site.latencies.of(&dir.history());
+        *slot = site.latencies.get_or_read(&dir.history());
     }
     found
 }
 
-/// Larger histories are not read, in bytes.
+/// Histories with more bytes than this are not read.
 pub(super) const BYTES_MAX: u64 = 64 << 20;
-/// Runs whose latencies are kept, at most.
-const KEPT_MAX: usize = 20_000;
+/// Maximum number of runs whose latencies are cached.
+const CACHED_MAX: usize = 20_000;
 
-/// Latencies of the operations that were ok.
+/// Latency percentiles of a run's successful (`ok`) operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LatencyPercentiles {
     pub p50: Nanos,
@@ -265,8 +288,9 @@ type CachedLatencies = HashMap<PathBuf, (Option<SystemTime>, u64, Option<Latency
 pub(super) struct LatencyCache(Mutex<CachedLatencies>);
 
 impl LatencyCache {
-    /// Returns `None` if no operation was ok, or the file is too large. Blocks.
-    pub(super) fn of(&self, history: &Path) -> Option<LatencyPercentiles> {
+    /// Returns the latency percentiles of a history; `None` if no operation was ok, or the file is
+    /// too large. Blocks while it reads the file.
+    pub(super) fn get_or_read(&self, history: &Path) -> Option<LatencyPercentiles> {
         let file = std::fs::metadata(history).ok()?;
         let (time, length) = (file.modified().ok(), file.len());
         let known = lock(&self.0).get(history).copied();
@@ -275,26 +299,29 @@ impl LatencyCache {
         {
             return latency;
         }
-        let latency = (length <= BYTES_MAX).then(|| read(history)).flatten();
-        let mut kept = lock(&self.0);
-        if kept.len() >= KEPT_MAX {
-            kept.clear();
+        // The lock is not held while reading, so that other requests are not blocked.
+        let latency = (length <= BYTES_MAX)
+            .then(|| read_latencies(history))
+            .flatten();
+        let mut cache = lock(&self.0);
+        if cache.len() >= CACHED_MAX {
+            cache.clear();
         }
-        kept.insert(history.to_owned(), (time, length, latency));
+        cache.insert(history.to_owned(), (time, length, latency));
         latency
     }
 }
 
-fn read(history: &Path) -> Option<LatencyPercentiles> {
+fn read_latencies(history: &Path) -> Option<LatencyPercentiles> {
     let input = BufReader::with_capacity(1 << 17, File::open(history).ok()?);
     let index = JournalIndex::read(input, |_| ()).ok()?;
     let ok = EventType::Ok.outcome_number();
     let succeeded = index.entries.iter().filter(|entry| entry.outcome == ok);
-    let mut took: Vec<Nanos> = succeeded.map(|entry| entry.until - entry.from).collect();
-    took.sort_unstable();
+    let mut durations: Vec<Nanos> = succeeded.map(|entry| entry.until - entry.from).collect();
+    durations.sort_unstable();
     Some(LatencyPercentiles {
-        p50: percentile(&took, 50)?,
-        p99: percentile(&took, 99)?,
+        p50: percentile(&durations, 50)?,
+        p99: percentile(&durations, 99)?,
     })
 }
 
@@ -303,11 +330,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_ok_counts() {
+    fn only_ok_operations_count() {
         let file = super::super::indexes::tests::history(50);
         let latencies = LatencyCache::default();
-        let found = latencies.of(file.path()).unwrap();
+        let found = latencies.get_or_read(file.path()).unwrap();
         assert_eq!(found, LatencyPercentiles { p50: 500, p99: 500 });
-        assert_eq!(latencies.of(Path::new("/nowhere")), None);
+        assert_eq!(latencies.get_or_read(Path::new("/nowhere")), None);
     }
 }

@@ -1,7 +1,8 @@
 //! The names that suites may use: targets, workloads, faults and anomalies.
 //!
-//! A plan names its parts, and [`PlanParts`] finds them. A part that a test adds hides a built-in one
-//! with the same name, for the plans of this test only.
+//! A plan refers to its *parts* (target, workload, checkers and faults) by name, and [`PlanParts`]
+//! resolves the names. A custom part that a test adds shadows a built-in one with the same name,
+//! for the plans of that test only.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -37,7 +38,7 @@ pub struct TargetEntry {
     pub operations: Vec<OperationKind>,
     /// The links between nodes that it needs.
     pub shape: TopologyShape,
-    /// Whether each node needs its own address, with these options.
+    /// Returns, for the given target options, whether each node needs its own IP address.
     pub needs_own_address: Box<dyn Fn(&Json) -> bool + Send + Sync>,
     /// Its planted bugs.
     pub bugs: Vec<PlantedBug>,
@@ -51,9 +52,11 @@ pub struct WorkloadEntry {
     pub name: &'static str,
     /// The operations that it needs.
     pub needs: Vec<OperationKind>,
-    /// Operations that suffice if some of `needs` are missing; may be empty.
+    /// An alternative set of operations that is enough if the target lacks some of `needs`; empty
+    /// if there is no alternative.
     pub instead: Vec<OperationKind>,
-    /// How many results must show a client the effect of another client, by default.
+    /// The default minimum number of operations in a run that must observe the effect of another
+    /// client's operation.
     pub cross_observations: u64,
     /// The anomalies that can be found in its runs.
     pub anomalies: Vec<&'static str>,
@@ -65,7 +68,7 @@ pub struct WorkloadEntry {
 pub struct FaultEntry {
     /// Its name.
     pub name: &'static str,
-    /// The only fabric that supports it; `None` if all do.
+    /// The only network fabric that supports this fault; `None` if all fabrics do.
     pub only_on: Option<fabric::FabricKind>,
     /// Checks its options.
     pub check: FaultOptionsCheck,
@@ -74,24 +77,27 @@ pub struct FaultEntry {
 /// Everything that suites can name.
 #[derive(Default)]
 pub struct Catalogue {
-    /// Systems that can be tested.
+    /// The systems that can be tested.
     pub targets: Vec<TargetEntry>,
-    /// Kinds of load.
+    /// The workloads.
     pub workloads: Vec<WorkloadEntry>,
-    /// Ways to break something.
+    /// The faults that can be injected.
     pub faults: Vec<FaultEntry>,
-    /// The parts that a test adds; each plan gets them.
+    /// The custom targets, workloads, checkers and faults that a test adds. They are copied into
+    /// each plan.
     pub parts: PlanParts,
 }
 
 impl Catalogue {
-    /// Everything that is built in.
+    /// Creates the catalogue of all built-in parts.
     pub fn built_in() -> Self {
         Self::with(PlanParts::default())
     }
 
-    /// Everything that is built in, and the parts of a test, which hide those of the same name.
+    /// Creates the catalogue of the built-in parts and a test's `parts`, which shadow built-in ones
+    /// of the same name.
     pub fn with(parts: PlanParts) -> Self {
+        // Lookups return the first match, so the test's parts come first.
         let targets = parts.targets.iter().chain(tribunal_targets::ALL);
         let workloads = parts.workloads.iter().chain(tribunal_workloads::ALL);
         let faults = parts.faults.iter().chain(tribunal_nemesis::ALL);
@@ -138,34 +144,35 @@ fn workload_entry(workload: &'static dyn Workload, parts: &PlanParts) -> Workloa
         needs: workload.needs().to_vec(),
         instead: workload.instead().to_vec(),
         cross_observations: workload.cross_observations(),
-        anomalies: anomalies(workload.checkers(), parts),
-        check: Box::new(|options, setting| workload.program(options, setting).map(drop)),
+        anomalies: findable_anomalies(workload.checkers(), parts),
+        check: Box::new(|options, context| workload.program(options, context).map(drop)),
     }
 }
 
 fn fault_entry(fault: &'static dyn Fault) -> FaultEntry {
     FaultEntry {
         name: fault.name(),
-        only_on: only_on(fault),
+        only_on: required_fabric(fault),
         check: Box::new(|options| fault.check_options(options)),
     }
 }
 
-fn only_on(fault: &dyn Fault) -> Option<fabric::FabricKind> {
-    let able = |kind: &fabric::FabricKind| fault.works_on(*kind);
+fn required_fabric(fault: &dyn Fault) -> Option<fabric::FabricKind> {
+    let is_supported = |kind: &fabric::FabricKind| fault.works_on(*kind);
     match [fabric::FabricKind::Proxy, fabric::FabricKind::Switch] {
-        both if both.iter().all(able) => None,
-        either => either.into_iter().find(able),
+        both if both.iter().all(is_supported) => None,
+        either => either.into_iter().find(is_supported),
     }
 }
 
 impl WorkloadEntry {
-    /// The operations that a target lacks for this workload.
-    pub fn lacks(&self, understood: &[OperationKind]) -> Vec<OperationKind> {
-        let missing = |of: &[OperationKind]| -> Vec<OperationKind> {
-            let missing = of.iter().filter(|kind| !understood.contains(kind));
+    /// Returns the operations that this workload needs, but that are missing from `supported`.
+    pub fn lacks(&self, supported: &[OperationKind]) -> Vec<OperationKind> {
+        let missing = |kinds: &[OperationKind]| -> Vec<OperationKind> {
+            let missing = kinds.iter().filter(|kind| !supported.contains(kind));
             missing.copied().collect()
         };
+        // Nothing is missing if the target supports all of the alternative operations.
         match self.instead.is_empty() || !missing(&self.instead).is_empty() {
             true => missing(&self.needs),
             false => Vec::new(),
@@ -181,14 +188,14 @@ impl TargetEntry {
 }
 
 /// The anomalies that can be found in the runs of a workload.
-fn anomalies(own: &[&str], parts: &PlanParts) -> Vec<&'static str> {
+fn findable_anomalies(workload_checkers: &[&str], parts: &PlanParts) -> Vec<&'static str> {
     let always = ALWAYS.iter().chain(&["read-back", "durability"]);
-    let judges = own
+    let checkers = workload_checkers
         .iter()
         .chain(always)
         .filter_map(|name| parts.checker(name));
     let mut names: Vec<&str> = Vec::new();
-    for name in judges.flat_map(|checker| checker.anomalies().iter().copied()) {
+    for name in checkers.flat_map(|checker| checker.anomalies().iter().copied()) {
         if !names.contains(&name) {
             names.push(name);
         }
@@ -209,7 +216,7 @@ pub struct PlanParts {
     pub checkers: Vec<&'static dyn Checker>,
     /// Faults to inject.
     pub faults: Vec<&'static dyn Fault>,
-    /// The program `tribunal`, if it is not the current one.
+    /// The path of the `tribunal` executable; `None` to use the current executable.
     pub program: Option<PathBuf>,
 }
 
@@ -233,23 +240,25 @@ impl PlanParts {
         own.or_else(|| tribunal_checkers::find(name))
     }
 
-    /// The program that guards and judges runs, and that runs the nodes of reference targets.
+    /// Returns the path of the `tribunal` executable, which guards and judges runs, and implements
+    /// the reference targets.
     ///
     /// # Errors
     /// If it cannot be found.
     pub fn program(&self) -> anyhow::Result<PathBuf> {
         match &self.program {
             Some(program) => Ok(program.clone()),
-            None => std::env::current_exe().context("cannot find this program"),
+            None => std::env::current_exe().context("cannot find the path of this executable"),
         }
     }
 
-    /// Whether the run must be judged in this process, since no other one knows its checkers.
+    /// Whether the run must be checked in this process, because a child process would lack its
+    /// custom checkers and workloads.
     pub fn judge_here(&self) -> bool {
         !self.checkers.is_empty() || !self.workloads.is_empty()
     }
 
-    fn names(&self) -> [Vec<&'static str>; 4] {
+    fn part_names(&self) -> [Vec<&'static str>; 4] {
         [
             self.targets.iter().map(|part| part.name()).collect(),
             self.workloads.iter().map(|part| part.name()).collect(),
@@ -261,12 +270,12 @@ impl PlanParts {
 
 impl fmt::Debug for PlanParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Parts").field(&self.names()).finish()
+        f.debug_tuple("Parts").field(&self.part_names()).finish()
     }
 }
 
 impl PartialEq for PlanParts {
     fn eq(&self, other: &Self) -> bool {
-        self.names() == other.names() && self.program == other.program
+        self.part_names() == other.part_names() && self.program == other.program
     }
 }

@@ -1,4 +1,4 @@
-//! Reads YAML as JSON, and keeps the place of each value for messages.
+//! Parses YAML into JSON, and keeps the text so that errors can point to their lines.
 
 use std::path::Path;
 
@@ -24,20 +24,20 @@ impl Document {
         let mut yaml = yaml::parse(text).map_err(|error| match &error {
             YamlError::TooDeep { index, .. } => {
                 let place = byte_offsets(text).get(*index).copied();
-                SuiteError::syntax(file, text, place, error.to_string())
+                SuiteError::invalid_yaml(file, text, place, error.to_string())
             }
-            YamlError::Syntax(error) => syntax(file, text, error),
+            YamlError::Syntax(error) => syntax_error(file, text, error),
         })?;
         let mut problems = SuiteProblems::default();
         if let Err(error) = yaml.apply_merge() {
-            let path = SpanIndex::of(text)
-                .first_merge()
+            let path = SpanIndex::new(text)
+                .first_merge_key_path()
                 .cloned()
                 .unwrap_or_default();
             problems.push(
                 SuiteProblem::new(error.to_string())
                     .at(path)
-                    .on(EntryPart::Entry),
+                    .marking(EntryPart::Entry),
             );
         }
         let root = to_json(yaml, &ValuePath::default(), &mut problems);
@@ -49,26 +49,36 @@ impl Document {
         if problems.is_empty() {
             Ok(document)
         } else {
-            Err(document.error(problems))
+            Err(document.located_error(problems))
         }
     }
 
-    /// Shows problems at their places in the text, which are only looked up now.
-    pub(super) fn error(&self, problems: SuiteProblems) -> SuiteError {
-        SuiteError::values(&self.file, &self.text, &SpanIndex::of(&self.text), problems)
+    /// Builds an error that shows each problem at its position in the YAML text. Positions are not
+    /// computed until this is called.
+    pub(super) fn located_error(&self, problems: SuiteProblems) -> SuiteError {
+        SuiteError::invalid_values(
+            &self.file,
+            &self.text,
+            &SpanIndex::new(&self.text),
+            problems,
+        )
     }
 }
 
-/// Reads a YAML file by `read`, and shows all problems at their lines. Messages call it `what`.
-pub(super) fn read_file<T: Default>(
+/// Parses a YAML file with `read`, and reports all problems. `subject` names the file in messages.
+pub(super) fn read_yaml_file<T: Default>(
     file: &Path,
-    what: &str,
+    subject: &str,
     advice: &str,
     read: impl FnOnce(&Json, &mut SuiteProblems) -> Result<T, SuiteProblem>,
 ) -> Result<T, SuiteError> {
     let shown = file.display().to_string();
     let text = std::fs::read_to_string(file).map_err(|error| {
-        SuiteError::whole(&shown, format!("cannot read the {what}: {error}"), advice)
+        SuiteError::for_whole_file(
+            &shown,
+            format!("cannot read the {subject}: {error}"),
+            advice,
+        )
     })?;
     let document = Document::parse(&shown, &text)?;
     let mut problems = SuiteProblems::default();
@@ -78,47 +88,57 @@ pub(super) fn read_file<T: Default>(
     });
     match problems.is_empty() {
         true => Ok(read),
-        false => Err(document.error(problems)),
+        false => Err(document.located_error(problems)),
     }
 }
 
-/// Expects a mapping, which `what` names in messages.
-pub(super) fn mapping<'a>(
-    what: &str,
+/// Returns the value as a mapping, or an error that calls it `subject`.
+pub(super) fn expect_mapping<'a>(
+    subject: &str,
     value: &'a Json,
 ) -> Result<&'a Map<String, Json>, SuiteProblem> {
-    let wrong = || SuiteProblem::new(format!("{what} must be a mapping, not {}", describe(value)));
-    value.as_object().ok_or_else(wrong)
+    let error = || {
+        SuiteProblem::new(format!(
+            "{subject} must be a mapping, not {}",
+            describe(value)
+        ))
+    };
+    value.as_object().ok_or_else(error)
 }
 
-pub(super) fn check_keys(map: &Map<String, Json>, known: &[&str]) -> Result<(), SuiteProblem> {
+pub(super) fn reject_unknown_keys(
+    map: &Map<String, Json>,
+    known: &[&str],
+) -> Result<(), SuiteProblem> {
     match map.keys().find(|key| !known.contains(&key.as_str())) {
         None => Ok(()),
-        Some(key) => Err(SuiteProblem::unknown("key", key, known)
+        Some(key) => Err(SuiteProblem::unknown_name("key", key, known)
             .at(ValuePath::default().key(key))
-            .on(EntryPart::Key)),
+            .marking(EntryPart::Key)),
     }
 }
 
-fn syntax(file: &str, text: &str, error: &serde_yaml::Error) -> SuiteError {
-    let index = SpanIndex::of(text);
+fn syntax_error(file: &str, text: &str, error: &serde_yaml::Error) -> SuiteError {
+    // The parser's messages are poor for duplicate keys and for a second document, so look for
+    // those mistakes first.
+    let index = SpanIndex::new(text);
     if !index.duplicates.is_empty() {
-        return SuiteError::duplicates(file, text, &index);
+        return SuiteError::duplicate_keys(file, text, &index);
     }
     if let Some(second) = &index.second_document {
         let title = "a suite is one YAML document; a second one begins here";
-        return SuiteError::syntax(file, text, Some(second.start), title.into());
+        return SuiteError::invalid_yaml(file, text, Some(second.start), title.into());
     }
     let place = error.location().map(|location| {
         let offsets = byte_offsets(text);
         offsets.get(location.index()).copied().unwrap_or(text.len())
     });
-    SuiteError::syntax(file, text, place, error.to_string())
+    SuiteError::invalid_yaml(file, text, place, error.to_string())
 }
 
-/// Converts YAML to JSON. The YAML reader has limited the depth.
+/// Converts YAML to JSON. The recursion is bounded, since the YAML parser limits the nesting depth.
 fn to_json(yaml: Yaml, path: &ValuePath, problems: &mut SuiteProblems) -> Json {
-    let mut refuse = |title: String| {
+    let mut reject = |title: String| {
         problems.push(SuiteProblem::new(title).at(path.clone()));
         Json::Null
     };
@@ -128,9 +148,9 @@ fn to_json(yaml: Yaml, path: &ValuePath, problems: &mut SuiteProblems) -> Json {
         Yaml::String(text) => Json::String(text),
         Yaml::Number(number) => match number_to_json(&number) {
             Some(number) => Json::Number(number),
-            None => refuse(format!("{number} is not a finite number")),
+            None => reject(format!("{number} is not a finite number")),
         },
-        Yaml::Tagged(tagged) => refuse(format!("tags such as `{}` are not supported", tagged.tag)),
+        Yaml::Tagged(tagged) => reject(format!("tags such as `{}` are not supported", tagged.tag)),
         Yaml::Sequence(items) => items
             .into_iter()
             .enumerate()
@@ -143,8 +163,8 @@ fn to_json(yaml: Yaml, path: &ValuePath, problems: &mut SuiteProblems) -> Json {
                     let title = "a key must be text; put it in quotes";
                     problems.push(
                         SuiteProblem::new(title)
-                            .at(path.key(plain(&key)))
-                            .on(EntryPart::Key),
+                            .at(path.key(key_name(&key)))
+                            .marking(EntryPart::Key),
                     );
                     return None;
                 };
@@ -164,7 +184,7 @@ fn number_to_json(number: &serde_yaml::Number) -> Option<serde_json::Number> {
 }
 
 /// The name that [`SpanIndex`] gives to a key that is not text.
-fn plain(key: &Yaml) -> String {
+fn key_name(key: &Yaml) -> String {
     match key {
         Yaml::Number(number) => number.to_string(),
         Yaml::Bool(value) => value.to_string(),

@@ -1,4 +1,8 @@
-//! Fills in `{{env.NAME}}`, and recovers the literal secrets that a stored plan refers to.
+//! Expands `{{env.NAME}}` in suites, and restores the secrets of stored plans.
+//!
+//! When a plan is stored, each secret that was written literally in the suite is replaced by a
+//! reference to a *generated variable*. Its value is later read from the environment, or else from
+//! the original suite.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -9,13 +13,14 @@ use super::error::SuiteProblem;
 use super::locate::{PathSegment, ValuePath};
 use crate::program::secrets::{self, GENERATED_PREFIX, VERBATIM_KEY};
 
-/// Begins the comment of a stored plan that names the suite with its literal secrets.
+/// The prefix of the comment in a stored plan that gives the path of the suite with its secrets.
 const SOURCE_COMMENT: &str = "# Secrets are read from the environment, or else from: ";
 
-/// The comments that tell where the literal secrets of a stored plan are.
+/// Renders YAML comments for a stored plan. They name the suite files from which the plan's removed
+/// secrets can be read again.
 pub(super) fn source_comments(yaml: &str) -> String {
-    let mut files: Vec<PathBuf> = secrets::references(yaml)
-        .filter_map(secrets::source)
+    let mut files: Vec<PathBuf> = secrets::referenced_variables(yaml)
+        .filter_map(secrets::source_file)
         .collect();
     files.sort();
     files.dedup();
@@ -26,8 +31,8 @@ pub(super) fn source_comments(yaml: &str) -> String {
     })
 }
 
-/// The files that these comments name.
-pub(super) fn sources(yaml: &str) -> Vec<PathBuf> {
+/// Parses the file names from the comments of [`source_comments`].
+pub(super) fn parse_source_comments(yaml: &str) -> Vec<PathBuf> {
     let comments = yaml
         .lines()
         .filter_map(|it| it.strip_prefix(SOURCE_COMMENT));
@@ -35,53 +40,59 @@ pub(super) fn sources(yaml: &str) -> Vec<PathBuf> {
     files.collect()
 }
 
-/// Whether a stored plan refers to a generated variable that is not set.
-pub(super) fn lacks_literal(yaml: &str) -> bool {
-    let mut names = secrets::references(yaml);
-    names.any(|name| name.starts_with(GENERATED_PREFIX) && secrets::variable(name).is_none())
+/// Whether a stored plan refers to a removed secret whose generated environment variable is not set.
+pub(super) fn has_unset_secret(yaml: &str) -> bool {
+    let mut names = secrets::referenced_variables(yaml);
+    names.any(|name| name.starts_with(GENERATED_PREFIX) && secrets::variable_value(name).is_none())
 }
 
-/// Defines the generated variables of a stored plan that are not set, from the suite in `file`.
-pub(super) fn recover(yaml: &str, file: &Path, suite: Option<Json>) {
+/// Restores the secrets that were removed from the stored plan `yaml`, by reading them from the
+/// original `suite`, whose path is `file`. Variables that are already set keep their values.
+pub(super) fn recover_secrets(yaml: &str, file: &Path, suite: Option<Json>) {
     let mut literals = Vec::new();
-    visit(&mut suite.unwrap_or_default(), &mut |value, path| {
-        if is_options(path) {
+    visit_values(&mut suite.unwrap_or_default(), &mut |value, path| {
+        if may_hold_secrets(path) {
             let key = path.last_key().unwrap_or_default();
-            literals.extend(secrets::literals(value, &dotted(path), key));
+            literals.extend(secrets::literal_secrets(value, &dotted_path(path), key));
         }
     });
-    for name in secrets::references(yaml).filter(|name| name.starts_with(GENERATED_PREFIX)) {
+    for name in
+        secrets::referenced_variables(yaml).filter(|name| name.starts_with(GENERATED_PREFIX))
+    {
         let literal = literals.iter().find(|(literal, _)| literal == name);
-        if literal.is_some() || secrets::source(name).is_none() {
-            secrets::set_source(name, file);
+        if literal.is_some() || secrets::source_file(name).is_none() {
+            secrets::set_source_file(name, file);
         }
-        if let (Some((_, value)), None) = (literal, secrets::variable(name)) {
-            secrets::define(name, value);
+        // A value from the environment takes precedence over the one in the suite.
+        if let (Some((_, value)), None) = (literal, secrets::variable_value(name)) {
+            secrets::define_variable(name, value);
         }
     }
 }
 
-/// The references of a suite that have no value.
+/// The `{{env.NAME}}` references in a suite that could not be resolved.
 #[derive(Default)]
 pub(super) struct UnresolvedReferences {
     pub(super) problems: Vec<SuiteProblem>,
-    /// Whether one of them was written by the user, and so may stand for more than a secret.
+    /// Whether any of the references was written by the user, rather than generated for a removed
+    /// secret. A user's variable may hold any setting, not just a secret.
     pub(super) has_user_variable: bool,
 }
 
-/// Replaces the references in the suite from `file` with their values.
-pub(super) fn expand(root: &mut Json, file: Option<&Path>) -> UnresolvedReferences {
+/// Replaces each `{{env.NAME}}` in the suite with its value. Returns the references that cannot be
+/// resolved.
+pub(super) fn expand_variables(root: &mut Json, file: Option<&Path>) -> UnresolvedReferences {
     let mut unresolved = UnresolvedReferences::default();
-    visit(root, &mut |value, path| {
-        let is_allowed = is_options(path);
+    visit_values(root, &mut |value, path| {
+        let is_allowed = may_hold_secrets(path);
         find_unresolved(value, path, is_allowed, &mut unresolved);
         if is_allowed {
             let key = path.last_key().unwrap_or_default();
-            for name in secrets::expand(value, &dotted(path), key) {
-                file.inspect(|file| secrets::set_source(&name, file));
+            for name in secrets::expand_references(value, &dotted_path(path), key) {
+                file.inspect(|file| secrets::set_source_file(&name, file));
             }
         } else if let (Some(text), Some("suite" | "name")) = (value.as_str(), path.last_key()) {
-            secrets::add_public(text);
+            secrets::mark_public(text);
         }
     });
     unresolved
@@ -95,13 +106,13 @@ fn find_unresolved(
 ) {
     match value {
         Json::String(text) => {
-            if keys(path).any(|key| key == VERBATIM_KEY) {
-                secrets::add_public(text);
+            if path_keys(path).any(|key| key == VERBATIM_KEY) {
+                secrets::mark_public(text);
             }
-            for name in secrets::references(text) {
-                if !is_allowed || secrets::variable(name).is_none() {
+            for name in secrets::referenced_variables(text) {
+                if !is_allowed || secrets::variable_value(name).is_none() {
                     unresolved.has_user_variable |= !name.starts_with(GENERATED_PREFIX);
-                    let problem = describe(name, is_allowed).at(path.clone());
+                    let problem = unresolved_problem(name, is_allowed).at(path.clone());
                     unresolved.problems.push(problem);
                 }
             }
@@ -121,7 +132,7 @@ fn find_unresolved(
     }
 }
 
-fn describe(name: &str, is_allowed: bool) -> SuiteProblem {
+fn unresolved_problem(name: &str, is_allowed: bool) -> SuiteProblem {
     if !is_allowed {
         return SuiteProblem::new(format!("`{{{{env.{name}}}}}` is not allowed here")).help(
             "use environment variables in the options of the target (except `crash`) and of faults",
@@ -134,15 +145,16 @@ fn describe(name: &str, is_allowed: bool) -> SuiteProblem {
     let problem = problem.help(format!(
         "a secret was removed here when the plan was stored; set it with `export {name}=…`"
     ));
-    match secrets::source(name) {
+    match secrets::source_file(name) {
         Some(file) => problem.help(format!("or restore the original suite {}", file.display())),
         None => problem,
     }
 }
 
-/// Whether a value may hold secrets. Everything else is stored as it is, since checkers need it.
-fn is_options(path: &ValuePath) -> bool {
-    let keys: Vec<&str> = keys(path).collect();
+/// Whether the value at `path` is searched for secrets when a plan is stored. All other values are
+/// stored unchanged, since checkers need them.
+fn may_hold_secrets(path: &ValuePath) -> bool {
+    let keys: Vec<&str> = path_keys(path).collect();
     match keys[..] {
         [.., "target", "options"] | [.., "nemesis"] => true,
         [.., "workload", key] => secrets::is_secret_name(key),
@@ -150,12 +162,12 @@ fn is_options(path: &ValuePath) -> bool {
     }
 }
 
-/// Calls `visitor` for all options as a whole, and for each scalar outside of them.
-fn visit(root: &mut Json, visitor: &mut impl FnMut(&mut Json, &ValuePath)) {
+/// Calls `visitor` once for each block of options, and for each scalar outside of them.
+fn visit_values(root: &mut Json, visitor: &mut impl FnMut(&mut Json, &ValuePath)) {
     let mut pending = vec![(root, ValuePath::default())];
     while let Some((value, path)) = pending.pop() {
         match value {
-            _ if is_options(&path) => visitor(value, &path),
+            _ if may_hold_secrets(&path) => visitor(value, &path),
             Json::Array(items) => {
                 let items = items.iter_mut().enumerate();
                 pending.extend(items.map(|(index, item)| (item, path.item(index))));
@@ -168,15 +180,15 @@ fn visit(root: &mut Json, visitor: &mut impl FnMut(&mut Json, &ValuePath)) {
     }
 }
 
-fn keys(path: &ValuePath) -> impl Iterator<Item = &str> {
-    path.steps().iter().filter_map(|step| match step {
+fn path_keys(path: &ValuePath) -> impl Iterator<Item = &str> {
+    path.segments().iter().filter_map(|step| match step {
         PathSegment::Key(key) => Some(key.as_str()),
         PathSegment::Item(_) => None,
     })
 }
 
-fn dotted(path: &ValuePath) -> String {
-    let steps = path.steps().iter().map(|step| match step {
+fn dotted_path(path: &ValuePath) -> String {
+    let steps = path.segments().iter().map(|step| match step {
         PathSegment::Key(key) => format!(".{key}"),
         PathSegment::Item(index) => format!("[{index}]"),
     });

@@ -1,4 +1,4 @@
-//! Shows the problems of a suite on its own lines.
+//! Renders the problems of a suite with the source lines that cause them.
 
 use std::fmt;
 use std::ops::Range;
@@ -13,12 +13,13 @@ const PROBLEMS_LISTED_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SuiteProblem {
-    /// Relative, until [`SuiteProblem::under`] adds the path above it.
+    /// The path of the offending value. It is relative to the enclosing value until
+    /// [`SuiteProblem::nested_under`] prepends the path of that value.
     pub(super) path: ValuePath,
     pub(super) part: EntryPart,
-    /// One sentence.
+    /// Describes the problem in one sentence.
     pub(super) title: String,
-    /// A few words beside the place; may be empty.
+    /// A short label next to the marked text; may be empty.
     pub(super) label: String,
     /// Another place that is involved, with a label. Its path begins at the root.
     pub(super) related: Option<Box<(ValuePath, String)>>,
@@ -40,8 +41,9 @@ impl SuiteProblem {
         self
     }
 
+    /// Sets which part of the entry is underlined: its key, its value or both.
     #[must_use]
-    pub(super) fn on(mut self, part: EntryPart) -> Self {
+    pub(super) fn marking(mut self, part: EntryPart) -> Self {
         self.part = part;
         self
     }
@@ -64,21 +66,22 @@ impl SuiteProblem {
         self
     }
 
-    /// Adds the path above this one.
+    /// Prepends the path of the parent.
     #[must_use]
-    pub(super) fn under(mut self, above: &ValuePath) -> Self {
-        self.path = above.join(&self.path);
+    pub(super) fn nested_under(mut self, parent: &ValuePath) -> Self {
+        self.path = parent.join(&self.path);
         self
     }
 
-    /// An unknown name; suggests the most similar known one.
-    pub(super) fn unknown(what: &str, name: &str, known: &[&str]) -> Self {
-        let mut problem = Self::new(format!("unknown {what} `{name}`"));
-        if let Some(near) = nearest(name, known) {
+    /// Creates the problem for an unknown name, with the most similar name in `known` as a
+    /// suggestion.
+    pub(super) fn unknown_name(kind: &str, name: &str, known: &[&str]) -> Self {
+        let mut problem = Self::new(format!("unknown {kind} `{name}`"));
+        if let Some(near) = closest_name(name, known) {
             problem = problem.label(format!("did you mean `{near}`?"));
         }
         match known {
-            [] => problem.help("there are none"),
+            [] => problem.help("none are available"),
             _ => problem.help(format!("available: {}", known.join(", "))),
         }
     }
@@ -93,33 +96,33 @@ impl From<OptionError> for SuiteProblem {
         let names: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
         let problem = match (message, &names[..]) {
             (_, [name, known @ ..]) if message.starts_with("unknown field") => {
-                return Self::unknown("key", name, known)
+                return Self::unknown_name("key", name, known)
                     .at(path)
-                    .on(EntryPart::Key);
+                    .marking(EntryPart::Key);
             }
             (_, [name, known @ ..]) if message.starts_with("unknown variant") => {
-                return Self::unknown("value", name, known).at(path);
+                return Self::unknown_name("value", name, known).at(path);
             }
             (_, [name]) if message.starts_with("missing field") => {
                 Self::new(format!("missing key `{name}`"))
             }
             _ => {
                 let must = message.starts_with("must ").then(|| message.to_owned());
-                let Some(words) = must.or_else(|| wrong_type(message)) else {
-                    return Self::new(message).at(path).on(EntryPart::Entry);
+                let Some(requirement) = must.or_else(|| reword_type_error(message)) else {
+                    return Self::new(message).at(path).marking(EntryPart::Entry);
                 };
                 let subject = path
                     .last_key()
                     .map_or("this".into(), |key| format!("`{key}`"));
-                return Self::new(format!("{subject} {words}")).at(path);
+                return Self::new(format!("{subject} {requirement}")).at(path);
             }
         };
-        problem.at(path).on(EntryPart::Entry)
+        problem.at(path).marking(EntryPart::Entry)
     }
 }
 
 /// Rewords an error about a type as `must be …, not …`.
-fn wrong_type(message: &str) -> Option<String> {
+fn reword_type_error(message: &str) -> Option<String> {
     let types = ["invalid type: ", "invalid value: "];
     let rest = types.iter().find_map(|start| message.strip_prefix(start))?;
     let (found, expected) = rest.rsplit_once(", expected ")?;
@@ -127,7 +130,8 @@ fn wrong_type(message: &str) -> Option<String> {
         "sequence" => "a list",
         "map" => "a mapping",
         "null" | "unit value" => "nothing",
-        // The value of a scalar follows the name of its type.
+        // In serde's message, the value of a scalar follows the name of its type, as in "integer
+        // `5`".
         _ => found
             .split_once(['"', '`'])
             .map_or(found, |(kind, _)| &found[kind.len()..]),
@@ -149,21 +153,24 @@ fn wrong_type(message: &str) -> Option<String> {
 }
 
 /// The known name that is most similar to a mistyped one, if any is.
-pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+pub(crate) fn closest_name<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
         .map(|candidate| (strsim::damerau_levenshtein(name, candidate), *candidate))
+        // Allow about one edit per three characters.
         .filter(|(distance, candidate)| *distance <= (candidate.chars().count() / 3).max(1))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
 }
 
-/// Each problem once, and no more than are shown.
+/// A list of distinct problems. It holds at most `PROBLEMS_LISTED_MAX` + 1, so that the error can
+/// say whether some were omitted.
 #[derive(Debug, Default)]
 pub(super) struct SuiteProblems(Vec<SuiteProblem>);
 
 impl SuiteProblems {
     pub(super) fn push(&mut self, problem: SuiteProblem) {
+        // The one extra problem lets `render` know that there are more.
         if self.0.len() <= PROBLEMS_LISTED_MAX && !self.0.contains(&problem) {
             self.0.push(problem);
         }
@@ -180,7 +187,7 @@ type LabeledSpan = (Range<usize>, String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LocatedProblem {
     title: String,
-    mark: Option<LabeledSpan>,
+    primary: Option<LabeledSpan>,
     related: Option<LabeledSpan>,
     help: Vec<String>,
 }
@@ -190,92 +197,101 @@ struct LocatedProblem {
 pub struct SuiteError {
     file: String,
     text: String,
-    findings: Vec<LocatedProblem>,
+    problems: Vec<LocatedProblem>,
     nothing_selected: bool,
 }
 
 impl SuiteError {
-    /// A problem of the whole file.
-    pub(super) fn whole(file: &str, title: impl Into<String>, help: impl Into<String>) -> Self {
-        let finding = LocatedProblem {
+    /// An error about the file as a whole, without a position.
+    pub(super) fn for_whole_file(
+        file: &str,
+        title: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Self {
+        let located = LocatedProblem {
             title: title.into(),
-            mark: None,
+            primary: None,
             related: None,
             help: vec![help.into()],
         };
-        Self::of(file, "", vec![finding])
+        Self::new_masked(file, "", vec![located])
     }
 
-    /// The text is not valid YAML, from the byte `at` on.
-    pub(super) fn syntax(file: &str, text: &str, at: Option<usize>, title: String) -> Self {
+    /// An error about invalid YAML at the byte offset `at`.
+    pub(super) fn invalid_yaml(file: &str, text: &str, at: Option<usize>, title: String) -> Self {
         let before = at.and_then(|at| text.get(..at)).unwrap_or(text);
         let line = before.rsplit('\n').next().unwrap_or_default();
         let tab = line.contains('\t')
             || at.is_some_and(|at| text.get(at..).is_some_and(|rest| rest.starts_with('\t')));
-        let finding = LocatedProblem {
+        let located = LocatedProblem {
             title,
-            mark: at.map(|at| (at..at, String::new())),
+            primary: at.map(|at| (at..at, String::new())),
             related: None,
             help: tab
                 .then(|| "YAML is indented with spaces, not with tabs".into())
                 .into_iter()
                 .collect(),
         };
-        Self::of(file, text, vec![finding])
+        Self::new_masked(file, text, vec![located])
     }
 
-    pub(super) fn duplicates(file: &str, text: &str, index: &SpanIndex) -> Self {
-        let finding = |duplicate: &DuplicateKey| LocatedProblem {
+    pub(super) fn duplicate_keys(file: &str, text: &str, index: &SpanIndex) -> Self {
+        let located = |duplicate: &DuplicateKey| LocatedProblem {
             title: format!("`{}` is given twice", duplicate.key),
-            mark: Some((duplicate.again.clone(), "again here".into())),
+            primary: Some((duplicate.again.clone(), "again here".into())),
             related: Some((duplicate.first.clone(), "first here".into())),
             help: Vec::new(),
         };
-        Self::of(file, text, index.duplicates.iter().map(finding).collect())
+        Self::new_masked(file, text, index.duplicates.iter().map(located).collect())
     }
 
-    /// `problems` must not be empty.
-    pub(super) fn values(
+    /// An error about values of the document. `problems` must not be empty.
+    pub(super) fn invalid_values(
         file: &str,
         text: &str,
         index: &SpanIndex,
         problems: SuiteProblems,
     ) -> Self {
-        let finding = |problem: SuiteProblem| LocatedProblem {
-            mark: index
-                .find(&problem.path, problem.part)
+        let located = |problem: SuiteProblem| LocatedProblem {
+            primary: index
+                .find_span(&problem.path, problem.part)
                 .map(|range| (range, problem.label)),
             title: problem.title,
             related: problem.related.and_then(|related| {
                 let (path, label) = *related;
-                let range = index.find(&path, EntryPart::Value)?;
+                let range = index.find_span(&path, EntryPart::Value)?;
                 Some((range, label))
             }),
             help: problem.help,
         };
-        let mut findings: Vec<LocatedProblem> = problems.0.into_iter().map(finding).collect();
-        findings.sort_by_key(|finding| finding.mark.as_ref().map(|(range, _)| range.start));
-        Self::of(file, text, findings)
+        let mut sorted: Vec<LocatedProblem> = problems.0.into_iter().map(located).collect();
+        sorted.sort_by_key(|located| located.primary.as_ref().map(|(range, _)| range.start));
+        Self::new_masked(file, text, sorted)
     }
 
-    fn of(file: &str, text: &str, mut findings: Vec<LocatedProblem>) -> Self {
+    fn new_masked(file: &str, text: &str, mut problems: Vec<LocatedProblem>) -> Self {
+        // The error quotes the source, which may contain secrets.
         let text = secrets::mask_source(text);
-        for finding in &mut findings {
-            for message in finding.help.iter_mut().chain([&mut finding.title]) {
-                *message = secrets::mask(message);
+        for located in &mut problems {
+            for message in located.help.iter_mut().chain([&mut located.title]) {
+                *message = secrets::mask_secrets(message);
             }
         }
         Self {
             file: file.to_owned(),
             text,
-            findings,
+            problems,
             nothing_selected: false,
         }
     }
 
-    pub(super) fn no_match(file: &str, only: &str, names: &[String]) -> Self {
+    pub(super) fn no_matching_run(file: &str, only: &str, names: &[String]) -> Self {
         let title = format!("no run of the suite matches `{only}`");
-        let mut error = Self::whole(file, title, format!("its runs: {}", bounded(names)));
+        let mut error = Self::for_whole_file(
+            file,
+            title,
+            format!("the suite's runs: {}", join_truncated(names)),
+        );
         error.nothing_selected = true;
         error
     }
@@ -292,29 +308,31 @@ impl SuiteError {
         } else {
             Renderer::plain()
         };
-        let shown = self.findings.iter().take(PROBLEMS_LISTED_MAX);
+        let shown = self.problems.iter().take(PROBLEMS_LISTED_MAX);
         let mut parts: Vec<String> = shown
-            .map(|finding| renderer.render(&[self.group(finding)]))
+            .map(|located| renderer.render(&[self.render_group(located)]))
             .collect();
-        if self.findings.len() > PROBLEMS_LISTED_MAX {
-            parts.push("and more".into());
+        if self.problems.len() > PROBLEMS_LISTED_MAX {
+            parts.push("further errors are not shown".into());
         }
         parts.join("\n\n")
     }
 
-    fn group<'a>(&'a self, finding: &'a LocatedProblem) -> Group<'a> {
-        let group = Group::with_title(Level::ERROR.primary_title(finding.title.as_str()));
-        let place: Element<'a> = match &finding.mark {
-            Some(mark) => self.snippet(mark, finding.related.as_ref()).into(),
+    fn render_group<'a>(&'a self, located: &'a LocatedProblem) -> Group<'a> {
+        let group = Group::with_title(Level::ERROR.primary_title(located.title.as_str()));
+        let place: Element<'a> = match &located.primary {
+            Some(primary) => self
+                .annotated_snippet(primary, located.related.as_ref())
+                .into(),
             None => Origin::path(self.file.as_str()).into(),
         };
-        let help = finding.help.iter();
+        let help = located.help.iter();
         group
             .element(place)
             .elements(help.map(|text| Level::HELP.message(text.as_str())))
     }
 
-    fn snippet<'a>(
+    fn annotated_snippet<'a>(
         &'a self,
         (range, label): &'a LabeledSpan,
         related: Option<&'a LabeledSpan>,
@@ -333,8 +351,8 @@ impl SuiteError {
     }
 }
 
-/// Lists the first names, and the number of further ones.
-fn bounded(names: &[String]) -> String {
+/// Joins the first few names into a list, followed by the number of names that were omitted.
+fn join_truncated(names: &[String]) -> String {
     const SHOWN: usize = 20;
     let shown = names.get(..SHOWN).unwrap_or(names).join(", ");
     match names.len().saturating_sub(SHOWN) {

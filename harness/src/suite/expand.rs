@@ -1,5 +1,5 @@
-//! From a suite to one draft per run: fills in defaults, multiplies out matrices, and keeps the path
-//! of each value, so that errors point to it. Also expands short forms: `target: store` stands for
+//! Expands a suite to one draft per run: fills in defaults, multiplies out matrices, and keeps the
+//! path of each value for error messages. Also expands short forms: `target: store` stands for
 //! `target: {type: store}`, and `nemesis: kill` for `nemesis: {faults: [{type: kill}]}`.
 
 use std::collections::BTreeMap;
@@ -9,19 +9,20 @@ use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json, json};
 
-use super::document::{check_keys, mapping};
+use super::document::{expect_mapping, reject_unknown_keys};
 use super::error::{SuiteProblem, SuiteProblems};
 use super::locate::{EntryPart, PathSegment, ValuePath};
 use super::plan::Plan;
 
-/// The fields of a run, besides its name. In a matrix, later fields vary faster.
+/// The names of the fields of a run, except `name`. When a matrix is expanded, the last of these
+/// fields varies fastest.
 pub(super) static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let fields = fields_of::<Plan>().iter().copied();
+    let fields = field_names::<Plan>().iter().copied();
     fields.filter(|field| *field != "name").collect()
 });
 
 /// The names of the fields of a struct in their order, as serde knows them.
-fn fields_of<T: Deserialize<'static>>() -> &'static [&'static str] {
+fn field_names<T: Deserialize<'static>>() -> &'static [&'static str] {
     struct FieldNames<'a>(&'a mut &'static [&'static str]);
 
     impl<'de> Deserializer<'de> for FieldNames<'_> {
@@ -38,7 +39,9 @@ fn fields_of<T: Deserialize<'static>>() -> &'static [&'static str] {
         }
 
         fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
-            Err(Self::Error::custom("only the names are wanted"))
+            Err(Self::Error::custom(
+                "this deserializer only collects field names",
+            ))
         }
 
         serde::forward_to_deserialize_any! {
@@ -48,7 +51,7 @@ fn fields_of<T: Deserialize<'static>>() -> &'static [&'static str] {
     }
 
     let mut names: &[&str] = &[];
-    // It always fails with the error above.
+    // Serde passes the field names to `deserialize_struct`, which saves them and then fails.
     let _ended = T::deserialize(FieldNames(&mut names));
     names
 }
@@ -68,18 +71,19 @@ pub(super) struct PlanDraft<'a> {
     pub(super) varied: Vec<&'static str>,
 }
 
-pub(super) fn drafts<'a>(
+/// Returns one draft per run, with defaults applied and matrices multiplied out.
+pub(super) fn expand_to_drafts<'a>(
     root: &'a Map<String, Json>,
     problems: &mut SuiteProblems,
 ) -> Vec<PlanDraft<'a>> {
     let mut drafts = Vec::new();
-    let defaults = defaults(root, problems);
+    let defaults = read_defaults(root, problems);
     let at = ValuePath::default().key("runs");
     let runs = match root.get("runs") {
         Some(Json::Array(runs)) if !runs.is_empty() => runs,
         Some(_) => {
             let title = "`runs` must be a list of at least one run";
-            problems.push(SuiteProblem::new(title).at(at).on(EntryPart::Key));
+            problems.push(SuiteProblem::new(title).at(at).marking(EntryPart::Key));
             return drafts;
         }
         None => {
@@ -89,8 +93,8 @@ pub(super) fn drafts<'a>(
         }
     };
     for (i, run) in runs.iter().enumerate() {
-        let room = RUNS_MAX - drafts.len();
-        let expanded = expand(run, at.item(i), &defaults, room, problems);
+        let remaining = RUNS_MAX - drafts.len();
+        let expanded = expand_run(run, at.item(i), &defaults, remaining, problems);
         match expanded {
             Ok(runs) => drafts.extend(runs),
             Err(problem) => problems.push(problem),
@@ -101,27 +105,28 @@ pub(super) fn drafts<'a>(
 
 type DraftFields<'a> = BTreeMap<&'static str, LocatedValue<'a>>;
 
-fn defaults<'a>(root: &'a Map<String, Json>, problems: &mut SuiteProblems) -> DraftFields<'a> {
+fn read_defaults<'a>(root: &'a Map<String, Json>, problems: &mut SuiteProblems) -> DraftFields<'a> {
     let at = ValuePath::default().key("defaults");
     let Some(value) = root.get("defaults").filter(|value| !value.is_null()) else {
         return DraftFields::new();
     };
-    match mapping("`defaults`", value) {
+    match expect_mapping("`defaults`", value) {
         Ok(map) => {
-            // Keep the fields that are correct, or runs would seem to lack them.
-            if let Err(problem) = check_keys(map, &FIELDS) {
-                problems.push(problem.under(&at));
+            // Report an unknown key, but keep the valid defaults. Otherwise every run would also be
+            // reported as lacking those fields.
+            if let Err(problem) = reject_unknown_keys(map, &FIELDS) {
+                problems.push(problem.nested_under(&at));
             }
-            fields(map, &at)
+            locate_fields(map, &at)
         }
         Err(problem) => {
-            problems.push(problem.under(&at));
+            problems.push(problem.nested_under(&at));
             DraftFields::new()
         }
     }
 }
 
-fn fields<'a>(map: &'a Map<String, Json>, at: &ValuePath) -> DraftFields<'a> {
+fn locate_fields<'a>(map: &'a Map<String, Json>, at: &ValuePath) -> DraftFields<'a> {
     let given = |field: &'static str| {
         let value = map.get(field)?;
         let path = at.key(field);
@@ -131,76 +136,82 @@ fn fields<'a>(map: &'a Map<String, Json>, at: &ValuePath) -> DraftFields<'a> {
     names.filter_map(given).collect()
 }
 
-/// Expands an item of `runs` to at most `room` runs.
-fn expand<'a>(
+/// Expands an item of `runs` to one draft for each combination in its matrix. Fails if there are
+/// more than `remaining` combinations.
+fn expand_run<'a>(
     run: &'a Json,
     path: ValuePath,
     defaults: &DraftFields<'a>,
-    room: usize,
+    remaining: usize,
     problems: &mut SuiteProblems,
 ) -> Result<Vec<PlanDraft<'a>>, SuiteProblem> {
-    let map = mapping("a run", run).map_err(|problem| problem.under(&path))?;
+    let map = expect_mapping("a run", run).map_err(|problem| problem.nested_under(&path))?;
     let own = ["name", "matrix"].into_iter();
     let known: Vec<&str> = own.chain(FIELDS.iter().copied()).collect();
-    // Report all problems of the run, not only this one.
-    if let Err(problem) = check_keys(map, &known) {
-        problems.push(problem.under(&path));
+    // Continue after an unknown key, to report the run's other problems, too.
+    if let Err(problem) = reject_unknown_keys(map, &known) {
+        problems.push(problem.nested_under(&path));
     }
+    // A field of the run replaces its default as a whole; mappings are not merged.
     let mut merged = defaults.clone();
-    merged.extend(fields(map, &path));
+    merged.extend(locate_fields(map, &path));
     let axes = match map.get("matrix") {
         None => Vec::new(),
-        Some(value) => axes(value, map).map_err(|p| p.under(&path.key("matrix")))?,
+        Some(value) => matrix_axes(value, map).map_err(|p| p.nested_under(&path.key("matrix")))?,
     };
+    // Check the size before multiplying, since a matrix can be exponentially large.
     let total = axes
         .iter()
         .try_fold(1_usize, |product, (_, values)| {
             product.checked_mul(values.len())
         })
         .unwrap_or(usize::MAX);
-    if total > room {
+    if total > remaining {
         return Err(
-            SuiteProblem::new(format!("the suite comes to more than {RUNS_MAX} runs"))
+            SuiteProblem::new(format!("the suite expands to more than {RUNS_MAX} runs"))
                 .at(path)
-                .label("with the runs of this entry")
+                .label("this entry exceeds the limit")
                 .help("split it into several suites"),
         );
     }
-    let pattern = PlanDraft {
+    let base = PlanDraft {
         fields: merged,
         varied: axes.iter().map(|(field, _)| *field).collect(),
         path,
     };
     Ok(axes
         .iter()
-        .fold(vec![pattern], |drafts, axis| multiply(&drafts, axis)))
+        .fold(vec![base], |drafts, axis| multiply_by_axis(&drafts, axis)))
 }
 
 type MatrixAxis<'a> = (&'static str, &'a Vec<Json>);
 
 /// The fields that a matrix varies and their values, in the order of [`FIELDS`].
-fn axes<'a>(value: &'a Json, run: &Map<String, Json>) -> Result<Vec<MatrixAxis<'a>>, SuiteProblem> {
-    let matrix = mapping("`matrix`", value)?;
-    check_keys(matrix, &FIELDS)?;
+fn matrix_axes<'a>(
+    value: &'a Json,
+    run: &Map<String, Json>,
+) -> Result<Vec<MatrixAxis<'a>>, SuiteProblem> {
+    let matrix = expect_mapping("`matrix`", value)?;
+    reject_unknown_keys(matrix, &FIELDS)?;
     let mut axes = Vec::new();
     for field in FIELDS.iter().copied() {
         let Some(value) = matrix.get(field) else {
             continue;
         };
-        let here = |title: String| {
+        let problem = |title: String| {
             SuiteProblem::new(title)
                 .at(ValuePath::default().key(field))
-                .on(EntryPart::Key)
+                .marking(EntryPart::Key)
         };
         if run.contains_key(field) {
-            return Err(here(format!(
-                "`{field}` is given both in the matrix and beside it"
+            return Err(problem(format!(
+                "`{field}` is set both in the run and in its matrix"
             )));
         }
         match value.as_array().filter(|values| !values.is_empty()) {
             Some(values) => axes.push((field, values)),
             None => {
-                return Err(here(format!(
+                return Err(problem(format!(
                     "`{field}` in a matrix must be a list of values"
                 )));
             }
@@ -209,7 +220,10 @@ fn axes<'a>(value: &'a Json, run: &Map<String, Json>) -> Result<Vec<MatrixAxis<'
     Ok(axes)
 }
 
-fn multiply<'a>(drafts: &[PlanDraft<'a>], (field, values): &MatrixAxis<'a>) -> Vec<PlanDraft<'a>> {
+fn multiply_by_axis<'a>(
+    drafts: &[PlanDraft<'a>],
+    (field, values): &MatrixAxis<'a>,
+) -> Vec<PlanDraft<'a>> {
     let mut product = Vec::with_capacity(drafts.len() * values.len());
     for draft in drafts {
         for (i, value) in values.iter().enumerate() {
@@ -223,24 +237,24 @@ fn multiply<'a>(drafts: &[PlanDraft<'a>], (field, values): &MatrixAxis<'a>) -> V
 }
 
 /// Expands the short form of a field.
-pub(super) fn full(field: &str, value: &Json) -> Json {
+pub(super) fn expand_short_form(field: &str, value: &Json) -> Json {
     match (field, value) {
         ("target" | "workload" | "topology", Json::String(_)) => json!({ "type": value }),
         ("topology", Json::Null) => json!({}),
         ("nemesis", Json::Object(map)) if !map.contains_key("type") => {
             let mut map = map.clone();
             if let Some(given) = map.get_mut("faults") {
-                *given = faults(given);
+                *given = expand_faults(given);
             }
             Json::Object(map)
         }
-        ("nemesis", _) => json!({ "faults": faults(value) }),
+        ("nemesis", _) => json!({ "faults": expand_faults(value) }),
         ("deterministic", Json::Object(map)) => {
             let mut map = map.clone();
             let forks = map.get_mut("forks").and_then(Json::as_array_mut);
             let faults = forks.into_iter().flatten();
             for nemesis in faults.filter_map(|fork| fork.get_mut("nemesis")) {
-                *nemesis = full("nemesis", nemesis);
+                *nemesis = expand_short_form("nemesis", nemesis);
             }
             Json::Object(map)
         }
@@ -249,41 +263,43 @@ pub(super) fn full(field: &str, value: &Json) -> Json {
         }
         ("expect", Json::String(valid)) if valid == "valid" => json!([]),
         ("expect", Json::String(_)) => json!([value]),
-        ("finding", Json::String(says)) => json!({ "says": says.trim() }),
+        ("finding", Json::String(sentence)) => json!({ "says": sentence.trim() }),
         _ => value.clone(),
     }
 }
 
-fn faults(value: &Json) -> Json {
+fn expand_faults(value: &Json) -> Json {
     match value {
         Json::Null => json!([]),
         Json::String(none) if none == "none" => json!([]),
-        Json::Array(items) => items.iter().map(fault).collect(),
-        one => json!([fault(one)]),
+        Json::Array(items) => items.iter().map(expand_fault).collect(),
+        one => json!([expand_fault(one)]),
     }
 }
 
-fn fault(value: &Json) -> Json {
+fn expand_fault(value: &Json) -> Json {
     match value {
         Json::String(_) => json!({ "type": value }),
         _ => value.clone(),
     }
 }
 
-/// Translates a path in the full form to one in the value as it was written.
-pub(super) fn written(mut value: &Json, path: &ValuePath) -> ValuePath {
-    let mut found = ValuePath::default();
-    for step in path.steps() {
+/// Translates a path into the expanded form of a value to the corresponding path into `value`,
+/// which may be written in a short form.
+pub(super) fn original_path(mut value: &Json, path: &ValuePath) -> ValuePath {
+    let mut original = ValuePath::default();
+    for step in path.segments() {
         let inner = match step {
             PathSegment::Key(key) => value.get(key),
             PathSegment::Item(index) => value.get(index),
         };
+        // Skip the segments that only the full form has.
         if let Some(inner) = inner {
-            found = found.step(step.clone());
+            original = original.with_segment(step.clone());
             value = inner;
         }
     }
-    found
+    original
 }
 
 #[cfg(test)]
@@ -291,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_in_the_full_form_is_found_where_it_was_written() {
+    fn paths_in_the_full_form_map_back_to_the_short_form() {
         for (nemesis, path, place) in [
             (json!("kil"), "faults[0].type", ""),
             (json!(["kill", "kil"]), "faults[1].type", "[1]"),
@@ -303,8 +319,8 @@ mod tests {
                 "faults[0].type",
             ),
         ] {
-            let found = written(&nemesis, &ValuePath::parse(path));
-            assert_eq!(found, ValuePath::parse(place), "{nemesis}");
+            let original = original_path(&nemesis, &ValuePath::parse(path));
+            assert_eq!(original, ValuePath::parse(place), "{nemesis}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `known-issues.yaml`: violations that somebody works on.
+//! `known-issues.yaml`: tracked violations that do not fail a command.
 //!
 //! ```yaml
 //! issues:
@@ -6,7 +6,7 @@
 //!     ticket: STORE-417
 //!     owner: ann
 //!     expires: 2026-12-31
-//!     max_rate: 5%          # optional: more often than this it counts again
+//!     max_rate: 5%          # optional: above this rate, it fails the command again
 //! ```
 
 use std::path::{Path as FilePath, PathBuf};
@@ -15,10 +15,10 @@ use jiff::civil::Date;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
-use tribunal_results::gates::MetricUnit;
+use tribunal_results::verdict::gates::MetricUnit;
 use tribunal_results::{Signature, options};
 
-use super::document::{mapping, read_file};
+use super::document::{expect_mapping, read_yaml_file};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::locate::ValuePath;
 use super::profiles::Profiles;
@@ -32,28 +32,30 @@ struct KnownIssuesFile {
     issues: Vec<Json>,
 }
 
-/// A violation that somebody works on.
+/// A violation that is known and tracked.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KnownIssue {
     /// Identifies the violation.
-    #[serde(deserialize_with = "signature")]
+    #[serde(deserialize_with = "parse_signature")]
     pub signature: Signature,
-    /// Where the work is tracked.
-    #[serde(deserialize_with = "text")]
+    /// The ticket that tracks the fix, such as `STORE-417`.
+    #[serde(deserialize_with = "parse_non_empty")]
     pub ticket: String,
-    /// Who works on it.
-    #[serde(deserialize_with = "text")]
+    /// The person who is responsible for it.
+    #[serde(deserialize_with = "parse_non_empty")]
     pub owner: String,
-    /// The last day on which it does not fail a command, in UTC.
-    #[serde(deserialize_with = "date")]
+    /// The last day (in UTC) on which the issue is tolerated. After that day, it fails commands
+    /// again.
+    #[serde(deserialize_with = "parse_date")]
     pub expires: Date,
-    /// The share of runs, from 0 to 1, that may show it.
-    #[serde(default, deserialize_with = "share")]
+    /// The maximum fraction of runs, from 0 to 1, that may show the issue. If more runs show it,
+    /// the issue is no longer excused, and the command exits with a failure.
+    #[serde(default, deserialize_with = "parse_share")]
     pub max_rate: Option<f64>,
 }
 
-/// The file beside the nearest `.tribunal.yaml`, if it exists.
+/// Finds `known-issues.yaml` next to the nearest `.tribunal.yaml`.
 pub fn nearest(directory: &FilePath) -> Option<PathBuf> {
     let profiles = Profiles::nearest(directory)?;
     let file = profiles.with_file_name(FILE);
@@ -62,33 +64,40 @@ pub fn nearest(directory: &FilePath) -> Option<PathBuf> {
 
 /// Reads known issues. An error names the line.
 pub fn read(file: &FilePath) -> Result<Vec<KnownIssue>, SuiteError> {
-    let advice = "give a file that exists, as text in UTF-8";
-    read_file(file, "known issues", advice, issues)
+    let advice = "specify an existing UTF-8 text file";
+    read_yaml_file(file, "known issues", advice, parse_issues)
 }
 
-fn issues(root: &Json, problems: &mut SuiteProblems) -> Result<Vec<KnownIssue>, SuiteProblem> {
+fn parse_issues(
+    root: &Json,
+    problems: &mut SuiteProblems,
+) -> Result<Vec<KnownIssue>, SuiteProblem> {
     let example = "write `issues: [{signature: …, ticket: …, owner: …, expires: 2026-12-31}]`";
-    mapping("the file", root).map_err(|problem| problem.help(example))?;
+    expect_mapping("the file", root).map_err(|problem| problem.help(example))?;
     let file: KnownIssuesFile =
         options::decode(root).map_err(|e| SuiteProblem::from(e).help(example))?;
-    let mut all: Vec<KnownIssue> = Vec::new();
+    let mut issues: Vec<KnownIssue> = Vec::new();
     for (index, value) in file.issues.iter().enumerate() {
         let place = ValuePath::default().key("issues").item(index);
-        let read = mapping("an issue", value)
+        let read = expect_mapping("an issue", value)
             .and_then(|_| options::decode::<KnownIssue>(value).map_err(SuiteProblem::from));
         match read {
-            Ok(issue) if all.iter().any(|one| one.signature == issue.signature) => {
-                let title = format!("`{}` is known already", issue.signature);
+            Ok(issue)
+                if issues
+                    .iter()
+                    .any(|other| other.signature == issue.signature) =>
+            {
+                let title = format!("`{}` is listed twice", issue.signature);
                 problems.push(SuiteProblem::new(title).at(place.key("signature")));
             }
-            Ok(issue) => all.push(issue),
-            Err(problem) => problems.push(problem.under(&place)),
+            Ok(issue) => issues.push(issue),
+            Err(problem) => problems.push(problem.nested_under(&place)),
         }
     }
-    Ok(all)
+    Ok(issues)
 }
 
-fn text<'de, D: Deserializer<'de>>(d: D) -> Result<String, D::Error> {
+fn parse_non_empty<'de, D: Deserializer<'de>>(d: D) -> Result<String, D::Error> {
     let text = String::deserialize(d)?;
     match text.trim().is_empty() {
         true => Err(D::Error::custom("must not be empty")),
@@ -96,20 +105,20 @@ fn text<'de, D: Deserializer<'de>>(d: D) -> Result<String, D::Error> {
     }
 }
 
-fn signature<'de, D: Deserializer<'de>>(d: D) -> Result<Signature, D::Error> {
-    text(d)?.parse().map_err(|error| {
+fn parse_signature<'de, D: Deserializer<'de>>(d: D) -> Result<Signature, D::Error> {
+    parse_non_empty(d)?.parse().map_err(|error| {
         let source = "copy it from the last lines of a run, or from `tribunal triage`";
         D::Error::custom(format!("{error}; {source}"))
     })
 }
 
-fn date<'de, D: Deserializer<'de>>(d: D) -> Result<Date, D::Error> {
-    let text = text(d)?;
+fn parse_date<'de, D: Deserializer<'de>>(d: D) -> Result<Date, D::Error> {
+    let text = parse_non_empty(d)?;
     let wrong = |_| D::Error::custom(format!("must be a date such as 2026-12-31, not {text:?}"));
     text.parse().map_err(wrong)
 }
 
-fn share<'de, D: Deserializer<'de>>(d: D) -> Result<Option<f64>, D::Error> {
+fn parse_share<'de, D: Deserializer<'de>>(d: D) -> Result<Option<f64>, D::Error> {
     let share = MetricUnit::Share.read(&Json::deserialize(d)?);
     share.map(Some).map_err(D::Error::custom)
 }
@@ -149,19 +158,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_shown_on_its_line() {
+    fn errors_point_to_their_line() {
         for (right, wrong, line, words) in [
             ("    owner: ann\n", "", 2, "missing key `owner`"),
             ("ann", "' '", 4, "`owner` must not be empty"),
             ("2026-12-31", "soon", 5, "must be a date"),
             ("2026-12-31", "2026-13-31", 5, "must be a date"),
-            ("5%", "5", 6, "is not a share"),
+            ("5%", "5", 6, "is not a fraction"),
             ("ticket:", "tickte:", 3, "did you mean `ticket`?"),
             (
                 "linearizable/stale-read/register/store",
                 "stale-read",
                 2,
-                "is no signature",
+                "is not a valid signature",
             ),
             ("issues:", "issue:", 1, "did you mean `issues`?"),
         ] {
@@ -173,6 +182,6 @@ mod tests {
             );
         }
         let twice = format!("{GOOD}{}", GOOD.trim_start_matches("issues:\n"));
-        assert!(read_text(&twice).unwrap_err().contains("is known already"));
+        assert!(read_text(&twice).unwrap_err().contains("is listed twice"));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads suites from files or those built in: their plans in order, named, seeded, selected.
+//! Loads a suite from a file or from the built-in ones, and returns its named and seeded plans.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -6,67 +6,23 @@ use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
+use tribunal_results::options;
 use tribunal_results::options::forms::{As, FileNameFormat};
-use tribunal_results::options::{self, HumanDuration};
 use tribunal_results::template;
 use tribunal_targets::System;
 use tribunal_targets::custom::compose;
 
 use super::catalogue::Catalogue;
-use super::document::{Document, mapping};
-use super::error::{SuiteError, SuiteProblem, SuiteProblems, nearest};
+use super::document::{Document, expect_mapping};
+use super::error::{SuiteError, SuiteProblem, SuiteProblems, closest_name};
 use super::naming::{self, PlanNamer};
 use super::plan::Plan;
-use super::{environment, expand, resolve};
+use super::{Overrides, environment, expand, resolve};
 use crate::program::secrets;
 
-/// Options of the command line that replace those of the suite.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Overrides {
-    /// The seed of every run.
-    pub seed: Option<u64>,
-    /// How long operations are invoked in every run.
-    pub time: Option<HumanDuration>,
-    /// The number of nodes in every run.
-    pub nodes: Option<usize>,
-    /// The number of clients in every run.
-    pub clients: Option<usize>,
-    /// The rate of every run.
-    pub rate: Option<f64>,
-    /// Which runs to keep: those whose name contains it, or with `*` and `?` matches it. Several
-    /// patterns are separated by commas or new lines.
-    pub only: Option<String>,
-}
-
-impl Overrides {
-    /// The limits are those of suites.
-    fn check(&self) -> Result<(), SuiteProblem> {
-        let given = json!({
-            "nodes": self.nodes, "clients": self.clients, "rate": self.rate, "time": self.time,
-        });
-        let given = given.as_object().into_iter().flatten();
-        let given = given.filter(|(_, value)| !value.is_null());
-        let given = given.map(|(key, value)| (key.clone(), value.clone()));
-        let read = options::decode::<Plan>(&Json::Object(given.collect()));
-        read.map(drop).map_err(|error| {
-            let mut problem = SuiteProblem::from(error);
-            problem.title = problem.title.replacen('`', "`--", 1);
-            problem
-        })
-    }
-
-    pub(super) fn apply(&self, plan: &mut Plan) {
-        plan.seed = self.seed.unwrap_or(plan.seed);
-        plan.time = self.time.unwrap_or(plan.time);
-        plan.nodes = self.nodes.unwrap_or(plan.nodes);
-        plan.clients = self.clients.unwrap_or(plan.clients);
-        plan.rate = self.rate.unwrap_or(plan.rate);
-    }
-}
-
-/// Reads the plans of a suite in their order, as far as `overrides` selects them. Each has a seed,
-/// and a name that is unique in the suite.
+/// Loads the plans of a suite that `overrides` selects, in order. Each has a seed, and a name that
+/// is unique in the suite.
 ///
 /// # Errors
 /// If the suite is invalid, or no run is selected.
@@ -75,11 +31,11 @@ pub fn load(
     catalogue: &Catalogue,
     overrides: &Overrides,
 ) -> Result<Vec<Plan>, SuiteError> {
-    read(source, catalogue, overrides, ReadPurpose::Run)
+    load_plans(source, catalogue, overrides, ReadPurpose::Run)
 }
 
-/// Reads the plan of a recorded run. Nothing is checked that only matters before a run: its
-/// programs may be gone.
+/// Loads the plan of a recorded run. Skips the checks that only matter before a run, since its
+/// programs may no longer exist.
 ///
 /// # Errors
 /// If the file is not a plan.
@@ -94,7 +50,7 @@ pub(crate) fn load_recorded_to_run(plan: &Path) -> Result<Option<Plan>, SuiteErr
 
 fn read_recorded(plan: &Path, purpose: ReadPurpose) -> Result<Option<Plan>, SuiteError> {
     let source = SuiteSource::File(plan.into());
-    let plans = read(
+    let plans = load_plans(
         &source,
         &Catalogue::built_in(),
         &Overrides::default(),
@@ -111,39 +67,41 @@ enum ReadPurpose {
     Inspect,
 }
 
-fn read(
+fn load_plans(
     source: &SuiteSource,
     catalogue: &Catalogue,
     overrides: &Overrides,
     purpose: ReadPurpose,
 ) -> Result<Vec<Plan>, SuiteError> {
-    overrides
-        .check()
-        .map_err(|problem| SuiteError::whole("command line", problem.title, "see --help"))?;
-    let text = source.read()?;
+    overrides.check_limits().map_err(|problem| {
+        SuiteError::for_whole_file("command line", problem.title, "see --help")
+    })?;
+    let text = source.read_suite_text()?;
     let mut document = text.parse()?;
-    for file in environment::sources(&text.yaml) {
-        // The deterministic machine would take the lookup for a file that nodes need.
-        let is_needed = environment::lacks_literal(&text.yaml) && file.is_file();
-        let original = is_needed.then(|| SuiteSource::File(file.clone()).read());
+    for file in environment::parse_source_comments(&text.yaml) {
+        // Open the original suite only if a secret is missing. The deterministic machine gets a
+        // copy of every file that is opened in its trial run, and would get this one, too.
+        let is_needed = environment::has_unset_secret(&text.yaml) && file.is_file();
+        let original = is_needed.then(|| SuiteSource::File(file.clone()).read_suite_text());
         let original = original.and_then(|text| text.ok()?.parse().ok());
-        environment::recover(&text.yaml, &file, original.map(|document| document.root));
+        environment::recover_secrets(&text.yaml, &file, original.map(|document| document.root));
     }
     let file = match source {
         SuiteSource::File(path) => std::path::absolute(path).ok(),
         _ => None,
     };
-    let unresolved = environment::expand(&mut document.root, file.as_deref());
+    let unresolved = environment::expand_variables(&mut document.root, file.as_deref());
     let mut unset = SuiteProblems::default();
     unresolved
         .problems
         .into_iter()
         .for_each(|it| unset.push(it));
+    // A recorded run can be inspected without its secrets, but not executed.
     if purpose != ReadPurpose::Inspect && !unset.is_empty() {
-        return Err(document.error(unset));
+        return Err(document.located_error(unset));
     }
     let mut problems = SuiteProblems::default();
-    let read = plans(
+    let read = build_plans(
         &document,
         &text.stem,
         catalogue,
@@ -155,36 +113,38 @@ fn read(
         problems.push(problem);
         Vec::new()
     });
-    plans.iter().for_each(learn_compose_secrets);
-    // The target's options choose checkers, so a run is not judged with options that do not parse.
-    let is_unusable = |plan: &Plan| matches!(plan.ask(System::new), Some(Err(_)));
+    plans.iter().for_each(register_compose_secrets);
+    // The target's options determine which checkers apply, so refuse to judge a run whose options
+    // cannot be parsed.
+    let is_unusable = |plan: &Plan| matches!(plan.with_target(System::new), Some(Err(_)));
     if unresolved.has_user_variable && (!problems.is_empty() || plans.iter().any(is_unusable)) {
-        return Err(document.error(unset));
+        return Err(document.located_error(unset));
     }
     if !problems.is_empty() {
-        return Err(document.error(problems));
+        return Err(document.located_error(problems));
     }
     if let Some(only) = &overrides.only {
         let names: Vec<String> = plans.iter().map(|plan| plan.name.clone()).collect();
-        let (selected, _) = naming::selected(only, &names);
+        let (selected, _) = naming::match_run_names(only, &names);
         plans.retain(|plan| selected.contains(&plan.name));
         if plans.is_empty() {
-            return Err(SuiteError::no_match(&text.file, only, &names));
+            return Err(SuiteError::no_matching_run(&text.file, only, &names));
         }
     }
     Ok(plans)
 }
 
-/// A Compose file has environments and commands that the suite does not show.
-fn learn_compose_secrets(plan: &Plan) {
+/// Registers the secrets in the plan's Compose file, so that they are masked in output. They do not
+/// appear in the suite itself.
+fn register_compose_secrets(plan: &Plan) {
     if plan.target.target == "compose"
         && let Ok(options) = compose::as_options(&plan.target.options)
     {
-        secrets::learn(&options);
+        secrets::register_secrets(&options);
     }
 }
 
-/// The whole of a suite's file.
+/// The top level of a suite file.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(title = "Tribunal suite")]
@@ -193,10 +153,10 @@ pub(super) struct SuiteFile {
     #[serde(default, deserialize_with = "As::<FileNameFormat>::deserialize")]
     #[schemars(with = "As<FileNameFormat>")]
     suite: Option<String>,
-    /// What it shows, in one line.
+    /// A one-line description.
     #[serde(default, rename = "about")]
     _about: String,
-    /// Fields of every run that does not give its own.
+    /// Default values for the fields of every run.
     #[serde(default, rename = "defaults")]
     _defaults: Json,
     /// The runs; a `matrix` stands for several.
@@ -204,35 +164,37 @@ pub(super) struct SuiteFile {
     _runs: Json,
 }
 
-fn plans(
+fn build_plans(
     document: &Document,
     stem: &str,
     catalogue: &Catalogue,
     overrides: &Overrides,
-    is_over: bool,
+    is_recorded: bool,
     problems: &mut SuiteProblems,
 ) -> Result<Vec<Plan>, SuiteProblem> {
-    let example = "at the least: `runs: [{target: …, workload: …}]`";
+    let example = "a minimal suite is `runs: [{target: …, workload: …}]`";
     if document.root.is_null() {
         return Err(SuiteProblem::new("the suite is empty").help(example));
     }
-    let root = mapping("a suite", &document.root).map_err(|p| p.help(example))?;
+    let root = expect_mapping("a suite", &document.root).map_err(|p| p.help(example))?;
     let file: SuiteFile = options::decode(&document.root)?;
     let suite = file.suite.unwrap_or_else(|| stem.to_owned());
     let mut names = PlanNamer::default();
     let mut plans = Vec::new();
-    for draft in expand::drafts(root, problems) {
-        let mut plan = resolve::resolve(&suite, &draft, catalogue, overrides, is_over, problems);
-        plan.name = names.assign(&plan, &draft);
+    for draft in expand::expand_to_drafts(root, problems) {
+        let mut plan =
+            resolve::resolve_plan(&suite, &draft, catalogue, overrides, is_recorded, problems);
+        plan.name = names.assign_name(&plan, &draft);
+        // The seed depends only on names, so adding or reordering runs does not change it.
         if overrides.seed.is_none() && !draft.fields.contains_key("seed") {
-            plan.seed = naming::seed(&suite, &plan.name);
+            plan.seed = naming::default_seed(&suite, &plan.name);
         }
         plans.push(plan);
     }
     Ok(plans)
 }
 
-/// Of a suite, in bytes.
+/// Maximum size of a suite, in bytes.
 const TEXT_MAX: u64 = 1 << 20;
 
 /// A suite that is part of this program.
@@ -348,7 +310,7 @@ pub enum SuiteSource {
     BuiltIn(&'static str),
     /// A text that is not in a file.
     Text {
-        /// What it is called in messages, and the name of the suite unless it has its own.
+        /// Its name in messages, and the default name of the suite.
         name: String,
         /// The suite as YAML.
         yaml: String,
@@ -356,7 +318,7 @@ pub enum SuiteSource {
 }
 
 struct SuiteText {
-    /// What it is called in messages.
+    /// The name of the source in messages.
     file: String,
     /// The default name of the suite.
     stem: String,
@@ -369,22 +331,22 @@ impl SuiteText {
     fn parse(&self) -> Result<Document, SuiteError> {
         let mut document = Document::parse(&self.file, &self.yaml)?;
         if let Some(dir) = &self.dir {
-            secrets::add_public(&dir.display().to_string());
-            fill_in(&mut document.root, dir);
+            secrets::mark_public(&dir.display().to_string());
+            substitute_suite_dir(&mut document.root, dir);
         }
         Ok(document)
     }
 }
 
 impl SuiteSource {
-    fn read(&self) -> Result<SuiteText, SuiteError> {
+    fn read_suite_text(&self) -> Result<SuiteText, SuiteError> {
         match self {
             Self::File(path) => {
                 let file = path.display().to_string();
                 let yaml = read_text(path, &file)?
                     .trim_start_matches('\u{feff}')
                     .to_owned();
-                let stem = stem(path);
+                let stem = default_suite_name(path);
                 let dir = path.parent().and_then(|dir| std::path::absolute(dir).ok());
                 let dir = dir.or_else(|| std::env::current_dir().ok());
                 Ok(SuiteText {
@@ -396,7 +358,7 @@ impl SuiteSource {
             }
             Self::Text { name, yaml } => Ok(SuiteText {
                 file: name.clone(),
-                stem: stem(Path::new(name)),
+                stem: default_suite_name(Path::new(name)),
                 yaml: yaml.clone(),
                 dir: std::env::current_dir().ok(),
             }),
@@ -407,11 +369,11 @@ impl SuiteSource {
                     yaml: suite.text.to_owned(),
                     dir: None,
                 }),
-                None => Err(SuiteError::whole(
+                None => Err(SuiteError::for_whole_file(
                     name,
                     format!("there is no built-in suite `{name}`"),
                     format!(
-                        "there are: {}; a suite of your own is given by its path",
+                        "available: {}; to run your own suite, give its path",
                         BUILT_IN
                             .iter()
                             .map(|suite| suite.name)
@@ -427,30 +389,31 @@ impl SuiteSource {
 fn read_text(path: &Path, file: &str) -> Result<String, SuiteError> {
     let mut bytes = Vec::new();
     File::open(path)
+        // Read one byte more than the limit, to detect a file that is too long.
         .and_then(|opened| opened.take(TEXT_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| {
             let title = format!("cannot read the suite: {error}");
-            SuiteError::whole(file, title, what_to_give(path))
+            SuiteError::for_whole_file(file, title, unreadable_suite_advice(path))
         })?;
     if bytes.len() as u64 > TEXT_MAX {
         let help = "split it into several suites";
-        return Err(SuiteError::whole(
+        return Err(SuiteError::for_whole_file(
             file,
             "the suite is longer than 1 MiB",
             help,
         ));
     }
     String::from_utf8(bytes).map_err(|error| {
-        let title = format!("the suite is not text in UTF-8: {}", error.utf8_error());
-        SuiteError::whole(file, title, "save it in UTF-8")
+        let title = format!("the suite is not valid UTF-8: {}", error.utf8_error());
+        SuiteError::for_whole_file(file, title, "save it in UTF-8")
     })
 }
 
 /// Advice for a suite that cannot be read.
-fn what_to_give(path: &Path) -> String {
+fn unreadable_suite_advice(path: &Path) -> String {
     let names: Vec<&str> = built_in().iter().map(|suite| suite.name).collect();
     let given = path.to_string_lossy();
-    if let Some(near) = nearest(&given, &names) {
+    if let Some(near) = closest_name(&given, &names) {
         return format!("did you mean `{near}`? See `tribunal list suites`");
     }
     let kind = path.extension().map(|kind| kind.to_string_lossy());
@@ -468,33 +431,38 @@ fn what_to_give(path: &Path) -> String {
 }
 
 /// The name of the file without special characters, as the default name of the suite.
-fn stem(path: &Path) -> String {
+fn default_suite_name(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-    let tame = |c: char| {
+    let sanitize = |c: char| {
         if c.is_ascii_alphanumeric() || "-_+.".contains(c) {
             c
         } else {
             '-'
         }
     };
-    let name: String = stem.chars().take(60).map(tame).collect();
+    let name: String = stem.chars().take(60).map(sanitize).collect();
     match name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric()) {
         "" => "suite".into(),
         name => name.into(),
     }
 }
 
-const VARIABLE: &str = "suite.dir";
+const SUITE_DIR_VARIABLE: &str = "suite.dir";
 
-/// Replaces the variable in all texts of a document.
-fn fill_in(value: &mut Json, dir: &Path) {
+/// Replaces `{{suite.dir}}` in all strings of a document.
+fn substitute_suite_dir(value: &mut Json, dir: &Path) {
     match value {
         Json::String(text) => {
-            let lookup = |name: &str| (name == VARIABLE).then(|| dir.display().to_string());
+            let lookup =
+                |name: &str| (name == SUITE_DIR_VARIABLE).then(|| dir.display().to_string());
             *text = template::substitute(text, lookup);
         }
-        Json::Array(items) => items.iter_mut().for_each(|item| fill_in(item, dir)),
-        Json::Object(map) => map.values_mut().for_each(|value| fill_in(value, dir)),
+        Json::Array(items) => items
+            .iter_mut()
+            .for_each(|item| substitute_suite_dir(item, dir)),
+        Json::Object(map) => map
+            .values_mut()
+            .for_each(|value| substitute_suite_dir(value, dir)),
         _ => {}
     }
 }
@@ -508,7 +476,7 @@ mod tests {
     fn the_folder_is_filled_in_and_all_else_left_alone() {
         let mut document = json!({ "a": ["{{suite.dir}}/x", 1, "{{ suite.dir }}{{node.id}}"],
                                    "b": "{{suite.dir", "{{suite.dir}}": "{{" });
-        fill_in(&mut document, Path::new("/my/suites"));
+        substitute_suite_dir(&mut document, Path::new("/my/suites"));
         let expected = json!({ "a": ["/my/suites/x", 1, "/my/suites{{node.id}}"],
                                "b": "{{suite.dir", "{{suite.dir}}": "{{" });
         assert_eq!(document, expected);

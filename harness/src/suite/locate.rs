@@ -1,5 +1,5 @@
-//! Finds the place of each value in a YAML text, which the reader loses with merge keys. A value
-//! that came through a merge or an alias is found at its nearest ancestor.
+//! Finds the position of each value in a YAML text, which serde_yaml does not keep. A value that
+//! came through a merge key or an alias is reported at its nearest ancestor.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -22,11 +22,11 @@ pub(super) struct ValuePath(Vec<PathSegment>);
 
 impl ValuePath {
     pub(super) fn key(&self, key: impl Into<String>) -> Self {
-        self.step(PathSegment::Key(key.into()))
+        self.with_segment(PathSegment::Key(key.into()))
     }
 
     pub(super) fn item(&self, index: usize) -> Self {
-        self.step(PathSegment::Item(index))
+        self.with_segment(PathSegment::Item(index))
     }
 
     pub(super) fn join(&self, rest: &Self) -> Self {
@@ -43,7 +43,7 @@ impl ValuePath {
         Self(steps)
     }
 
-    pub(super) fn split_key(&self) -> Option<(&str, Self)> {
+    pub(super) fn split_first_key(&self) -> Option<(&str, Self)> {
         let (first, rest) = self.0.split_first()?;
         match first {
             PathSegment::Key(key) => Some((key, Self(rest.to_vec()))),
@@ -58,11 +58,11 @@ impl ValuePath {
         })
     }
 
-    pub(super) fn steps(&self) -> &[PathSegment] {
+    pub(super) fn segments(&self) -> &[PathSegment] {
         &self.0
     }
 
-    pub(super) fn step(&self, step: PathSegment) -> Self {
+    pub(super) fn with_segment(&self, step: PathSegment) -> Self {
         Self(self.0.iter().cloned().chain([step]).collect())
     }
 
@@ -77,7 +77,7 @@ pub(super) enum EntryPart {
     Key,
     #[default]
     Value,
-    /// Both, if they are on the same line.
+    /// Both the key and the value, if they are on the same line.
     Entry,
 }
 
@@ -98,7 +98,7 @@ pub(super) struct DuplicateKey {
 
 #[derive(Debug, Default)]
 pub(super) struct SpanIndex {
-    spots: BTreeMap<ValuePath, EntrySpan>,
+    spans: BTreeMap<ValuePath, EntrySpan>,
     pub(super) duplicates: Vec<DuplicateKey>,
     /// Where a second document begins, in bytes.
     pub(super) second_document: Option<Range<usize>>,
@@ -106,7 +106,7 @@ pub(super) struct SpanIndex {
 
 impl SpanIndex {
     /// Indexes the first document, as far as the text is valid.
-    pub(super) fn of(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         let mut builder = SpanIndexBuilder {
             text,
             bytes: byte_offsets(text),
@@ -115,28 +115,29 @@ impl SpanIndex {
             index: Self::default(),
         };
         for event in Parser::new_from_str(text) {
+            // After a syntax error, the positions so far are still useful.
             let Ok((event, span)) = event else { break };
-            if !builder.event(&event, span) {
+            if !builder.handle_event(&event, span) {
                 break;
             }
         }
         builder.index
     }
 
-    pub(super) fn first_merge(&self) -> Option<&ValuePath> {
+    pub(super) fn first_merge_key_path(&self) -> Option<&ValuePath> {
         let merge = PathSegment::Key("<<".into());
-        self.spots.keys().find(|path| path.0.last() == Some(&merge))
+        self.spans.keys().find(|path| path.0.last() == Some(&merge))
     }
 
     /// The position of a value, or of its nearest ancestor that has one.
-    pub(super) fn find(&self, path: &ValuePath, part: EntryPart) -> Option<Range<usize>> {
-        if let Some(spot) = self.spots.get(path) {
-            return Some(spot.range(part));
+    pub(super) fn find_span(&self, path: &ValuePath, part: EntryPart) -> Option<Range<usize>> {
+        if let Some(entry) = self.spans.get(path) {
+            return Some(entry.range_of_part(part));
         }
         let mut ancestor = path.parent()?;
         loop {
-            if let Some(spot) = self.spots.get(&ancestor) {
-                return Some(spot.range(EntryPart::Key));
+            if let Some(entry) = self.spans.get(&ancestor) {
+                return Some(entry.range_of_part(EntryPart::Key));
             }
             ancestor = ancestor.parent()?;
         }
@@ -144,7 +145,7 @@ impl SpanIndex {
 }
 
 impl EntrySpan {
-    fn range(&self, part: EntryPart) -> Range<usize> {
+    fn range_of_part(&self, part: EntryPart) -> Range<usize> {
         match (part, &self.key) {
             (EntryPart::Key, Some(key)) => key.clone(),
             (EntryPart::Value, Some(key)) if self.value.is_empty() => key.clone(),
@@ -182,22 +183,22 @@ struct SpanIndexBuilder<'a> {
 }
 
 impl SpanIndexBuilder<'_> {
-    /// Handles an event. Returns false if the rest does not matter.
-    fn event(&mut self, event: &Event<'_>, span: Span) -> bool {
-        let range = self.range(span);
+    /// Adds a parser event to the index. Returns false at a second document or excessive nesting.
+    fn handle_event(&mut self, event: &Event<'_>, span: Span) -> bool {
+        let range = self.byte_range(span);
         match event {
             Event::Scalar(text, ..) => {
-                self.node(Some(text), range);
+                self.add_node(Some(text), range);
             }
             Event::Alias(_) => {
-                self.node(None, range);
+                self.add_node(None, range);
             }
-            Event::SequenceStart(..) => self.open(range, FrameKind::List { next: 0 }),
+            Event::SequenceStart(..) => self.open_container(range, FrameKind::List { next: 0 }),
             Event::MappingStart(..) => {
                 let seen = HashMap::new();
-                self.open(range, FrameKind::Mapping { key: None, seen });
+                self.open_container(range, FrameKind::Mapping { key: None, seen });
             }
-            Event::SequenceEnd | Event::MappingEnd => self.close(range.end),
+            Event::SequenceEnd | Event::MappingEnd => self.close_container(range.end),
             Event::DocumentStart(_) => {
                 self.documents += 1;
                 if self.documents > 1 {
@@ -210,53 +211,56 @@ impl SpanIndexBuilder<'_> {
         self.frames.len() <= MAX_DEPTH
     }
 
-    fn open(&mut self, range: Range<usize>, kind: FrameKind) {
-        let path = self.node(None, range);
-        if let Some(spot) = self.index.spots.get_mut(&path) {
-            spot.container = true;
-            spot.value.end = line_end(self.text, spot.value.start);
+    fn open_container(&mut self, range: Range<usize>, kind: FrameKind) {
+        let path = self.add_node(None, range);
+        if let Some(entry) = self.index.spans.get_mut(&path) {
+            entry.container = true;
+            entry.value.end = line_end(self.text, entry.value.start);
         }
         self.frames.push(ContainerFrame { path, kind });
     }
 
-    /// If a flow container ends on its first line, its exact range is known.
-    fn close(&mut self, end: usize) {
+    /// Closes the current list or mapping. If it is in flow style (`[…]` or `{…}`) and fits on one
+    /// line, its recorded range is set to end at its closing bracket.
+    fn close_container(&mut self, end: usize) {
         let Some(frame) = self.frames.pop() else {
             return;
         };
-        let Some(spot) = self.index.spots.get_mut(&frame.path) else {
+        let Some(entry) = self.index.spans.get_mut(&frame.path) else {
             return;
         };
-        let rest = self.text.get(spot.value.start..).unwrap_or_default();
-        if rest.starts_with(['{', '[']) && end <= spot.value.end {
-            spot.value.end = end;
-            spot.container = false;
+        let rest = self.text.get(entry.value.start..).unwrap_or_default();
+        if rest.starts_with(['{', '[']) && end <= entry.value.end {
+            entry.value.end = end;
+            entry.container = false;
         }
     }
 
     /// Records a key or value, and returns its path.
-    fn node(&mut self, text: Option<&str>, range: Range<usize>) -> ValuePath {
+    fn add_node(&mut self, text: Option<&str>, range: Range<usize>) -> ValuePath {
         let Some(frame) = self.frames.last_mut() else {
-            self.record(ValuePath::default(), None, range);
+            self.record_span(ValuePath::default(), None, range);
             return ValuePath::default();
         };
         match &mut frame.kind {
             FrameKind::List { next } => {
                 let path = frame.path.item(*next);
                 *next += 1;
-                self.record(path.clone(), None, range);
+                self.record_span(path.clone(), None, range);
                 path
             }
+            // In a mapping, keys and values alternate; a pending key means that this is its value.
             FrameKind::Mapping { key, seen } => match key.take() {
-                Some((name, place)) => {
+                Some((name, key_range)) => {
                     let path = frame.path.key(name);
-                    self.record(path.clone(), Some(place), range);
+                    self.record_span(path.clone(), Some(key_range), range);
                     path
                 }
                 None => {
                     let name = text.unwrap_or(COMPLEX_KEY).to_owned();
                     let path = frame.path.key(name.as_str());
                     let first = seen.insert(name.clone(), range.clone());
+                    // Complex keys all share one name, so only scalar keys can be duplicates.
                     if let (Some(first), Some(_)) = (first, text) {
                         self.index.duplicates.push(DuplicateKey {
                             key: name.clone(),
@@ -271,29 +275,31 @@ impl SpanIndexBuilder<'_> {
         }
     }
 
-    fn record(&mut self, path: ValuePath, key: Option<Range<usize>>, value: Range<usize>) {
+    fn record_span(&mut self, path: ValuePath, key: Option<Range<usize>>, value: Range<usize>) {
         let end = value.end.min(line_end(self.text, value.start));
-        let spot = EntrySpan {
+        let entry = EntrySpan {
             key,
             value: value.start..end.max(value.start),
             container: false,
         };
-        self.index.spots.entry(path).or_insert(spot);
+        self.index.spans.entry(path).or_insert(entry);
     }
 
-    /// The parser counts characters, and snippets count bytes.
-    fn range(&self, span: Span) -> Range<usize> {
+    /// Converts a span to bytes: the parser counts characters, but snippets need bytes.
+    fn byte_range(&self, span: Span) -> Range<usize> {
         let at = |index: usize| self.bytes.get(index).copied().unwrap_or(self.text.len());
         let start = at(span.start.index());
         start..at(span.end.index()).max(start)
     }
 }
 
+/// Returns the byte offset of each character.
 pub(super) fn byte_offsets(text: &str) -> Vec<usize> {
     text.char_indices().map(|(offset, _)| offset).collect()
 }
 
-/// Where the line of `start` ends, without its trailing blanks.
+/// Returns the byte offset of the end of the line that contains the offset `start`, excluding
+/// trailing blanks.
 fn line_end(text: &str, start: usize) -> usize {
     let rest = text.get(start..).unwrap_or_default();
     let line = rest.split(['\n', '\r']).next().unwrap_or_default();
@@ -305,7 +311,7 @@ mod tests {
     use super::*;
 
     fn text_at<'a>(text: &'a str, path: &str, part: EntryPart) -> &'a str {
-        let range = SpanIndex::of(text).find(&ValuePath::parse(path), part);
+        let range = SpanIndex::new(text).find_span(&ValuePath::parse(path), part);
         range.map_or("nowhere", |range| &text[range])
     }
 
@@ -346,7 +352,7 @@ mod tests {
     #[test]
     fn a_key_that_occurs_twice_in_a_mapping_is_noticed() {
         let text = "a: {b: 1, c: 2, b: 3}\n";
-        let index = SpanIndex::of(text);
+        let index = SpanIndex::new(text);
         let [duplicate] = &index.duplicates[..] else {
             panic!("one duplicate, found {:?}", index.duplicates);
         };
@@ -357,7 +363,7 @@ mod tests {
     #[test]
     fn a_second_document_is_noticed() {
         let text = "a: 1\n---\nb: 2\n";
-        assert_eq!(SpanIndex::of(text).second_document, Some(5..8));
-        assert_eq!(SpanIndex::of("---\na: 1\n...\n").second_document, None);
+        assert_eq!(SpanIndex::new(text).second_document, Some(5..8));
+        assert_eq!(SpanIndex::new("---\na: 1\n...\n").second_document, None);
     }
 }

@@ -1,4 +1,4 @@
-//! YAML in, plans out, with errors that point at the line.
+//! Turns a YAML suite into plans, with errors that point at the line.
 //!
 //! A suite is a name and a list of runs:
 //!
@@ -26,13 +26,14 @@
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked |
 //! | `naming`, [`seed`] | names, selection and seeds |
+//! | `overrides` | options of the command line that replace those of the suite |
 //! | [`plan`], [`topology`] | the fields of a run |
 //! | [`catalogue`] | the names that suites may use |
 //! | `versions` | two versions of the system |
 //! | `size` | amounts of memory and disk space |
 //! | `write` | plan → YAML |
-//! | `schema` | what editors complete and underline |
-//! | `error` | shows problems on their own lines |
+//! | `schema` | the JSON schema for editors |
+//! | `error` | renders problems with their source lines |
 //! | [`profiles`], [`known`] | other files: options of `tribunal run`, and known issues |
 
 pub mod catalogue;
@@ -44,6 +45,7 @@ pub mod known;
 mod load;
 mod locate;
 mod naming;
+mod overrides;
 pub mod plan;
 pub mod profiles;
 mod resolve;
@@ -56,10 +58,11 @@ mod write;
 
 pub use self::catalogue::Catalogue;
 pub use self::error::SuiteError;
-pub(crate) use self::error::nearest;
+pub(crate) use self::error::closest_name;
 pub(crate) use self::load::load_recorded_to_run;
-pub use self::load::{BuiltInSuite, Overrides, SuiteSource, built_in, load, load_recorded};
-pub(crate) use self::naming::selected;
+pub use self::load::{BuiltInSuite, SuiteSource, built_in, load, load_recorded};
+pub(crate) use self::naming::match_run_names;
+pub use self::overrides::Overrides;
 pub use self::schema::schema;
 pub use self::write::plan_to_yaml;
 

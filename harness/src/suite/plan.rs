@@ -1,5 +1,5 @@
-//! One run to do. [`Plan`] declares the fields of a run in a suite. Serde reads and writes it, and
-//! editors get its schema, with descriptions, defaults and limits.
+//! The plan of one run. [`Plan`] declares the fields of a run in a suite, and serde and schemars
+//! derive its parser, its writer and its schema from that.
 
 use std::path::PathBuf;
 
@@ -10,12 +10,12 @@ use serde_json::{Map, Value as Json};
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
-use tribunal_results::gates::Gates;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::options::forms::{
     As, FileNameFormat, IntegerFormat, PositiveDurationFormat, RateFormat,
 };
 use tribunal_results::verdict::EvidenceFloor;
+use tribunal_results::verdict::gates::Gates;
 use tribunal_results::{Assumptions, InitialState, NodeId};
 use tribunal_targets::{MemberChange, System, Target};
 use tribunal_workloads::ReadBackGoal;
@@ -23,13 +23,13 @@ use tribunal_workloads::ReadBackGoal;
 use super::catalogue::PlanParts;
 use super::size::MemoryFormat;
 use super::topology::Topology;
-pub use super::versions::SystemVersions;
 
 earlier_names!(suite::plan);
 
-/// One run of a suite. Two runs of equal plans make the same choices.
+/// The complete description of one run of a suite. Two runs with equal plans make the same random
+/// choices.
 ///
-/// Fields stand in the order in which a matrix varies them: the last varies fastest.
+/// The fields are in the order in which a matrix varies them: the last varies fastest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Plan {
@@ -41,7 +41,7 @@ pub struct Plan {
     pub name: String,
     /// The system under test.
     pub target: TargetPlan,
-    /// Two versions of the system, between which the fault `upgrade` changes nodes.
+    /// An old and a new version of the system. The fault `upgrade` switches nodes between them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<SystemVersions>,
     /// The operations that clients invoke.
@@ -70,23 +70,23 @@ pub struct Plan {
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub recovery: HumanDuration,
     /// `valid`, or the anomalies of which at least one must be found.
-    #[serde(serialize_with = "expected")]
+    #[serde(serialize_with = "serialize_expect")]
     pub expect: Vec<String>,
-    /// The least that the run must show; with less, its result is *insufficient*.
+    /// The minimum evidence; with less, the run's result is *insufficient*.
     pub evidence: EvidenceFloor,
-    /// Limits of the checkers, and what they must know.
+    /// The limits and assumptions of the checkers.
     pub judge: JudgePlan,
     /// The seed of every random choice.
     pub seed: u64,
     /// The network between the nodes while no fault is in force.
     pub topology: Topology,
-    /// How messages are carried: by proxies, or by a network of its own.
+    /// How messages travel: through proxies, or through a virtual switch.
     #[schemars(with = "String", extend("enum" = ["proxy", "switch"]))]
     pub fabric: FabricKind,
     /// Whether messages between nodes are recorded, with logical clocks.
     pub messages: bool,
     /// Whether the nodes' own assertions are collected and judged.
-    #[serde(skip_serializing_if = "is_usual")]
+    #[serde(skip_serializing_if = "is_true")]
     pub assertions: bool,
     /// Whether it runs in the deterministic machine, where the same seed gives the same history: `true`, or
     /// a mapping that adds files to the machine.
@@ -97,19 +97,19 @@ pub struct Plan {
     )]
     #[schemars(with = "machine::MachineSetting")]
     pub deterministic: Option<MachinePlan>,
-    /// Thresholds for what the run measures; missing one is a *regression*.
+    /// Thresholds for the run's metrics. If a threshold is not met, the run's result is *regression*.
     #[serde(skip_serializing_if = "Gates::is_empty")]
     pub gates: Gates,
-    /// What a report says if the expected anomaly is found.
+    /// The published finding that the report cites if the expected anomaly is found.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finding: Option<PublishedAnomaly>,
-    /// Where what it names is found.
+    /// Resolves the names of the target, the workload, checkers and faults.
     #[serde(skip)]
     pub parts: PlanParts,
 }
 
 impl Default for Plan {
-    /// A run that says nothing; it has neither target nor workload yet.
+    /// The defaults of a run, without a target or a workload.
     fn default() -> Self {
         Self {
             suite: String::new(),
@@ -151,14 +151,24 @@ pub struct TargetPlan {
     /// The planted bug that its nodes have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
-    /// Its options, an object.
+    /// The options of the target, as a mapping.
     #[serde(
         default,
         skip_serializing_if = "Json::is_null",
-        deserialize_with = "options"
+        deserialize_with = "deserialize_options"
     )]
     #[schemars(with = "Option<Map<String, Json>>")]
     pub options: Json,
+}
+
+/// Two versions of a system: programs, or values for `{{version}}` in its command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SystemVersions {
+    /// The version with which all nodes start.
+    pub old: String,
+    /// The version to which they change.
+    pub new: String,
 }
 
 /// The operations that clients invoke.
@@ -168,21 +178,22 @@ pub struct WorkloadPlan {
     /// The name of the workload.
     #[serde(rename = "type")]
     pub workload: String,
-    /// Its options, an object.
+    /// The options of the workload, as a mapping.
     #[serde(
         flatten,
         skip_serializing_if = "Json::is_null",
-        deserialize_with = "options"
+        deserialize_with = "deserialize_options"
     )]
     #[schemars(skip)]
     pub options: Json,
 }
 
-/// Something published about a system, which a run shows again.
+/// A published finding about a system, which a run reproduces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PublishedAnomaly {
-    /// The sentence of the report; `{version}` stands for the system and its version.
+    /// The sentence with which the report describes the finding. `{version}` is replaced by the
+    /// name and version of the system.
     pub says: String,
     /// Where it was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -190,14 +201,13 @@ pub struct PublishedAnomaly {
 }
 
 impl PublishedAnomaly {
-    /// The sentence for an installed system and version.
+    /// Returns the description of the finding, with `{version}` replaced by `version`.
     pub fn says_of(&self, version: &str) -> String {
         self.says.replace("{version}", version)
     }
 }
 
-/// Whether a setting is on, as it usually is.
-const fn is_usual(setting: &bool) -> bool {
+const fn is_true(setting: &bool) -> bool {
     *setting
 }
 
@@ -205,14 +215,15 @@ const fn is_usual(setting: &bool) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MachinePlan {
-    /// Files and directories that the machine gets besides those that the nodes and clients open in a short
-    /// trial run, such as what they need only after a fault. Files with secrets must be named here.
+    /// Additional files and directories for the machine. It already gets those that nodes and
+    /// clients open in a short trial run; add those needed only after a fault, and all files with
+    /// secrets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<PathBuf>,
     /// How fast its processor is. Bugs may show at one speed and not at another.
-    #[serde(skip_serializing_if = "ProcessorSpeed::is_usual")]
+    #[serde(skip_serializing_if = "ProcessorSpeed::is_default")]
     pub speed: ProcessorSpeed,
-    /// Instants from which on other seeds decide. `search` writes them.
+    /// Instants at which the run continues with another seed. `search` writes them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub forks: Vec<Fork>,
     /// Ends the run early, at this time of its history, without final operations.
@@ -221,7 +232,7 @@ pub struct MachinePlan {
     pub ends: Option<HumanDuration>,
 }
 
-/// An instant from which on another seed decides what happens.
+/// An instant at which the run continues with another seed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fork {
@@ -230,12 +241,12 @@ pub struct Fork {
     pub at: HumanDuration,
     /// The seed of every random choice from then on.
     pub seed: u64,
-    /// The faults that begin from then on, if they are others. They have no schedule.
+    /// Other faults to use from then on. They cannot have a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nemesis: Option<NemesisPlan>,
 }
 
-/// Suites contain no NaN, which would differ from itself.
+/// `Eq` is sound although a fork may contain floats, because suites cannot contain NaN.
 impl Eq for Fork {}
 
 /// How fast the processor of the deterministic machine is.
@@ -254,8 +265,11 @@ pub enum ProcessorSpeed {
 }
 
 impl ProcessorSpeed {
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
-    fn is_usual(&self) -> bool {
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde's `skip_serializing_if` requires a reference argument"
+    )]
+    fn is_default(&self) -> bool {
         *self == Self::Usual
     }
 }
@@ -297,24 +311,25 @@ mod machine {
     }
 }
 
-/// Limits of the checkers, and what they must know.
+/// The limits and assumptions of the checkers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[schemars(transform = add_memory)]
+#[schemars(transform = add_memory_alias)]
 pub struct JudgePlan {
-    /// The longest that checking may take; beyond it the verdict is *unknown*.
+    /// The time limit for checking; if it is exceeded, the verdict is *unknown*.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub time: HumanDuration,
-    /// The most memory that checking may use: a size such as `4GiB`, or a number of MiB.
+    /// The memory limit for checking: a size such as `4GiB`, or a number of MiB.
     #[serde(alias = "memory", with = "As::<MemoryFormat>")]
     pub memory_mib: u64,
-    /// What objects hold before the first operation: a value, a list, or one of these for each key.
+    /// The initial state of the objects, before the first operation: a value or a list for all
+    /// keys, or a mapping from each key to a value or list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initial: Option<InitialState>,
 }
 
 /// Adds `memory`, the other name of `memory_mib`, to the schema.
-fn add_memory(schema: &mut Schema) {
+fn add_memory_alias(schema: &mut Schema) {
     let fields = schema.get_mut("properties").and_then(Json::as_object_mut);
     if let Some(fields) = fields
         && let Some(limit) = fields.get("memory_mib").cloned()
@@ -333,35 +348,35 @@ impl Default for JudgePlan {
     }
 }
 
-/// A missing mapping equals an empty one.
-fn options<'de, D: Deserializer<'de>>(d: D) -> Result<Json, D::Error> {
+/// Deserializes a mapping of options. A missing or empty mapping becomes `null`.
+fn deserialize_options<'de, D: Deserializer<'de>>(d: D) -> Result<Json, D::Error> {
     let given = Option::<Map<String, Json>>::deserialize(d)?;
     let given = given.filter(|map| !map.is_empty());
     Ok(given.map_or(Json::Null, Json::Object))
 }
 
-fn expected<S: Serializer>(anomalies: &[String], s: S) -> Result<S::Ok, S::Error> {
+fn serialize_expect<S: Serializer>(anomalies: &[String], s: S) -> Result<S::Ok, S::Error> {
     match anomalies {
         [] => s.serialize_str("valid"),
-        some => some.serialize(s),
+        anomalies_list => anomalies_list.serialize(s),
     }
 }
 
 impl Plan {
-    /// Calls `question` with the target and its options; `None` if the target is unknown.
-    pub(crate) fn ask<R>(
+    /// Calls `query` with the target and its options; `None` if the target is unknown.
+    pub(crate) fn with_target<R>(
         &self,
-        question: impl FnOnce(&'static dyn Target, &Json) -> R,
+        query: impl FnOnce(&'static dyn Target, &Json) -> R,
     ) -> Option<R> {
         let target = self.parts.target(&self.target.target)?;
-        Some(question(target, &self.target.options))
+        Some(query(target, &self.target.options))
     }
 
     /// The target with its options. Fails if it is not installed, or an option is wrong.
-    pub(crate) fn system(&self) -> anyhow::Result<System> {
-        let system = self.ask(System::new);
+    pub(crate) fn configured_system(&self) -> anyhow::Result<System> {
+        let system = self.with_target(System::new);
         let system = system.ok_or_else(|| anyhow!("unknown target {}", self.target.target))?;
-        let system = system.map_err(|e| anyhow!("options of the target: {}: {e}", e.path))?;
+        let system = system.map_err(|e| anyhow!("invalid target options: {}: {e}", e.path))?;
         let installed = system.installed(&self.target.options);
         installed.map_err(anyhow::Error::msg)?;
         Ok(system)
@@ -369,22 +384,22 @@ impl Plan {
 
     /// Checks that the target can be started on this machine.
     pub(crate) fn check_target(&self) -> anyhow::Result<()> {
-        self.system()?;
+        self.configured_system()?;
         let nodes: Vec<NodeId> = node_names(self).into_iter().map(Into::into).collect();
-        let understood = self.ask(|target, options| target.understands(options, &nodes));
-        let understood = understood.transpose().map(drop);
-        understood.map_err(|e| anyhow!("options of the target: {}: {e}", e.path))
+        let supported = self.with_target(|target, options| target.understands(options, &nodes));
+        let supported = supported.transpose().map(drop);
+        supported.map_err(|e| anyhow!("invalid target options: {}: {e}", e.path))
     }
 
-    /// What faults may need, but the target does not provide.
-    pub(crate) fn lacks(&self) -> Vec<Requirement> {
+    /// The requirements of faults that the target does not meet.
+    pub(crate) fn unmet_requirements(&self) -> Vec<Requirement> {
         let options = &self.target.options;
-        let system = self.ask(System::new).and_then(Result::ok);
+        let system = self.with_target(System::new).and_then(Result::ok);
         let Some(system) = system else {
             return Vec::new();
         };
         let member: NodeId = "n1".into();
-        let nowhere = ([127, 0, 0, 1], 1).into();
+        let dummy_address = ([127, 0, 0, 1], 1).into();
         let change = MemberChange::Add(member.clone());
         let has = [
             (Requirement::Leader, system.names_leader(options)),
@@ -393,9 +408,12 @@ impl Plan {
                 system.reference().is_some() || system.carries_lines().is_some(),
             ),
             (
-                // This only asks whether it is possible: the future is never polled.
+                // Only check whether the target supports membership changes. The returned future is
+                // never polled, so nothing is changed.
                 Requirement::Members,
-                system.change_members((&member, nowhere), &change).is_some(),
+                system
+                    .change_members((&member, dummy_address), &change)
+                    .is_some(),
             ),
             (Requirement::Versions, self.versions.is_some()),
             (Requirement::OwnNodes, system.runs_at(&member).is_none()),
@@ -404,25 +422,28 @@ impl Plan {
         lacks.map(|(requirement, _)| requirement).collect()
     }
 
-    /// All faults that it names, including those after a fork.
-    pub(crate) fn faults(&self) -> NemesisPlan {
+    /// Returns the plan's nemesis, extended by the faults that its forks use.
+    pub(crate) fn faults_including_forks(&self) -> NemesisPlan {
         let machine = self.deterministic.iter();
         let forks = machine.flat_map(|machine| &machine.forks);
         let later = forks.filter_map(|fork| fork.nemesis.as_ref());
-        let mut all = self.nemesis.clone();
-        all.faults.extend(later.flat_map(|it| it.faults.clone()));
-        all
+        let mut nemesis = self.nemesis.clone();
+        nemesis
+            .faults
+            .extend(later.flat_map(|it| it.faults.clone()));
+        nemesis
     }
 
-    /// The parts on which the start of the nodes depends. Plans with the same ones share it.
-    pub(crate) fn start(&self) -> Self {
+    /// Returns a copy of the plan with only the settings that affect how nodes start. Plans for
+    /// which these copies are equal can share one startup of the cluster.
+    pub(crate) fn startup_plan(&self) -> Self {
         Self {
             suite: "start".into(),
             name: "start".into(),
             target: self.target.clone(),
             versions: self.versions.clone(),
             workload: self.workload.clone(),
-            nemesis: self.faults().start(),
+            nemesis: self.faults_including_forks().start(),
             nodes: self.nodes,
             ready: self.ready,
             judge: JudgePlan {
@@ -439,27 +460,32 @@ impl Plan {
 
     /// What checkers may assume about the target and the workload.
     pub fn assume(&self) -> Assumptions {
-        // Systems with caches or several replicas may correctly return older values later.
+        // Do not assume monotonic reads by default: a system with caches or several replicas may
+        // legitimately return an older value after a newer one.
         let mut assume = Assumptions {
             monotone: false,
             ..Assumptions::default()
         };
-        self.ask(|target, options| target.assume(options, &mut assume));
+        self.with_target(|target, options| target.assume(options, &mut assume));
         if let Some(workload) = self.parts.workload(&self.workload.workload) {
             workload.assume(&self.workload.options, &mut assume);
         }
         assume.initial.clone_from(&self.judge.initial);
-        // With stamped messages, every event of a node is recorded.
+        // If messages are recorded with logical clocks, every event of a node is recorded, so the
+        // clocks are exact.
         assume.clocks_exact |= self.messages;
         assume
     }
 
-    /// What reading back all written objects has to show; `None` if the run does not end with that.
+    /// What the final reads at the end of the run must establish; `None` if the run requires no
+    /// final reads.
     pub fn read_back_goal(&self) -> Option<ReadBackGoal> {
         let workload = self.parts.workload(&self.workload.workload)?;
         let assume = self.assume();
         let goal = workload.read_back(&assume, node_names(self).len());
         let goal = goal.filter(|_| self.evidence.final_reads > 0)?;
+        // If the system is allowed to lose acknowledged writes, the final reads only have to
+        // succeed; they need not return those writes.
         Some(match assume.may_lose_ms {
             Some(_) => ReadBackGoal::Readable,
             None => goal,
@@ -467,15 +493,16 @@ impl Plan {
     }
 }
 
-/// `n1`, `n2`, …; some targets start at `n0`, or have groups of nodes with names of their own.
+/// The names of the nodes: `n1`, `n2`, …. Some targets start at `n0`, or have named groups.
 pub fn node_names(plan: &Plan) -> Vec<String> {
-    let names = plan.ask(|target, options| target.node_names(options, plan.nodes));
+    let names = plan.with_target(|target, options| target.node_names(options, plan.nodes));
     names.unwrap_or_else(|| (1..=plan.nodes).map(|n| format!("n{n}")).collect())
 }
 
 pub(crate) fn client_nodes(plan: &Plan) -> Vec<NodeId> {
     let nodes = node_names(plan).into_iter().map(NodeId::from);
-    let serves = |node: &NodeId| plan.ask(|target, options| target.serves_clients(options, node));
+    let serves =
+        |node: &NodeId| plan.with_target(|target, options| target.serves_clients(options, node));
     nodes.filter(|node| serves(node) != Some(false)).collect()
 }
 
@@ -502,14 +529,14 @@ mod tests {
                 clients: 3,
                 ..Plan::default()
             };
-            plan.start()
+            plan.startup_plan()
         };
         assert_eq!(start(&["kill"], 1), start(&["pause", "partition"], 2));
         let of_clocks = start(&["clock-jump"], 1);
         assert_eq!(of_clocks, start(&["kill", "clock-drift"], 1));
         assert_ne!(of_clocks, start(&["kill"], 1));
         assert_ne!(of_clocks, start(&["disk-error"], 1));
-        assert_eq!(of_clocks.start(), of_clocks);
+        assert_eq!(of_clocks.startup_plan(), of_clocks);
     }
 
     #[test]
@@ -520,16 +547,16 @@ mod tests {
         );
         let plan: Plan = serde_yaml::from_str(&text).unwrap();
         assert_eq!(
-            Vec::from_iter(plan.faults().kinds()),
+            Vec::from_iter(plan.faults_including_forks().kinds()),
             ["kill", "clock-jump"]
         );
         let clocks = "{ nemesis: { faults: [{ type: clock-jump }] } }";
         let clocks: Plan = serde_yaml::from_str(clocks).unwrap();
-        assert_eq!(plan.start(), clocks.start());
+        assert_eq!(plan.startup_plan(), clocks.startup_plan());
     }
 
     #[test]
-    fn a_machine_is_wanted_or_described() {
+    fn deterministic_is_a_boolean_or_a_mapping() {
         let files = vec![PathBuf::from("/opt/x")];
         for (text, machine, written) in [
             ("{}", None, None),

@@ -10,7 +10,7 @@ use std::path::{Path as FilePath, PathBuf};
 
 use serde_json::{Map, Value as Json};
 
-use super::document::{check_keys, mapping, read_file};
+use super::document::{expect_mapping, read_yaml_file, reject_unknown_keys};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::locate::{EntryPart, ValuePath};
 
@@ -34,11 +34,11 @@ pub struct Profiles {
 impl Profiles {
     /// Finds the file in this directory, or in the nearest one above that has it.
     pub fn nearest(directory: &FilePath) -> Option<PathBuf> {
-        let files = directory.ancestors().map(|above| above.join(FILE));
+        let files = directory.ancestors().map(|ancestor| ancestor.join(FILE));
         files.into_iter().find(|file| file.is_file())
     }
 
-    /// Reads the profiles. `known` lists the options, and `check` says what is wrong with one.
+    /// Reads the profiles. `known` lists the valid options, and `check` validates a value.
     ///
     /// # Errors
     /// If the file is invalid.
@@ -47,9 +47,9 @@ impl Profiles {
         known: &[&str],
         check: impl Fn(&ProfileOption) -> Result<(), String>,
     ) -> Result<Self, SuiteError> {
-        let advice = "make it readable, as text in UTF-8";
-        let all = read_file(file, "profiles", advice, |root, problems| {
-            profiles(root, known, &check, problems)
+        let advice = "make sure that the file is readable UTF-8 text";
+        let all = read_yaml_file(file, "profiles", advice, |root, problems| {
+            parse_profiles(root, known, &check, problems)
         });
         Ok(Self {
             file: file.to_owned(),
@@ -67,55 +67,56 @@ impl Profiles {
             .map(|(_, settings)| settings.as_slice())
             .ok_or_else(|| {
                 let known: Vec<&str> = self.all.iter().map(|(name, _)| name.as_str()).collect();
-                let near = super::nearest(name, &known);
+                let near = super::closest_name(name, &known);
                 let near = near.map_or(String::new(), |near| format!("did you mean `{near}`? "));
-                let help = format!("{near}there are: {}", known.join(", "));
+                let help = format!("{near}available: {}", known.join(", "));
                 let title = format!("there is no profile `{name}`");
-                SuiteError::whole(&self.file.display().to_string(), title, help)
+                SuiteError::for_whole_file(&self.file.display().to_string(), title, help)
             })
     }
 }
 
-fn profiles(
+fn parse_profiles(
     root: &Json,
     known: &[&str],
     check: &impl Fn(&ProfileOption) -> Result<(), String>,
     problems: &mut SuiteProblems,
 ) -> Result<Vec<(String, Vec<ProfileOption>)>, SuiteProblem> {
     let example = "such as `profiles: {pr: {suite: demo, jobs: 2}}`";
-    let root = mapping("the file", root).map_err(|problem| problem.help(example))?;
-    // Patterns to merge may be under other keys, if these begin with `x-`.
+    let root = expect_mapping("the file", root).map_err(|problem| problem.help(example))?;
+    // Top-level keys that begin with `x-` are ignored, so that users can define YAML anchors under
+    // them.
     let top: Vec<&str> = root.keys().map(String::as_str).collect();
-    let kept = |key: &&str| !key.starts_with("x-") && *key != "profiles";
-    if let Some(key) = top.into_iter().find(kept) {
-        let problem = SuiteProblem::unknown("key", key, &["profiles"]);
-        let help = "what is only merged into profiles goes under a key that begins with `x-`";
+    let is_unknown = |key: &&str| !key.starts_with("x-") && *key != "profiles";
+    if let Some(key) = top.into_iter().find(is_unknown) {
+        let problem = SuiteProblem::unknown_name("key", key, &["profiles"]);
+        let help = "put anchors for merge keys under a key that begins with `x-`";
         let at = ValuePath::default().key(key);
-        return Err(problem.help(help).at(at).on(EntryPart::Key));
+        return Err(problem.help(help).at(at).marking(EntryPart::Key));
     }
     let at = ValuePath::default().key("profiles");
     let Some(given) = root.get("profiles") else {
         return Err(SuiteProblem::new("the file has no `profiles`").help(example));
     };
-    let given = mapping("`profiles`", given).map_err(|p| p.under(&at))?;
-    let mut all = Vec::new();
+    let given = expect_mapping("`profiles`", given).map_err(|p| p.nested_under(&at))?;
+    let mut profiles = Vec::new();
     for (name, value) in given {
-        match profile(name, value, known, check) {
-            Ok(settings) => all.push((name.clone(), settings)),
-            Err(problem) => problems.push(problem.under(&at.key(name.as_str()))),
+        match parse_profile(name, value, known, check) {
+            Ok(settings) => profiles.push((name.clone(), settings)),
+            Err(problem) => problems.push(problem.nested_under(&at.key(name.as_str()))),
         }
     }
-    Ok(all)
+    Ok(profiles)
 }
 
-fn profile(
+fn parse_profile(
     name: &str,
     value: &Json,
     known: &[&str],
     check: &impl Fn(&ProfileOption) -> Result<(), String>,
 ) -> Result<Vec<ProfileOption>, SuiteProblem> {
-    let map: &Map<String, Json> = mapping(&format!("the profile `{name}`"), value)?;
-    check_keys(map, known)?;
+    let map: &Map<String, Json> = expect_mapping(&format!("the profile `{name}`"), value)?;
+    reject_unknown_keys(map, known)?;
     let mut settings = Vec::new();
     for (option, value) in map {
         let at = ValuePath::default().key(option.as_str());
@@ -131,7 +132,8 @@ fn profile(
             }
         };
         let setting = (option.clone(), value);
-        check(&setting).map_err(|title| SuiteProblem::new(title).at(at).on(EntryPart::Entry))?;
+        check(&setting)
+            .map_err(|title| SuiteProblem::new(title).at(at).marking(EntryPart::Entry))?;
         settings.push(setting);
     }
     Ok(settings)

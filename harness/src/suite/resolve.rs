@@ -1,12 +1,13 @@
-//! Turns a draft into a plan: reads each field, and checks the parts against each other and against
-//! the catalogue, so that no run starts that could have no result.
+//! Turns a draft into a plan: parses each field, and checks the parts against each other and
+//! against the catalogue, so that a run that cannot give a result never starts.
 
 mod faults;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric;
 use tribunal_nemesis::schedule::{OwnFaults, StepAction};
-use tribunal_results::{NodeId, OperationKind, gates, options};
+use tribunal_results::verdict::gates;
+use tribunal_results::{NodeId, OperationKind, options};
 use tribunal_targets::custom::command::template::stray_variable;
 use tribunal_workloads::WorkloadContext;
 
@@ -17,13 +18,13 @@ use super::expand::{self, PlanDraft};
 use super::locate::{EntryPart, PathSegment, ValuePath};
 use super::plan::{Plan, client_nodes, node_names};
 
-/// Reads a draft, and checks the plan unless its run `is_over`. It may have no name or seed.
-pub(super) fn resolve(
+/// Parses a draft, and validates the plan unless it `is_recorded`. Name and seed may still be unset.
+pub(super) fn resolve_plan(
     suite: &str,
     draft: &PlanDraft<'_>,
     catalogue: &Catalogue,
     overrides: &Overrides,
-    is_over: bool,
+    is_recorded: bool,
     problems: &mut SuiteProblems,
 ) -> Plan {
     let mut resolver = Resolver {
@@ -31,21 +32,22 @@ pub(super) fn resolve(
         catalogue,
         problems,
     };
-    let mut plan = resolver.read();
+    let mut plan = resolver.parse_fields();
     suite.clone_into(&mut plan.suite);
     plan.parts = catalogue.parts.clone();
     plan.nemesis.own = OwnFaults(catalogue.parts.faults.clone());
-    overrides.apply(&mut plan);
-    if is_over {
+    overrides.apply_to(&mut plan);
+    if is_recorded {
         return plan;
     }
+    // The remaining checks need the entries of both the target and the workload.
     if let Some((target, workload)) = resolver.check_names(&plan) {
-        resolver.check(&mut plan, target, workload);
+        resolver.check_compatibility(&mut plan, target, workload);
     }
     plan
 }
 
-fn at(field: &str) -> ValuePath {
+fn field_path(field: &str) -> ValuePath {
     ValuePath::default().key(field)
 }
 
@@ -57,7 +59,7 @@ struct Resolver<'a> {
 
 impl<'a> Resolver<'a> {
     /// Reads all fields. An invalid one is reported, and gets its default.
-    fn read(&mut self) -> Plan {
+    fn parse_fields(&mut self) -> Plan {
         for needed in ["target", "workload"] {
             if !self.draft.fields.contains_key(needed) {
                 let problem = SuiteProblem::new(format!("a run needs a `{needed}`"))
@@ -67,23 +69,32 @@ impl<'a> Resolver<'a> {
             }
         }
         let given = self.draft.fields.iter();
-        let given = given.filter(|(field, given)| match wrong_list(field, given.value) {
+        let given = given.filter(|(field, given)| match check_not_list(field, given.value) {
             Some(problem) => {
-                self.problems.push(problem.under(&given.path));
+                self.problems.push(problem.nested_under(&given.path));
                 false
             }
             None => true,
         });
-        let full =
-            given.map(|(field, given)| ((*field).to_owned(), expand::full(field, given.value)));
+        let full = given.map(|(field, given)| {
+            (
+                (*field).to_owned(),
+                expand::expand_short_form(field, given.value),
+            )
+        });
         let mut fields = Json::Object(full.collect());
+        // Serde stops at the first error. To report all of them, remove the invalid field and
+        // decode again. Each round removes a field or returns, so the loop ends.
         loop {
             let problem = match options::decode::<Plan>(&fields) {
                 Ok(plan) => return plan,
                 Err(error) => SuiteProblem::from(error),
             };
-            let field = problem.path.split_key().map(|(field, _)| field.to_owned());
-            self.refuse(self.with_names(problem));
+            let field = problem
+                .path
+                .split_first_key()
+                .map(|(field, _)| field.to_owned());
+            self.report_problem(self.add_name_hint(problem));
             let rest = fields.as_object_mut().zip(field);
             if rest
                 .and_then(|(fields, field)| fields.remove(&field))
@@ -94,13 +105,13 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Lists the names that exist if one is missing.
-    fn with_names(&self, problem: SuiteProblem) -> SuiteProblem {
-        let field = problem.path.split_key().map(|(field, _)| field);
+    /// Adds a hint to a problem, such as the available names if `type` is missing.
+    fn add_name_hint(&self, problem: SuiteProblem) -> SuiteProblem {
+        let field = problem.path.split_first_key().map(|(field, _)| field);
         let names = match field {
-            Some("target") => names(&self.catalogue.targets, |target| target.name),
-            Some("workload") => names(&self.catalogue.workloads, |workload| workload.name),
-            Some("nemesis") => names(&self.catalogue.faults, |fault| fault.name),
+            Some("target") => entry_names(&self.catalogue.targets, |target| target.name),
+            Some("workload") => entry_names(&self.catalogue.workloads, |workload| workload.name),
+            Some("nemesis") => entry_names(&self.catalogue.faults, |fault| fault.name),
             _ => return problem,
         };
         match problem.title.as_str() {
@@ -113,10 +124,11 @@ impl<'a> Resolver<'a> {
     }
 
     /// Reports a problem whose path begins with a field of the run.
-    fn refuse(&mut self, problem: SuiteProblem) {
-        let given = problem.path.split_key().and_then(|(field, rest)| {
+    fn report_problem(&mut self, problem: SuiteProblem) {
+        // Map the path to where the value was written: the run, its matrix or the defaults.
+        let given = problem.path.split_first_key().and_then(|(field, rest)| {
             let given = self.draft.fields.get(field)?;
-            Some(given.path.join(&expand::written(given.value, &rest)))
+            Some(given.path.join(&expand::original_path(given.value, &rest)))
         });
         let path = given.unwrap_or_else(|| self.draft.path.clone());
         self.problems.push(problem.at(path));
@@ -126,18 +138,18 @@ impl<'a> Resolver<'a> {
     fn check_names(&mut self, plan: &Plan) -> Option<(&'a TargetEntry, &'a WorkloadEntry)> {
         let catalogue = self.catalogue;
         let faults = plan.nemesis.faults.iter().enumerate();
-        let faults = faults.map(|(i, fault)| (fault_at(i).key("type"), &fault.fault));
+        let faults = faults.map(|(i, fault)| (fault_path(i).key("type"), &fault.fault));
         let steps = plan.nemesis.schedule.iter().enumerate();
         let steps = steps.map(|(i, step)| match &step.act {
-            StepAction::Drawn(fault) => (step_at(i).key("type"), &fault.fault),
+            StepAction::Drawn(fault) => (step_path(i).key("type"), &fault.fault),
             StepAction::Given { injection } => {
-                (step_at(i).key("injection").key("fault"), &injection.fault)
+                (step_path(i).key("injection").key("fault"), &injection.fault)
             }
         });
         for (path, name) in faults.chain(steps) {
             if catalogue.fault(name).is_none() {
-                let known = names(&catalogue.faults, |fault| fault.name);
-                self.refuse(SuiteProblem::unknown("fault", name, &known).at(path));
+                let known = entry_names(&catalogue.faults, |fault| fault.name);
+                self.report_problem(SuiteProblem::unknown_name("fault", name, &known).at(path));
             }
         }
         let target = catalogue.target(&plan.target.target);
@@ -146,31 +158,35 @@ impl<'a> Resolver<'a> {
             (
                 "target",
                 &plan.target.target,
-                names(&catalogue.targets, |one| one.name),
+                entry_names(&catalogue.targets, |entry| entry.name),
             ),
             (
                 "workload",
                 &plan.workload.workload,
-                names(&catalogue.workloads, |one| one.name),
+                entry_names(&catalogue.workloads, |entry| entry.name),
             ),
         ] {
             // A missing name was reported before.
             if !name.is_empty() && !known.contains(&name.as_str()) {
-                self.refuse(SuiteProblem::unknown(field, name, &known).at(at(field).key("type")));
+                self.report_problem(
+                    SuiteProblem::unknown_name(field, name, &known)
+                        .at(field_path(field).key("type")),
+                );
             }
         }
         if let (Some(target), Some(name)) = (target, &plan.target.bug)
             && target.bug(name).is_none()
         {
-            let known = names(&target.bugs, |bug| bug.name);
-            let problem = SuiteProblem::unknown("planted bug", name, &known);
-            self.refuse(problem.at(at("target").key("bug")));
+            let known = entry_names(&target.bugs, |bug| bug.name);
+            let problem = SuiteProblem::unknown_name("planted bug", name, &known);
+            self.report_problem(problem.at(field_path("target").key("bug")));
         }
         target.zip(workload)
     }
 
-    /// Takes the number of nodes from the target, if it has groups of them.
-    fn count_nodes(&mut self, plan: &mut Plan) {
+    /// If the target defines groups of nodes, sets the plan's number of nodes to the total size of
+    /// those groups.
+    fn set_node_count(&mut self, plan: &mut Plan) {
         let count = node_names(plan).len();
         let is_given =
             self.draft.fields.contains_key("nodes") || plan.nodes != Plan::default().nodes;
@@ -180,51 +196,61 @@ impl<'a> Resolver<'a> {
                 plan.nodes
             );
             let help = "leave `nodes` out, or change `count` in a group";
-            self.refuse(SuiteProblem::new(title).help(help).at(at("nodes")));
+            self.report_problem(SuiteProblem::new(title).help(help).at(field_path("nodes")));
         }
         plan.nodes = count;
     }
 
     /// Checks that the parts fit together.
-    fn check(&mut self, plan: &mut Plan, target: &TargetEntry, workload: &WorkloadEntry) {
-        self.count_nodes(plan);
+    fn check_compatibility(
+        &mut self,
+        plan: &mut Plan,
+        target: &TargetEntry,
+        workload: &WorkloadEntry,
+    ) {
+        self.set_node_count(plan);
         let nodes: Vec<NodeId> = node_names(plan)
             .iter()
             .map(|name| name.as_str().into())
             .collect();
-        let understood = match (target.check)(&plan.target.options, &nodes) {
-            Ok(understood) => understood,
+        let supported = match (target.check)(&plan.target.options, &nodes) {
+            Ok(supported) => supported,
             Err(error) => {
-                self.refuse(SuiteProblem::from(error).under(&at("target").key("options")));
+                self.report_problem(
+                    SuiteProblem::from(error).nested_under(&field_path("target").key("options")),
+                );
+                // Continue with the default operations, to report further problems, too.
                 target.operations.clone()
             }
         };
-        if let Some(mut problem) = lacking((target, &understood), workload, self.catalogue) {
+        if let Some(mut problem) =
+            missing_operations_problem((target, &supported), workload, self.catalogue)
+        {
             if let Some(given) = self.draft.fields.get("target") {
                 problem = problem.related(given.path.clone(), "this target");
             }
-            self.refuse(problem.at(at("workload")));
+            self.report_problem(problem.at(field_path("workload")));
             return;
         }
-        if let Err((title, help)) = plan.settle_versions() {
+        if let Err((title, help)) = plan.configure_old_version() {
             let field = if plan.versions.is_some() {
                 "versions"
             } else {
                 "target"
             };
-            self.refuse(SuiteProblem::new(title).help(help).at(at(field)));
+            self.report_problem(SuiteProblem::new(title).help(help).at(field_path(field)));
         }
-        self.check_options(plan, understood, workload);
+        self.check_options(plan, supported, workload);
         if let Err(title) = plan.topology.check(&nodes, target.shape) {
-            self.refuse(SuiteProblem::new(title).at(at("topology")));
+            self.report_problem(SuiteProblem::new(title).at(field_path("topology")));
         }
         self.check_gates(plan);
         self.check_fabric(plan, target);
         self.check_variables(plan);
-        self.expect_possible_evidence(plan, workload);
+        self.lower_default_evidence(plan, workload);
         self.check_faults_can_happen(plan, nodes, workload);
         if self.draft.fields.contains_key("expect") {
-            self.check_expected(plan, workload);
+            self.check_expected_anomalies(plan, workload);
         } else {
             self.expect_planted_bug(plan, target);
         }
@@ -233,31 +259,34 @@ impl<'a> Resolver<'a> {
     fn check_options(
         &mut self,
         plan: &Plan,
-        understood: Vec<OperationKind>,
+        supported: Vec<OperationKind>,
         workload: &WorkloadEntry,
     ) {
-        if let Err(error) = (workload.check)(&plan.workload.options, &setting(plan, understood)) {
-            self.refuse(SuiteProblem::from(error).under(&at("workload")));
+        if let Err(error) =
+            (workload.check)(&plan.workload.options, &workload_context(plan, supported))
+        {
+            self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
         let faults = plan.nemesis.faults.iter().enumerate();
-        let faults = faults.map(|(i, fault)| (fault_at(i), fault));
+        let faults = faults.map(|(i, fault)| (fault_path(i), fault));
         let steps = plan.nemesis.schedule.iter().enumerate();
         let drawn = steps.filter_map(|(i, step)| match &step.act {
-            StepAction::Drawn(fault) => Some((step_at(i), fault)),
+            StepAction::Drawn(fault) => Some((step_path(i), fault)),
             StepAction::Given { .. } => None,
         });
         for (path, fault) in faults.chain(drawn) {
             let entry = self.catalogue.fault(&fault.fault);
             if let Some(Err(error)) = entry.map(|entry| (entry.check)(&fault.options)) {
-                self.refuse(SuiteProblem::from(error).under(&path));
+                self.report_problem(SuiteProblem::from(error).nested_under(&path));
             }
         }
         self.check_steps(plan);
         self.check_forks(plan);
     }
 
-    /// Rejects variables, except in what describes a system, in the fault `command`, and in the parts
-    /// of a test.
+    /// Rejects `{{…}}` variables where nothing would substitute them. They are allowed in the
+    /// options of targets that the suite itself defines, in the fault `command`, and in a test's
+    /// custom parts.
     fn check_variables(&mut self, plan: &Plan) {
         let PlanParts {
             targets, workloads, ..
@@ -269,17 +298,20 @@ impl<'a> Resolver<'a> {
         for (field, given) in &draft.fields {
             let has_variables = match *field {
                 "target" => ["command", "compose", "running"].contains(&target) || is_own_target,
-                "nemesis" => plan.faults().kinds().any(|fault| fault == "command"),
+                "nemesis" => plan
+                    .faults_including_forks()
+                    .kinds()
+                    .any(|fault| fault == "command"),
                 "workload" => is_own_workload,
                 _ => false,
             };
             let stray = first_variable(given.value).filter(|(_, name)| {
-                // Whether the run has versions was checked.
+                // `configure_old_version` has already checked `{{version}}`.
                 !has_variables && (*field, *name) != ("target", "version")
             });
             if let Some((path, name)) = stray {
                 let title = format!("`{{{{{name}}}}}` has no value here");
-                let help = "variables stand for something in the options of the target or the fault `command` only";
+                let help = "variables are only allowed in the options of the target and of the fault `command`";
                 self.problems.push(
                     SuiteProblem::new(title)
                         .help(help)
@@ -289,14 +321,16 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Unless the suite sets them, lowers the required evidence to what the clients can show.
-    fn expect_possible_evidence(&self, plan: &mut Plan, workload: &WorkloadEntry) {
+    /// Lowers the default minimum evidence to what the plan's clients and workload can achieve.
+    /// Minimums that the suite sets explicitly are not changed.
+    fn lower_default_evidence(&self, plan: &mut Plan, workload: &WorkloadEntry) {
         let given = self.draft.fields.get("evidence").map(|given| given.value);
         let is_given = |floor: &str| given.is_some_and(|given| given.get(floor).is_some());
         let own = plan.parts.workload(&plan.workload.workload);
         let enough = own.and_then(|workload| workload.ok_operations());
         let evidence = &mut plan.evidence;
         if !is_given("cross_observations") {
+            // A single client cannot observe another one.
             let is_alone = plan.clients == 1;
             evidence.cross_observations = if is_alone {
                 0
@@ -307,7 +341,8 @@ impl<'a> Resolver<'a> {
         if let Some(enough) = enough.filter(|_| !is_given("ok_operations")) {
             evidence.ok_operations = enough;
         }
-        // A test template may have a single driver, and no command for the end of the run.
+        // A workload of test commands (an Antithesis test template) may run only one command at a
+        // time, and may have no command that performs final reads.
         let is_template = own.is_some_and(|it| it.checkers().contains(&"test-commands"));
         if !is_given("concurrency") {
             let clients = if is_template { 1 } else { plan.clients as u64 };
@@ -321,13 +356,13 @@ impl<'a> Resolver<'a> {
     /// Checks that gates have known metrics, and can be met.
     fn check_gates(&mut self, plan: &Plan) {
         for (name, gate) in &plan.gates {
-            let path = at("gates").key(name.as_str());
+            let path = field_path("gates").key(name.as_str());
             let Some(figure) = gates::find(name) else {
-                let known = names(&gates::FIGURES, |figure| figure.name);
-                self.refuse(
-                    SuiteProblem::unknown("gate", name, &known)
+                let known = entry_names(&gates::FIGURES, |figure| figure.name);
+                self.report_problem(
+                    SuiteProblem::unknown_name("gate", name, &known)
                         .at(path)
-                        .on(EntryPart::Key),
+                        .marking(EntryPart::Key),
                 );
                 continue;
             };
@@ -335,7 +370,9 @@ impl<'a> Resolver<'a> {
             for (key, bound) in [("min", &gate.min), ("max", &gate.max)] {
                 match bound.as_ref().map(|bound| figure.unit.read(bound)) {
                     Some(Ok(bound)) => bounds.push(bound),
-                    Some(Err(title)) => self.refuse(SuiteProblem::new(title).at(path.key(key))),
+                    Some(Err(title)) => {
+                        self.report_problem(SuiteProblem::new(title).at(path.key(key)))
+                    }
                     None => {}
                 }
             }
@@ -348,16 +385,16 @@ impl<'a> Resolver<'a> {
                 };
                 let title = format!("the gate `{name}` needs a `min` or a `max`");
                 let help = format!("write `{name}: {example}`");
-                self.refuse(SuiteProblem::new(title).help(help).at(path));
+                self.report_problem(SuiteProblem::new(title).help(help).at(path));
             } else if let [min, max] = bounds[..]
                 && min > max
             {
                 let title =
                     format!("the gate `{name}` cannot be met: its `min` is above its `max`");
-                self.refuse(
+                self.report_problem(
                     SuiteProblem::new(title)
                         .at(path.key("min"))
-                        .on(EntryPart::Entry),
+                        .marking(EntryPart::Entry),
                 );
             }
         }
@@ -372,14 +409,18 @@ impl<'a> Resolver<'a> {
                 let title = format!("each node of `{}` needs an address of its own", target.name);
                 let problem =
                     SuiteProblem::new(title).help("write `fabric: switch`, or leave it out");
-                self.refuse(problem.at(at("fabric")));
+                self.report_problem(problem.at(field_path("fabric")));
             }
             plan.fabric = fabric::FabricKind::Switch;
         }
         if plan.messages && plan.fabric == fabric::FabricKind::Switch {
-            let title = "a switch carries packets, and cannot follow messages";
+            let title = "`fabric: switch` forwards packets, and cannot record messages";
             let help = "write `fabric: proxy`, or leave `messages` out";
-            self.refuse(SuiteProblem::new(title).help(help).at(at("messages")));
+            self.report_problem(
+                SuiteProblem::new(title)
+                    .help(help)
+                    .at(field_path("messages")),
+            );
         }
         for (i, fault) in plan.nemesis.faults.iter().enumerate() {
             let entry = self.catalogue.fault(&fault.fault);
@@ -387,18 +428,19 @@ impl<'a> Resolver<'a> {
             if let Some(needed) = only_on.filter(|needed| *needed != plan.fabric) {
                 let (fault, given) = (&fault.fault, plan.fabric);
                 let title = format!("the fault `{fault}` needs `fabric: {needed}`, not {given}");
-                self.refuse(SuiteProblem::new(title).at(fault_at(i)));
+                self.report_problem(SuiteProblem::new(title).at(fault_path(i)));
             }
         }
     }
 
-    fn check_expected(&mut self, plan: &Plan, workload: &WorkloadEntry) {
+    fn check_expected_anomalies(&mut self, plan: &Plan, workload: &WorkloadEntry) {
         for (i, anomaly) in plan.expect.iter().enumerate() {
             if !workload.anomalies.contains(&anomaly.as_str()) {
-                let mut problem = SuiteProblem::unknown("anomaly", anomaly, &workload.anomalies);
+                let mut problem =
+                    SuiteProblem::unknown_name("anomaly", anomaly, &workload.anomalies);
                 let name = workload.name;
                 problem.title = format!("no checker of workload {name} reports `{anomaly}`");
-                self.refuse(problem.at(at("expect").item(i)));
+                self.report_problem(problem.at(field_path("expect").item(i)));
             }
         }
     }
@@ -408,19 +450,27 @@ impl<'a> Resolver<'a> {
         let Some(bug) = plan.target.bug.as_deref().and_then(|name| target.bug(name)) else {
             return;
         };
-        let otherwise = "or say with `expect` what else must be found (`valid`: nothing)";
+        let alternative = "or set `expect` to other anomalies, or to `valid`";
         if bug.workload != plan.workload.workload {
             let (name, workload) = (bug.name, bug.workload);
-            let title = format!("the bug `{name}` shows under workload {workload}");
-            let help = format!("write `workload: {workload}`, {otherwise}");
-            self.refuse(SuiteProblem::new(title).help(help).at(at("workload")));
+            let title = format!("the bug `{name}` shows only under workload {workload}");
+            let help = format!("write `workload: {workload}`, {alternative}");
+            self.report_problem(
+                SuiteProblem::new(title)
+                    .help(help)
+                    .at(field_path("workload")),
+            );
         }
-        let asked = |fault: &&str| plan.nemesis.kinds().any(|kind| kind == *fault);
-        if !bug.faults.is_empty() && !bug.faults.iter().any(asked) {
+        let is_planned = |fault: &&str| plan.nemesis.kinds().any(|kind| kind == *fault);
+        if !bug.faults.is_empty() && !bug.faults.iter().any(is_planned) {
             let faults = bug.faults.join(", ");
             let title = format!("the bug `{}` shows only under {faults}", bug.name);
-            let help = format!("add `nemesis: [{faults}]`, {otherwise}");
-            self.refuse(SuiteProblem::new(title).help(help).at(at("nemesis")));
+            let help = format!("add `nemesis: [{faults}]`, {alternative}");
+            self.report_problem(
+                SuiteProblem::new(title)
+                    .help(help)
+                    .at(field_path("nemesis")),
+            );
         }
         plan.expect = bug
             .anomalies
@@ -430,8 +480,9 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Rejects lists that serde would read as the fields of a struct.
-fn wrong_list(field: &str, value: &Json) -> Option<SuiteProblem> {
+/// Rejects a list where a mapping is expected. Serde would otherwise accept it, and assign its
+/// items to the struct's fields in order.
+fn check_not_list(field: &str, value: &Json) -> Option<SuiteProblem> {
     let items = value.as_array()?;
     match field {
         "expect" if items.is_empty() => {
@@ -448,7 +499,7 @@ fn wrong_list(field: &str, value: &Json) -> Option<SuiteProblem> {
 fn first_variable(value: &Json) -> Option<(ValuePath, &str)> {
     let within = |step: PathSegment, value| {
         let (path, name) = first_variable(value)?;
-        Some((ValuePath::default().step(step).join(&path), name))
+        Some((ValuePath::default().with_segment(step).join(&path), name))
     };
     match value {
         Json::String(text) => Some((ValuePath::default(), stray_variable(text)?)),
@@ -464,19 +515,19 @@ fn first_variable(value: &Json) -> Option<(ValuePath, &str)> {
     }
 }
 
-fn fault_at(i: usize) -> ValuePath {
-    at("nemesis").key("faults").item(i)
+fn fault_path(i: usize) -> ValuePath {
+    field_path("nemesis").key("faults").item(i)
 }
 
-fn step_at(i: usize) -> ValuePath {
-    at("nemesis").key("schedule").item(i)
+fn step_path(i: usize) -> ValuePath {
+    field_path("nemesis").key("schedule").item(i)
 }
 
-fn names<T>(entries: &[T], name: impl Fn(&T) -> &'static str) -> Vec<&'static str> {
+fn entry_names<T>(entries: &[T], name: impl Fn(&T) -> &'static str) -> Vec<&'static str> {
     entries.iter().map(name).collect()
 }
 
-fn setting(plan: &Plan, available: Vec<OperationKind>) -> WorkloadContext {
+fn workload_context(plan: &Plan, available: Vec<OperationKind>) -> WorkloadContext {
     WorkloadContext {
         clients: plan.clients,
         nodes: client_nodes(plan).len(),
@@ -487,7 +538,7 @@ fn setting(plan: &Plan, available: Vec<OperationKind>) -> WorkloadContext {
     }
 }
 
-fn names_of<'a, T: 'a>(
+fn join_names<'a, T: 'a>(
     entries: impl Iterator<Item = &'a T>,
     name: impl Fn(&T) -> &'static str,
 ) -> String {
@@ -495,12 +546,12 @@ fn names_of<'a, T: 'a>(
 }
 
 /// The problem if the target lacks operations that the workload needs.
-fn lacking(
-    (target, understood): (&TargetEntry, &[OperationKind]),
+fn missing_operations_problem(
+    (target, supported): (&TargetEntry, &[OperationKind]),
     workload: &WorkloadEntry,
     catalogue: &Catalogue,
 ) -> Option<SuiteProblem> {
-    let missing = workload.lacks(understood);
+    let missing = workload.lacks(supported);
     if missing.is_empty() {
         return None;
     }
@@ -511,22 +562,23 @@ fn lacking(
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let can = |target: &&TargetEntry| workload.lacks(&target.operations).is_empty();
-    let able = catalogue.targets.iter().filter(can);
-    let able = names_of(able.filter(|other| other.name != target.name), |other| {
+    let can_run = |target: &&TargetEntry| workload.lacks(&target.operations).is_empty();
+    let capable = catalogue.targets.iter().filter(can_run);
+    let capable = join_names(capable.filter(|other| other.name != target.name), |other| {
         other.name
     });
-    let mut help = vec![match able.as_str() {
-        "" => "no target can".to_owned(),
-        able => format!("targets that can: {able}"),
+    let mut help = vec![match capable.as_str() {
+        "" => "no other target supports this workload".to_owned(),
+        capable => format!("targets that support this workload: {capable}"),
     }];
-    // With other options, the target would support them.
-    if can(&target) {
+    // The target can support these operations, but its options do not define them. Advise how to
+    // add them.
+    if can_run(&target) {
         let others = catalogue.workloads.iter();
-        let runs = others.filter(|other| other.lacks(understood).is_empty());
-        let runs = names_of(runs, |other| other.name);
+        let runs = others.filter(|other| other.lacks(supported).is_empty());
+        let runs = join_names(runs, |other| other.name);
         if !runs.is_empty() {
-            help.insert(0, format!("workloads that it can run: {runs}"));
+            help.insert(0, format!("workloads that this target supports: {runs}"));
         }
         let needed = match &workload.instead[..] {
             [] => format!("describe {}", joined(&missing)),
@@ -535,7 +587,7 @@ fn lacking(
         help.insert(0, format!("{needed} in the options of {}", target.name));
     }
     let title = format!(
-        "workload {} needs {}, which target {} does not understand",
+        "workload {} needs {}, which target {} does not support",
         workload.name,
         joined(&missing),
         target.name

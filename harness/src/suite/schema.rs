@@ -1,7 +1,8 @@
 //! The JSON schema of a suite, for completion and checks in editors.
 //!
-//! It is made from the catalogue, so it names what this program knows. It accepts everything that
-//! [`load`](super::load) accepts; options of targets, workloads and faults it leaves to `--dry-run`.
+//! The schema is built from the catalogue, so it lists the names that this version of Tribunal
+//! knows. It accepts everything that [`load`](super::load) accepts. It does not validate the
+//! options of targets, workloads and faults; `--dry-run` does that.
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value as Json, json};
@@ -18,9 +19,10 @@ pub fn schema(catalogue: &Catalogue) -> Json {
     let mut run = Json::from(generator.root_schema_for::<Plan>());
     let mut fields = run["properties"].take();
     let mut definitions = run["$defs"].take();
-    add_names(&mut definitions, catalogue);
+    restrict_to_known_names(&mut definitions, catalogue);
     add_short_forms(&mut fields);
-    // The types have defaults for these, but suites must give them.
+    // The Rust type has defaults for these fields, but they are not meaningful, so the schema must
+    // not offer them.
     for needed in ["name", "target", "workload"] {
         if let Some(field) = fields[needed].as_object_mut() {
             field.remove("default");
@@ -35,23 +37,23 @@ pub fn schema(catalogue: &Catalogue) -> Json {
             json!({ "type": "array", "items": fields[*name] }),
         )
     });
-    let about = "several values for some fields; stands for all combinations";
-    let matrix = object(lists.collect(), about);
+    let description = "several values for some fields; stands for all combinations";
+    let matrix = object_schema(lists.collect(), description);
     let mut run = fields;
     run.insert("matrix".into(), matrix);
     suite["properties"]["defaults"] = json!({
-        "anyOf": [object(defaults, "fields of every run that does not give its own"), { "type": "null" }],
+        "anyOf": [object_schema(defaults, "fields of every run that does not give its own"), { "type": "null" }],
     });
     suite["properties"]["runs"] = json!({
-        "type": "array", "minItems": 1, "items": object(run, "one run, or several by a matrix"),
+        "type": "array", "minItems": 1, "items": object_schema(run, "one run, or several by a matrix"),
     });
     suite["required"] = json!(["runs"]);
     suite["$defs"] = definitions;
     suite
 }
 
-/// Adds the names that exist, where the types only say that a text is expected.
-fn add_names(definitions: &mut Json, catalogue: &Catalogue) {
+/// Restricts string fields to the names in the catalogue.
+fn restrict_to_known_names(definitions: &mut Json, catalogue: &Catalogue) {
     let targets: Vec<&str> = catalogue.targets.iter().map(|target| target.name).collect();
     let workloads: Vec<&str> = catalogue.workloads.iter().map(|load| load.name).collect();
     let faults: Vec<&str> = catalogue.faults.iter().map(|fault| fault.name).collect();
@@ -76,7 +78,7 @@ fn add_names(definitions: &mut Json, catalogue: &Catalogue) {
     nemesis["schedule"]["items"]["oneOf"] = json!(starts);
 }
 
-/// Adds the short forms of fields to the forms of their types.
+/// Lets each field accept its short form, too.
 fn add_short_forms(fields: &mut Json) {
     let name_of =
         |definition: &str| json!({ "$ref": format!("#/$defs/{definition}/properties/type") });
@@ -103,17 +105,17 @@ fn add_short_forms(fields: &mut Json) {
         if field == "expect" {
             full = json!({ "type": "array", "minItems": 1, "items": anomaly, "description": full["description"] });
         }
-        let about = full
+        let description = full
             .as_object_mut()
             .and_then(|full| full.remove("description"));
-        fields[field] = json!({ "description": about, "anyOf": [form, full] });
+        fields[field] = json!({ "description": description, "anyOf": [form, full] });
     }
 }
 
-fn object(properties: Map<String, Json>, about: &str) -> Json {
+fn object_schema(properties: Map<String, Json>, description: &str) -> Json {
     json!({
         "type": "object", "additionalProperties": false,
-        "properties": properties, "description": about,
+        "properties": properties, "description": description,
     })
 }
 
@@ -126,59 +128,67 @@ mod tests {
         let Some(schema) = schema.as_object() else {
             return true;
         };
-        schema.iter().all(|(keyword, says)| match keyword.as_str() {
-            "$ref" => {
-                let pointer = says.as_str().unwrap().strip_prefix('#').unwrap();
-                accepts(root, root.pointer(pointer).unwrap(), value)
-            }
-            "type" => match says {
-                Json::Array(types) => types.iter().any(|one| is(one, value)),
-                one => is(one, value),
-            },
-            "enum" => says.as_array().unwrap().contains(value),
-            "const" => says == value,
-            "anyOf" => says
-                .as_array()
-                .unwrap()
-                .iter()
-                .any(|s| accepts(root, s, value)),
-            "oneOf" => {
-                let fits = says.as_array().unwrap().iter();
-                fits.filter(|s| accepts(root, s, value)).count() == 1
-            }
-            "required" => value.as_object().is_none_or(|map| {
-                let mut keys = says.as_array().unwrap().iter();
-                keys.all(|key| map.contains_key(key.as_str().unwrap()))
-            }),
-            "properties" => value.as_object().is_none_or(|map| {
-                map.iter()
-                    .all(|(key, value)| accepts(root, &says[key.as_str()], value))
-            }),
-            "additionalProperties" => {
-                let known = schema.get("properties").unwrap_or(&Json::Null);
-                let given = value.as_object().into_iter().flatten();
-                let mut more = given.filter(|(key, _)| known[key.as_str()].is_null());
-                more.all(|(_, value)| match says {
-                    Json::Bool(any) => *any,
-                    schema => accepts(root, schema, value),
-                })
-            }
-            "items" => {
-                let mut items = value.as_array().into_iter().flatten();
-                items.all(|item| accepts(root, says, item))
-            }
-            "minItems" => value.as_array().is_none_or(|all| !all.is_empty()),
-            "minimum" => value.as_f64().is_none_or(|n| n >= says.as_f64().unwrap()),
-            "maximum" => value.as_f64().is_none_or(|n| n <= says.as_f64().unwrap()),
-            "exclusiveMinimum" => value.as_f64().is_none_or(|n| n > says.as_f64().unwrap()),
-            // Patterns are tested below.
-            "description" => says.is_string(),
-            "pattern" | "title" | "$schema" | "$defs" | "default" | "format" => true,
-            other => panic!("{other} is not known to this test"),
-        })
+        schema
+            .iter()
+            .all(|(keyword, constraint)| match keyword.as_str() {
+                "$ref" => {
+                    let pointer = constraint.as_str().unwrap().strip_prefix('#').unwrap();
+                    accepts(root, root.pointer(pointer).unwrap(), value)
+                }
+                "type" => match constraint {
+                    Json::Array(types) => types.iter().any(|one| has_type(one, value)),
+                    one => has_type(one, value),
+                },
+                "enum" => constraint.as_array().unwrap().contains(value),
+                "const" => constraint == value,
+                "anyOf" => constraint
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(|s| accepts(root, s, value)),
+                "oneOf" => {
+                    let fits = constraint.as_array().unwrap().iter();
+                    fits.filter(|s| accepts(root, s, value)).count() == 1
+                }
+                "required" => value.as_object().is_none_or(|map| {
+                    let mut keys = constraint.as_array().unwrap().iter();
+                    keys.all(|key| map.contains_key(key.as_str().unwrap()))
+                }),
+                "properties" => value.as_object().is_none_or(|map| {
+                    map.iter()
+                        .all(|(key, value)| accepts(root, &constraint[key.as_str()], value))
+                }),
+                "additionalProperties" => {
+                    let known = schema.get("properties").unwrap_or(&Json::Null);
+                    let given = value.as_object().into_iter().flatten();
+                    let mut more = given.filter(|(key, _)| known[key.as_str()].is_null());
+                    more.all(|(_, value)| match constraint {
+                        Json::Bool(any) => *any,
+                        schema => accepts(root, schema, value),
+                    })
+                }
+                "items" => {
+                    let mut items = value.as_array().into_iter().flatten();
+                    items.all(|item| accepts(root, constraint, item))
+                }
+                "minItems" => value.as_array().is_none_or(|all| !all.is_empty()),
+                "minimum" => value
+                    .as_f64()
+                    .is_none_or(|n| n >= constraint.as_f64().unwrap()),
+                "maximum" => value
+                    .as_f64()
+                    .is_none_or(|n| n <= constraint.as_f64().unwrap()),
+                "exclusiveMinimum" => value
+                    .as_f64()
+                    .is_none_or(|n| n > constraint.as_f64().unwrap()),
+                // Patterns are tested below.
+                "description" => constraint.is_string(),
+                "pattern" | "title" | "$schema" | "$defs" | "default" | "format" => true,
+                other => panic!("{other} is not known to this test"),
+            })
     }
 
-    fn is(kind: &Json, value: &Json) -> bool {
+    fn has_type(kind: &Json, value: &Json) -> bool {
         match kind.as_str().unwrap() {
             "object" => value.is_object(),
             "array" => value.is_array(),
@@ -208,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_suite_may_say_is_underlined() {
+    fn the_schema_rejects_invalid_suites() {
         let schema = schema(&Catalogue::built_in());
         let good = "runs: [{target: lock-manager, workload: lock, nemesis: [kill]}]";
         assert!(accepts(&schema, &schema, &yaml(good)));
@@ -235,8 +245,8 @@ mod tests {
         let schema = schema(&Catalogue::built_in());
         let fields = &schema["properties"]["runs"]["items"]["properties"];
         for name in FIELDS.iter().copied() {
-            let about = fields[name]["description"].as_str().unwrap().to_owned();
-            assert!(about.contains(' '), "{name}: {about}");
+            let description = fields[name]["description"].as_str().unwrap().to_owned();
+            assert!(description.contains(' '), "{name}: {description}");
         }
     }
 }

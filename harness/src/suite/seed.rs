@@ -1,10 +1,12 @@
-//! Derives a seed for each part of a run, so that no change shifts the choices of another part.
+//! Derives a separate seed for each component of a run, so that a change in one component does not
+//! alter the random choices of another.
 
 use const_fnv1a_hash::fnv1a_hash_str_64;
 
-/// The seed of one part of a run.
+/// Derives the seed of the random stream called `name` from the run's `seed`.
 ///
-/// FNV-1a over the name, then the finalizer of SplitMix64 (Steele, Lea and Flood 2014) over both.
+/// Hashes the name with FNV-1a, then mixes the hash and the seed with the finalizer of SplitMix64
+/// (Steele, Lea and Flood 2014).
 pub fn stream(seed: u64, name: &str) -> u64 {
     let mut z = seed
         .wrapping_add(fnv1a_hash_str_64(name))

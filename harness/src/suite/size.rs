@@ -4,8 +4,9 @@ use schemars::{Schema, json_schema};
 use serde_json::Value as Json;
 use tribunal_results::options::forms::ValueFormat;
 
-/// Less is not enough to start a process, and more is a mistake.
-const MIB: std::ops::RangeInclusive<u64> = 16..=1_048_576;
+/// The range of valid memory limits, in MiB. A process cannot start with less, and a larger value
+/// is probably a mistake.
+const MIB_RANGE: std::ops::RangeInclusive<u64> = 16..=1_048_576;
 
 /// The memory limit of a process: `4GiB`, or a number of MiB.
 pub(crate) struct MemoryFormat;
@@ -17,10 +18,10 @@ impl MemoryFormat {
             Ok(mib) => Some(mib),
             Err(_) => parse_size(text).ok().map(|bytes| bytes >> 20),
         };
-        mib.filter(|mib| MIB.contains(mib)).ok_or_else(|| {
-            let (least, most) = (MIB.start(), MIB.end());
+        mib.filter(|mib| MIB_RANGE.contains(mib)).ok_or_else(|| {
+            let (min, max) = (MIB_RANGE.start(), MIB_RANGE.end());
             format!(
-                "must be a size such as 4GiB, or a whole number of MiB from {least} to {most}, not \
+                "must be a size such as 4GiB, or a whole number of MiB from {min} to {max}, not \
                  {text}"
             )
         })
@@ -38,13 +39,13 @@ impl ValueFormat for MemoryFormat {
     }
 
     fn schema() -> Schema {
-        json_schema!({ "type": ["integer", "string"], "minimum": MIB.start(), "maximum": MIB.end() })
+        json_schema!({ "type": ["integer", "string"], "minimum": MIB_RANGE.start(), "maximum": MIB_RANGE.end() })
     }
 }
 
 /// A number of bytes: `500MB`, `2 GiB`, `1048576`.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a size; write 500MB, 2GiB or a number of bytes");
+    let error = || format!("{text:?} is not a size; write 500MB, 2GiB or a number of bytes");
     let text = text.trim();
     let end = text
         .find(|c: char| !c.is_ascii_digit())
@@ -58,10 +59,10 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
         "kib" => 1 << 10,
         "mib" => 1 << 20,
         "gib" => 1 << 30,
-        _ => return Err(wrong()),
+        _ => return Err(error()),
     };
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    number.checked_mul(scale).ok_or_else(wrong)
+    let number: u64 = number.parse().map_err(|_| error())?;
+    number.checked_mul(scale).ok_or_else(error)
 }
 
 #[cfg(test)]

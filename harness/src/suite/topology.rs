@@ -10,50 +10,51 @@ use tribunal_results::options::forms::{As, DurationFormat};
 use tribunal_results::options::{ByteRate, HumanDuration};
 use tribunal_targets::TopologyShape;
 
-/// The network between nodes while nothing is broken.
+/// The network between nodes while no fault is active.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Topology {
-    /// Which nodes are linked. Between others connections are refused.
+    /// Which nodes are linked. Connections between other nodes are refused.
     #[serde(rename = "type", default)]
     #[schemars(with = "String", extend("enum" = ["mesh", "ring", "star", "tree"]))]
     pub shape: TopologyShape,
-    /// How long a message takes over each link, one way.
+    /// The one-way latency of each link.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[schemars(with = "As<DurationFormat>")]
     pub latency: HumanDuration,
-    /// The most that is added to it, drawn anew for whatever is read at once.
+    /// The maximum random delay that is added to the latency. A new delay is drawn for each chunk
+    /// of data that the link forwards.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[schemars(with = "As<DurationFormat>")]
     pub jitter: HumanDuration,
-    /// How that is spread.
+    /// The distribution of the jitter.
     #[serde(default, skip_serializing_if = "is_uniform")]
     #[schemars(with = "String")]
     pub distribution: DelayDistribution,
-    /// What each link carries, one way; as much as the machine can if not given.
+    /// The one-way bandwidth of each link; unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub bandwidth: Option<ByteRate>,
-    /// Links that take another time, or carry more or less.
+    /// Links with another latency or bandwidth.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<LinkLatency>,
 }
 
-/// A directed link that takes a time, or has a bandwidth, of its own.
+/// A directed link with its own latency or bandwidth.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LinkLatency {
-    /// Whose messages.
+    /// The sending node.
     #[schemars(with = "String")]
     pub from: NodeId,
-    /// To whom.
+    /// The receiving node.
     #[schemars(with = "String")]
     pub to: NodeId,
-    /// How long they take, one way; as long as those of all others if not given.
+    /// The one-way latency; by default that of the topology.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<As<DurationFormat>>")]
     pub latency: Option<HumanDuration>,
-    /// How much it carries; as much as all others if not given.
+    /// The bandwidth; by default that of the topology.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub bandwidth: Option<ByteRate>,
@@ -68,12 +69,14 @@ fn is_zero(time: &HumanDuration) -> bool {
 }
 
 impl Topology {
-    /// The rules of all links without faults. Services are linked to nodes, not to each other.
+    /// Returns the rule (latency, bandwidth, or blocked) of each directed link while no fault is
+    /// active. Services are linked to nodes, but not to each other.
     pub fn rules(
         &self,
         nodes: &[NodeId],
         services: &[&str],
     ) -> BTreeMap<(NodeId, NodeId), LinkRule> {
+        // Links with the default rule are left out.
         let mut rules = BTreeMap::new();
         let served = services.iter().map(|name| NodeId::from(*name));
         for service in served {
@@ -102,10 +105,10 @@ impl Topology {
 
     fn link_rule(&self, from: &NodeId, to: &NodeId) -> LinkRule {
         // If several entries match, the last one counts.
-        let own = || self.links.iter().rev();
-        let own = || own().filter(|link| link.from == *from && link.to == *to);
-        let latency = own().find_map(|link| link.latency);
-        let bandwidth = own().find_map(|link| link.bandwidth);
+        let entries = || self.links.iter().rev();
+        let entries = || entries().filter(|link| link.from == *from && link.to == *to);
+        let latency = entries().find_map(|link| link.latency);
+        let bandwidth = entries().find_map(|link| link.bandwidth);
         let delay = DelayRule {
             base: latency.unwrap_or(self.latency).0,
             jitter: self.jitter.0,
@@ -126,7 +129,7 @@ impl Topology {
     /// Checks the topology for these nodes, and for a target that needs certain links.
     ///
     /// # Errors
-    /// One sentence that says what is wrong.
+    /// Returns a sentence that describes the problem.
     pub fn check(&self, nodes: &[NodeId], needed: TopologyShape) -> Result<(), String> {
         for link in &self.links {
             let known = |node: &NodeId| nodes.contains(node);
@@ -226,8 +229,8 @@ mod tests {
         };
         assert_eq!((rate("n2"), rate("n3")), (Some(1000), Some(1_000_000)));
         topology.links.push(narrow("n3", 0));
-        let why = topology.check(&nodes(), TopologyShape::Mesh).unwrap_err();
-        assert!(why.contains("greater than zero"), "{why}");
+        let error = topology.check(&nodes(), TopologyShape::Mesh).unwrap_err();
+        assert!(error.contains("greater than zero"), "{error}");
     }
 
     #[test]
@@ -237,8 +240,8 @@ mod tests {
             ..Topology::default()
         };
         assert!(ring.check(&nodes(), TopologyShape::Ring).is_ok());
-        let why = ring.check(&nodes(), TopologyShape::Star).unwrap_err();
-        assert!(why.contains("no link from n1 to n3"), "{why}");
+        let error = ring.check(&nodes(), TopologyShape::Star).unwrap_err();
+        assert!(error.contains("no link from n1 to n3"), "{error}");
         let mut strange = Topology::default();
         strange.links.push(LinkLatency {
             from: "n1".into(),
@@ -246,7 +249,7 @@ mod tests {
             latency: None,
             bandwidth: None,
         });
-        let why = strange.check(&nodes(), TopologyShape::Mesh).unwrap_err();
-        assert!(why.contains("n1 to n9"), "{why}");
+        let error = strange.check(&nodes(), TopologyShape::Mesh).unwrap_err();
+        assert!(error.contains("n1 to n9"), "{error}");
     }
 }

@@ -1,27 +1,15 @@
-//! Two versions of a system, between which the fault `upgrade` changes nodes.
+//! An old and a new version of a system, between which the fault `upgrade` switches nodes.
 
 use std::path::Path;
 
 use anyhow::anyhow;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_targets::custom::command::template::with_version;
 
-use super::plan::Plan;
-
-/// Two versions of a system: programs, or whatever tells its command which version to start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SystemVersions {
-    /// The version with which all nodes start.
-    pub old: String,
-    /// The version to which they change.
-    pub new: String,
-}
+use super::plan::{Plan, SystemVersions};
 
 impl SystemVersions {
-    /// Nodes have other working directories, so a path becomes absolute.
+    /// Makes paths absolute, since nodes have other working directories.
     fn make_absolute(&mut self) {
         for version in [&mut self.old, &mut self.new] {
             let path = Path::new(version.as_str()).canonicalize();
@@ -33,20 +21,23 @@ impl SystemVersions {
 }
 
 impl Plan {
-    /// Lets the target start the old version.
+    /// Configures the target to start the old version.
     ///
     /// # Errors
-    /// The target does not distinguish versions, or there are none; and what to do.
-    pub(super) fn settle_versions(&mut self) -> Result<(), (&'static str, &'static str)> {
-        let takes = with_version(&self.target.options.to_string(), "").is_some();
-        let binary = self.ask(|target, _| target.binary()).flatten();
+    /// Returns a message and advice if the run has `versions` but the target ignores them, or if
+    /// the target needs them but the run has none.
+    pub(super) fn configure_old_version(&mut self) -> Result<(), (&'static str, &'static str)> {
+        // The version is passed to a target either through its option for the path of the
+        // executable, or through `{{version}}` in its options.
+        let uses_variable = with_version(&self.target.options.to_string(), "").is_some();
+        let binary = self.with_target(|target, _| target.binary()).flatten();
         match (&mut self.versions, binary) {
-            (None, _) if takes => Err((
+            (None, _) if uses_variable => Err((
                 "`{{version}}` has no value, since the run has no `versions`",
                 "write `versions: {old: ./server-1, new: ./server-2}` in the run",
             )),
             (None, _) => Ok(()),
-            (Some(_), None) if !takes => Err((
+            (Some(_), None) if !uses_variable => Err((
                 "the target starts the same program with both versions",
                 "write `{{version}}` into its `command`, where the version belongs",
             )),
@@ -63,57 +54,63 @@ impl Plan {
         }
     }
 
-    /// Each version of the system, the old one first, with what it says of itself.
-    pub(crate) fn versions_told(&self) -> anyhow::Result<Option<[(String, String); 2]>> {
+    /// Each version of the system, the old one first, with the version string that it reports.
+    pub(crate) fn reported_versions(&self) -> anyhow::Result<Option<[(String, String); 2]>> {
         let Some(SystemVersions { old, new }) = &self.versions else {
             return Ok(None);
         };
-        let told = |version: &String| {
-            let options = self.options_of(version);
-            let said = self.ask(|target, _| target.installed(&options));
-            let said = said
+        let describe = |version: &String| {
+            let options = self.options_for_version(version);
+            let reported = self.with_target(|target, _| target.installed(&options));
+            let reported = reported
                 .transpose()
-                .map_err(|why| anyhow!("{version}: {why}"))?;
-            let said = said.flatten().unwrap_or_else(|| version.clone());
-            anyhow::Ok((version.clone(), said))
+                .map_err(|reason| anyhow!("{version}: {reason}"))?;
+            let reported = reported.flatten().unwrap_or_else(|| version.clone());
+            anyhow::Ok((version.clone(), reported))
         };
-        Ok(Some([told(old)?, told(new)?]))
+        Ok(Some([describe(old)?, describe(new)?]))
     }
 
-    /// The images in whose files nodes run, of both versions.
-    pub(crate) fn images(&self) -> Vec<String> {
-        let versions = self.versions.iter().flat_map(|all| [&all.old, &all.new]);
-        let mut options: Vec<Json> = versions.map(|version| self.options_of(version)).collect();
+    /// The container images that nodes run in, for both versions.
+    pub(crate) fn container_images(&self) -> Vec<String> {
+        let versions = self.versions.iter().flat_map(|both| [&both.old, &both.new]);
+        let mut options: Vec<Json> = versions
+            .map(|version| self.options_for_version(version))
+            .collect();
         if options.is_empty() {
             options.push(self.target.options.clone());
         }
         let images = options
             .iter()
-            .filter_map(|options| self.ask(|target, _| target.images(options)));
+            .filter_map(|options| self.with_target(|target, _| target.images(options)));
         images.flatten().collect()
     }
 
     /// The target's options for nodes of one version.
-    fn options_of(&self, version: &str) -> Json {
+    fn options_for_version(&self, version: &str) -> Json {
         let mut options = self.target.options.clone();
-        match self.ask(|target, _| target.binary()).flatten() {
+        match self.with_target(|target, _| target.binary()).flatten() {
             Some(option) => options[option] = version.into(),
-            None => fill(&mut options, version),
+            None => substitute_version(&mut options, version),
         }
         options
     }
 }
 
-/// Puts a version in place of its variable.
-fn fill(value: &mut Json, version: &str) {
+/// Replaces `{{version}}` in all strings.
+fn substitute_version(value: &mut Json, version: &str) {
     match value {
         Json::String(text) => {
             if let Some(filled) = with_version(text, version) {
                 *text = filled;
             }
         }
-        Json::Array(items) => items.iter_mut().for_each(|item| fill(item, version)),
-        Json::Object(fields) => fields.values_mut().for_each(|value| fill(value, version)),
+        Json::Array(items) => items
+            .iter_mut()
+            .for_each(|item| substitute_version(item, version)),
+        Json::Object(fields) => fields
+            .values_mut()
+            .for_each(|value| substitute_version(value, version)),
         _ => {}
     }
 }

@@ -16,13 +16,14 @@ struct SingleRunSuite<'a> {
     runs: [Plan; 1],
 }
 
-/// Renders a plan as a suite with one run and every choice made, as in `plan.yaml`. Secrets are
-/// written as references to environment variables.
+/// Renders a plan as a suite with one run in which every default and the seed are explicit, as in
+/// `plan.yaml`. Secrets are written as references to environment variables.
 ///
 /// # Errors
 /// If YAML cannot express an option.
 pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
-    let plan = &with_references(plan.clone());
+    let plan = &conceal_secrets(plan.clone());
+    // Serialize without the schedule, and insert it below in a compact form, one step per line.
     let run = Plan {
         nemesis: NemesisPlan {
             schedule: Vec::new(),
@@ -36,7 +37,7 @@ pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
     };
     let mut yaml = serde_yaml::to_string(&suite)?;
     if !plan.nemesis.schedule.is_empty() {
-        let steps = steps(&plan.nemesis.schedule, "    ");
+        let steps = render_steps(&plan.nemesis.schedule, "    ");
         yaml = yaml.replacen("\n  nemesis:\n", &format!("\n  nemesis:\n{steps}"), 1);
     }
     let sources = environment::source_comments(&yaml);
@@ -45,12 +46,13 @@ pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
     ))
 }
 
-fn with_references(mut plan: Plan) -> Plan {
-    secrets::conceal(&mut plan.target.options);
+/// Replaces the secrets in a plan's options with references to environment variables.
+fn conceal_secrets(mut plan: Plan) -> Plan {
+    secrets::conceal_secrets(&mut plan.target.options);
     for (key, value) in plan.workload.options.as_object_mut().into_iter().flatten() {
         if secrets::is_secret_name(key) {
             let mut option = serde_json::json!({ key: value });
-            secrets::conceal(&mut option);
+            secrets::conceal_secrets(&mut option);
             *value = option[key].take();
         }
     }
@@ -58,10 +60,10 @@ fn with_references(mut plan: Plan) -> Plan {
     let later = forks.filter_map(|fork| fork.nemesis.as_mut());
     for nemesis in later.chain([&mut plan.nemesis]) {
         for fault in &mut nemesis.faults {
-            secrets::conceal(&mut fault.options);
+            secrets::conceal_secrets(&mut fault.options);
         }
         for step in &mut nemesis.schedule {
-            secrets::conceal(match &mut step.act {
+            secrets::conceal_secrets(match &mut step.act {
                 StepAction::Drawn(fault) => &mut fault.options,
                 StepAction::Given { injection } => &mut injection.detail,
             });
@@ -71,84 +73,88 @@ fn with_references(mut plan: Plan) -> Plan {
 }
 
 /// Words that YAML does not read as text.
-const NOT_TEXT: [&str; 10] = [
+const YAML_KEYWORDS: [&str; 10] = [
     "true", "false", "null", "yes", "no", "on", "off", "y", "n", "nan",
 ];
 
-/// The key `schedule` with one step per line.
-pub(super) fn steps(steps: &[ScheduleStep], indent: &str) -> String {
+/// Renders the key `schedule`, with one step per line.
+pub(super) fn render_steps(steps: &[ScheduleStep], indent: &str) -> String {
     let mut text = format!("{indent}schedule:\n");
     for step in steps {
         let json = serde_json::to_value(step).unwrap_or_default();
         if let StepAction::Given { injection } = &step.act {
-            // A comment ends with its line.
-            let what = injection.what.replace(['\n', '\r'], " ");
-            let _ = writeln!(text, "{indent}# {what}");
+            // A line break would end the comment.
+            let description = injection.what.replace(['\n', '\r'], " ");
+            let _ = writeln!(text, "{indent}# {description}");
         }
-        let _ = writeln!(text, "{indent}- {}", flow(&ordered(&json)));
+        let _ = writeln!(
+            text,
+            "{indent}- {}",
+            render_flow_mapping(&ordered_fields(&json))
+        );
     }
     text
 }
 
-/// These fields come first, in this order.
-const FIRST: [&str; 9] = [
+/// When a schedule step is rendered, these fields are written first, in this order.
+const FIELD_ORDER: [&str; 9] = [
     "at", "when", "hold", "type", "fault", "what", "nodes", "detail", "links",
 ];
 
 /// The fields of a mapping in a readable order. Empty fields of an injection are omitted.
-fn ordered(value: &Json) -> Vec<(String, Json)> {
+fn ordered_fields(value: &Json) -> Vec<(String, Json)> {
     let Some(map) = value.as_object() else {
         return Vec::new();
     };
-    let place = |key: &str| FIRST.iter().position(|first| *first == key);
+    let rank = |key: &str| FIELD_ORDER.iter().position(|first| *first == key);
     let is_injection = map.contains_key("fault");
-    let says = |(key, value): &(&String, &Json)| {
+    let is_shown = |(key, value): &(&String, &Json)| {
         let is_empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         !(is_injection && is_empty && ["detail", "links"].contains(&key.as_str()))
     };
-    let fields = map.iter().filter(says);
+    let fields = map.iter().filter(is_shown);
     let mut fields: Vec<(String, Json)> = fields.map(|(k, v)| (k.clone(), v.clone())).collect();
-    fields.sort_by_key(|(key, _)| place(key).unwrap_or(usize::MAX));
+    fields.sort_by_key(|(key, _)| rank(key).unwrap_or(usize::MAX));
     fields
 }
 
-fn flow(fields: &[(String, Json)]) -> String {
+fn render_flow_mapping(fields: &[(String, Json)]) -> String {
     let fields: Vec<String> = fields
         .iter()
-        .map(|(key, value)| format!("{}: {}", word(key), inline(value)))
+        .map(|(key, value)| format!("{}: {}", render_scalar(key), render_inline(value)))
         .collect();
     format!("{{{}}}", fields.join(", "))
 }
 
-fn inline(value: &Json) -> String {
+fn render_inline(value: &Json) -> String {
     match value {
-        Json::String(text) => word(text),
+        Json::String(text) => render_scalar(text),
         Json::Array(items) => {
-            let items: Vec<String> = items.iter().map(inline).collect();
+            let items: Vec<String> = items.iter().map(render_inline).collect();
             format!("[{}]", items.join(", "))
         }
-        Json::Object(_) => flow(&ordered(value)),
+        Json::Object(_) => render_flow_mapping(&ordered_fields(value)),
         other => other.to_string(),
     }
 }
 
 /// Quotes a text if YAML would read it as something else. JSON strings are valid YAML.
-fn word(text: &str) -> String {
-    let tame = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+fn render_scalar(text: &str) -> String {
+    let is_plain_name = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
     let begins = text.starts_with(|c: char| c.is_ascii_alphabetic());
-    let is_word = begins && text.chars().all(tame) && !is_not_text(text);
-    if is_word || is_time(text) {
+    let is_word = begins && text.chars().all(is_plain_name) && !is_keyword(text);
+    if is_word || is_duration_literal(text) {
         return text.to_owned();
     }
     Json::from(text).to_string()
 }
 
-fn is_not_text(text: &str) -> bool {
+fn is_keyword(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
-    NOT_TEXT.contains(&lower.as_str())
+    YAML_KEYWORDS.contains(&lower.as_str())
 }
 
-fn is_time(text: &str) -> bool {
+fn is_duration_literal(text: &str) -> bool {
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = text.get(number.len()..).unwrap_or_default();
     ["us", "ms", "s"].contains(&unit)
@@ -162,7 +168,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_written_is_read_as_it_was() {
+    fn steps_survive_a_round_trip() {
         let values = json!([
             {"at": "1500ms", "hold": "1s", "type": "kill", "nodes": ["n1", "yes", "1e5", "-"]},
             {"when": {"log": "a: #b *", "node": "n"}, "hold": "20us", "injection": {
@@ -174,7 +180,7 @@ mod tests {
             }},
         ]);
         let read: Vec<ScheduleStep> = serde_json::from_value(values).unwrap();
-        let text = steps(&read, "    ");
+        let text = render_steps(&read, "    ");
         assert_eq!(text.lines().count(), 6, "{text}");
         let yaml: Json = serde_yaml::from_str(&text).unwrap();
         let again: Vec<ScheduleStep> = serde_json::from_value(yaml["schedule"].clone()).unwrap();

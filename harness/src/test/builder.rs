@@ -9,22 +9,23 @@ use serde_json::{Map, Value as Json, json};
 use tokio::sync::watch;
 use tribunal_checkers::Checker;
 use tribunal_nemesis::Fault;
-use tribunal_targets::{Target, program};
+use tribunal_targets::Target;
+use tribunal_targets::target::program;
 use tribunal_workloads::Workload;
 
 use super::outcome::TestOutcome;
 use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, RunContext, execute};
-use crate::suite::parts::PlanParts;
+use crate::suite::catalogue::PlanParts;
 use crate::suite::plan::Plan;
 use crate::suite::{self, Catalogue, Overrides, SuiteSource};
 
-/// The environment variable with the seed of tests that set none.
-const SEED: &str = "TRIBUNAL_SEED";
+/// The environment variable that provides the seed for tests that do not set one.
+const SEED_VARIABLE: &str = "TRIBUNAL_SEED";
 /// The environment variable with the directory for runs.
-const OUT: &str = "TRIBUNAL_OUT";
+const OUT_VARIABLE: &str = "TRIBUNAL_OUT";
 /// The environment variable with the path of the program `tribunal`.
-const PROGRAM: &str = "TRIBUNAL_BIN";
+const PROGRAM_VARIABLE: &str = "TRIBUNAL_BIN";
 const PROGRAM_NAME: &str = "tribunal";
 
 /// A target or a workload of your own; see [`own`].
@@ -38,7 +39,7 @@ pub const fn own<T>(part: T) -> OwnPart<T> {
 
 /// The target of a test: the name of a built-in one, or an [`own`] [`Target`].
 pub trait TargetPart {
-    /// Adds itself to the parts, unless it is built in, and returns its name.
+    /// Registers this target in `parts`, unless it is built in, and returns its name.
     fn join(self, parts: &mut PlanParts) -> String;
 }
 
@@ -58,7 +59,7 @@ impl<T: Target + 'static> TargetPart for OwnPart<T> {
 
 /// The workload of a test: the name of a built-in one, or an [`own`] [`Workload`].
 pub trait WorkloadPart {
-    /// Adds itself to the parts, unless it is built in, and returns its name.
+    /// Registers this workload in `parts`, unless it is built in, and returns its name.
     fn join(self, parts: &mut PlanParts) -> String;
 }
 
@@ -94,12 +95,12 @@ impl Test {
     /// A run of a workload against a target, each a built-in name or an [`own`] value.
     pub fn new(target: impl TargetPart, workload: impl WorkloadPart) -> Self {
         let mut parts = PlanParts::default();
-        let of = |name: String| Map::from_iter([("type".to_owned(), Json::String(name))]);
+        let with_type = |name: String| Map::from_iter([("type".to_owned(), Json::String(name))]);
         let (target, workload) = (target.join(&mut parts), workload.join(&mut parts));
         Self {
             name: None,
-            target: of(target),
-            workload: of(workload),
+            target: with_type(target),
+            workload: with_type(workload),
             faults: Vec::new(),
             nemesis: Map::new(),
             fields: Map::new(),
@@ -153,7 +154,7 @@ impl Test {
         self.set("time", format!("{}ms", time.as_millis()).into())
     }
 
-    /// Sets the seed of all choices. By default that of `TRIBUNAL_SEED`, or of the name.
+    /// Sets the seed of all random choices. The default is `TRIBUNAL_SEED`, or derived from the name.
     pub fn seed(self, seed: u64) -> Self {
         self.set("seed", json!(seed))
     }
@@ -197,13 +198,13 @@ impl Test {
     }
 
     /// Sets the minimum evidence, by the names of a suite's `evidence`. With less, the run is
-    /// insufficient. Nobody knows which [`custom`](tribunal_results::Operation::Custom) operations
-    /// are reads, so a workload that has only these must not require `final_reads`.
-    pub fn evidence<'a>(self, floor: impl IntoIterator<Item = (&'a str, u64)>) -> Self {
-        let floor = floor
+    /// insufficient. Tribunal cannot know which [`custom`](tribunal_results::Operation::Custom)
+    /// operations are reads, so a workload that has only these must not require `final_reads`.
+    pub fn evidence<'a>(self, minimums: impl IntoIterator<Item = (&'a str, u64)>) -> Self {
+        let minimums = minimums
             .into_iter()
-            .map(|(name, least)| (name.to_owned(), least.into()));
-        self.set("evidence", Json::Object(floor.collect()))
+            .map(|(name, minimum)| (name.to_owned(), minimum.into()));
+        self.set("evidence", Json::Object(minimums.collect()))
     }
 
     /// Sets any other field of a run, with the value that it would have in a suite.
@@ -212,13 +213,14 @@ impl Test {
         self
     }
 
-    /// Sets the directory for runs. By default that of `TRIBUNAL_OUT`, or `results/runs`.
+    /// Sets the directory for runs. The default is `TRIBUNAL_OUT`, or else `results/runs`.
     pub fn out(mut self, directory: impl Into<PathBuf>) -> Self {
         self.out = Some(directory.into());
         self
     }
 
-    /// Sets the path of the program `tribunal`, which guards the run and implements nodes.
+    /// Sets the path of the `tribunal` executable. It runs the nodes of built-in targets, and the
+    /// guard process that kills nodes if the test dies.
     pub fn program(mut self, program: impl Into<PathBuf>) -> Self {
         self.parts.program = Some(program.into());
         self
@@ -229,7 +231,7 @@ impl Test {
     /// # Errors
     /// If the test is wrong, with the errors that a suite would give.
     pub fn plan(&self) -> anyhow::Result<Plan> {
-        let wrong = |e| anyhow::anyhow!("the test cannot be run\n{e}");
+        let error = |e| anyhow::anyhow!("the test cannot be run\n{e}");
         let name = self.name.clone().unwrap_or_else(thread_name);
         let mut run = self.fields.clone();
         run.insert("name".into(), sanitize_name(&name).into());
@@ -238,9 +240,11 @@ impl Test {
         if !self.faults.is_empty() || !self.nemesis.is_empty() {
             let mut nemesis = self.nemesis.clone();
             nemesis.insert("faults".into(), self.faults.clone().into());
+            // A nemesis that was given by `set` takes precedence.
             run.entry("nemesis").or_insert(nemesis.into());
         }
         let suite = std::env::var("CARGO_PKG_NAME").unwrap_or_else(|_| "tests".into());
+        // Go through the suite loader, so that a test gets the same validation as a suite.
         let suite = json!({ "suite": sanitize_name(&suite), "runs": [run] });
         let source = SuiteSource::Text {
             name: format!("{name} (a test in Rust)"),
@@ -252,12 +256,14 @@ impl Test {
         };
         let catalogue = Catalogue::with(self.parts.clone());
         let mut plans =
-            suite::load(&source, &catalogue, &overrides).map_err(|e| wrong(e.render(false)))?;
-        plans.pop().ok_or_else(|| wrong("there is no run".into()))
+            suite::load(&source, &catalogue, &overrides).map_err(|e| error(e.render(false)))?;
+        plans
+            .pop()
+            .ok_or_else(|| error("the generated suite contains no run".into()))
     }
 
     fn environment_seed(&self) -> anyhow::Result<Option<u64>> {
-        let Some(given) = std::env::var(SEED)
+        let Some(given) = std::env::var(SEED_VARIABLE)
             .ok()
             .filter(|_| !self.fields.contains_key("seed"))
         else {
@@ -265,23 +271,26 @@ impl Test {
         };
         let seed = given.trim().parse();
         seed.map(Some)
-            .map_err(|_| anyhow::anyhow!("{SEED} is {given:?}; it must be a whole number"))
+            .map_err(|_| anyhow::anyhow!("{SEED_VARIABLE} is {given:?}; it must be a whole number"))
     }
 
     /// Executes the run on threads of its own. In a task, use [`run_async`](Self::run_async).
     ///
     /// # Errors
-    /// If the test is wrong, `tribunal` is not found, or the run directory cannot be written. What
-    /// happens in the run is not an error, but its result.
+    /// If the test is invalid, `tribunal` is not found, or the run directory cannot be written. A
+    /// violation is not an error, but part of the outcome.
     pub fn run(mut self) -> anyhow::Result<TestOutcome> {
-        let again = self.repeat_command();
+        // The default test name and the command that reproduces the test are both derived from the
+        // current thread's name, so compute them before spawning another thread.
+        let repeat_command = self.reproduce_command();
         self.name = Some(self.name.take().unwrap_or_else(thread_name));
+        // The run blocks on its own runtime, which must not be nested in the caller's.
         std::thread::scope(|scope| {
-            let run = scope.spawn(|| self.execute(again));
+            let run = scope.spawn(|| self.execute_blocking(repeat_command));
             let ended = run.join();
             ended.unwrap_or_else(|_| {
                 Err(anyhow::anyhow!(
-                    "the run panicked; this is a bug of Tribunal"
+                    "the run panicked; this is a bug in Tribunal"
                 ))
             })
         })
@@ -289,36 +298,37 @@ impl Test {
 
     /// Executes the run on threads of its own.
     pub async fn run_async(mut self) -> anyhow::Result<TestOutcome> {
-        let again = self.repeat_command();
+        let repeat_command = self.reproduce_command();
         self.name = Some(self.name.take().unwrap_or_else(thread_name));
         let (sender, outcome) = tokio::sync::oneshot::channel();
         std::thread::Builder::new()
             .name("tribunal".into())
             .spawn(move || {
-                // This fails if the future was dropped.
-                let _dropped = sender.send(self.execute(again));
+                // Sending fails only if the caller dropped the future, and then nobody needs the
+                // result.
+                let _dropped = sender.send(self.execute_blocking(repeat_command));
             })?;
         outcome.await?
     }
 
-    fn execute(&self, repeat_command: String) -> anyhow::Result<TestOutcome> {
+    fn execute_blocking(&self, repeat_command: String) -> anyhow::Result<TestOutcome> {
         let mut plan = self.plan()?;
         plan.parts.program = Some(find_program(plan.parts.program.as_deref())?);
         let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
-        let from_environment = || std::env::var_os(OUT).map(PathBuf::from);
+        let from_environment = || std::env::var_os(OUT_VARIABLE).map(PathBuf::from);
         let out = self.out.clone().or_else(from_environment);
-        // Nobody stops the run. If the process ends, the guard kills its nodes.
+        // A test never requests a stop. If the test process exits, the guard process kills the nodes.
         let (_sender, stop) = watch::channel(false);
         let context = RunContext {
             out: out.unwrap_or_else(|| "results/runs".into()),
             command: std::env::args().collect(),
-            reproduce: format!("{SEED}={} {repeat_command}", plan.seed),
+            reproduce: format!("{SEED_VARIABLE}={} {repeat_command}", plan.seed),
             profile: None,
             stop,
             fail_fast: false,
             fabric: fabric.handle().clone(),
             private: Err(
-                "a test has no network of its own; run it as a suite with `tribunal run`".into(),
+                "a Rust test has no network of its own, which `fabric: switch` needs; run it as a suite with `tribunal run`".into(),
             ),
         };
         let status = StatusDisplay::new(&plan.name, true);
@@ -330,7 +340,7 @@ impl Test {
         })
     }
 
-    fn repeat_command(&self) -> String {
+    fn reproduce_command(&self) -> String {
         match (
             std::env::var("CARGO_PKG_NAME"),
             std::thread::current().name(),
@@ -346,7 +356,7 @@ impl Test {
     }
 }
 
-/// In `cargo test`, this is the path of the test function.
+/// The name of the current thread. In `cargo test`, this is the path of the test function.
 fn thread_name() -> String {
     let thread = std::thread::current();
     thread.name().unwrap_or("test").to_owned()
@@ -354,9 +364,9 @@ fn thread_name() -> String {
 
 /// Converts a text for file names: `my_tests::it_holds` becomes `my_tests-it_holds`.
 fn sanitize_name(text: &str) -> String {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-_+.".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_+.".contains(c);
     let words = text
-        .split(|c: char| !fits(c))
+        .split(|c: char| !is_allowed(c))
         .filter(|word| !word.is_empty());
     let name = words.collect::<Vec<_>>().join("-");
     let name: String = name.chars().take(80).collect();
@@ -366,42 +376,45 @@ fn sanitize_name(text: &str) -> String {
     }
 }
 
-/// Finds the program `tribunal`: the given one, or that of the environment variable, beside the
-/// test, or on `PATH`. It must have the version of this library, whose files it reads.
+/// Finds the program `tribunal`, and checks that it has this library's version. Tries `given`,
+/// `TRIBUNAL_BIN`, the test's directory and `PATH`, in this order.
 fn find_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
-    let from_environment = || std::env::var_os(PROGRAM).map(PathBuf::from);
+    let from_environment = || std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from);
     let named = given.map(Path::to_owned).or_else(from_environment);
     let program = named
-        .or_else(beside)
+        .or_else(find_beside_test)
         .or_else(|| program::find(PROGRAM_NAME).ok());
     let program = program.with_context(|| {
         format!(
-            "a test needs the program `{PROGRAM_NAME}`, which guards its nodes, and it is not beside the \
-             test nor on PATH; install it from where this library comes from \
-             (`cargo install --locked --git URL {PROGRAM_NAME}`), or name it with `Test::program` or \
-             {PROGRAM}"
+            "a test needs the program `{PROGRAM_NAME}`, but it is neither next to the test executable \
+             nor on PATH; install it from this library's repository \
+             (`cargo install --locked --git URL {PROGRAM_NAME}`), or set its path with `Test::program` or \
+             {PROGRAM_VARIABLE}"
         )
     })?;
     let shown = program.display();
     let output = Command::new(&program)
         .arg("--version")
         .output()
-        .with_context(|| format!("cannot run {shown}; see `Test::program` and {PROGRAM}"))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let mut words = said.split_whitespace();
+        .with_context(|| {
+            format!("cannot run {shown}; see `Test::program` and {PROGRAM_VARIABLE}")
+        })?;
+    let version_line = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut words = version_line.split_whitespace();
     let (name, version) = (words.next(), words.next());
     let own = env!("CARGO_PKG_VERSION");
     ensure!(
         name == Some(PROGRAM_NAME) && version == Some(own),
-        "{shown} says that it is {:?}, and this test needs {PROGRAM_NAME} {own}; build it anew, or name \
-         another with `Test::program` or {PROGRAM}",
-        said.trim()
+        "{shown} reports version {:?}, but this test needs {PROGRAM_NAME} {own}; rebuild it, or choose \
+         another with `Test::program` or {PROGRAM_VARIABLE}",
+        version_line.trim()
     );
     Ok(program)
 }
 
-/// Cargo puts tests into `deps` and examples into `examples`, both in the directory of the program.
-fn beside() -> Option<PathBuf> {
+/// Looks for the `tribunal` executable in Cargo's output directory. Test executables are in its
+/// subdirectory `deps`, and examples in `examples`.
+fn find_beside_test() -> Option<PathBuf> {
     let own = std::env::current_exe().ok()?;
     let folders = own.ancestors().skip(1).take(2);
     folders

@@ -7,13 +7,14 @@ use tribunal_results::report::text::evidence_line;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Anomaly, Evidence, ResultClass, RunVerdict};
 
-/// Facts of a violation that are printed; the report has all.
+/// Maximum number of facts (steps of the explanation) that are printed for a violation. The report
+/// has all of them.
 const FACTS_SHOWN_MAX: usize = 6;
 
 /// The result of a run, and its record.
 #[derive(Clone, Debug)]
 pub struct TestOutcome {
-    /// What was run.
+    /// The settings of the run.
     pub info: RunInfo,
     /// The result class, and what the checkers found.
     pub verdict: RunVerdict,
@@ -32,7 +33,8 @@ impl TestOutcome {
         self.verdict.anomalies()
     }
 
-    /// Measures how much the run tested.
+    /// Measurements of how thoroughly the run exercised the system, such as the number of
+    /// successful operations.
     pub const fn evidence(&self) -> &Evidence {
         &self.verdict.evidence
     }
@@ -58,7 +60,10 @@ impl TestOutcome {
     /// If it did not. The message names the anomaly, the report and the command that repeats the
     /// run.
     #[track_caller]
-    #[expect(clippy::panic, reason = "this is how a test fails")]
+    #[expect(
+        clippy::panic,
+        reason = "an assertion helper must panic to fail the test"
+    )]
     pub fn assert_pass(&self) -> &Self {
         if self.class() != ResultClass::Pass {
             panic!("{self}");
@@ -71,7 +76,10 @@ impl TestOutcome {
     /// # Panics
     /// If it was not, with the same message as [`assert_pass`](Self::assert_pass).
     #[track_caller]
-    #[expect(clippy::panic, reason = "this is how a test fails")]
+    #[expect(
+        clippy::panic,
+        reason = "an assertion helper must panic to fail the test"
+    )]
     pub fn assert_finds(&self, anomaly: &str) -> &Self {
         if !self.violations().any(|found| found.name == anomaly) {
             panic!("{anomaly} was not found\n{self}");

@@ -1,4 +1,4 @@
-//! QEMU, an installed program: starts the machine, and controls it by QMP, JSON lines.
+//! Starts the machine in an installed QEMU, and controls it through QMP, which uses JSON lines.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -9,24 +9,25 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tribunal_targets::program;
+use tribunal_targets::target::program;
 
 use super::console::Console;
 use super::work;
 use crate::program::child::die_with_parent;
 
 const PROGRAM: &str = "qemu-system-x86_64";
-/// Advice if it is missing.
-const INSTALL: &str = "install QEMU, such as with `apt-get install qemu-system-x86`";
+/// The advice in the error message if QEMU is not installed.
+const INSTALL_HINT: &str = "install QEMU, such as with `apt-get install qemu-system-x86`";
 
-/// QEMU's alias for its newest type of machine. A saved state only fits the type for which the
-/// alias stands, which QEMU supports for six years.
+/// QEMU's alias for its newest machine type. A saved state only fits the concrete type behind the
+/// alias, which QEMU supports for six years.
 const NEWEST_TYPE: &str = "pc";
 const OPTIONS: &str = "usb=off,hpet=off,memory-backend=ram";
-/// In MiB. The host only provides the memory that is used.
+/// The machine's memory size in MiB. The host allocates only the part that the guest uses.
 const MEMORY_MIB: u32 = 2048;
-/// The devices. What they do depends on the executed instructions only.
-const MACHINE: [&str; 30] = [
+/// The QEMU arguments that define the machine's devices. The behaviour of these devices depends
+/// only on the executed instructions.
+const MACHINE_ARGUMENTS: [&str; 30] = [
     "-nodefaults",
     "-no-reboot",
     "-accel",
@@ -56,28 +57,29 @@ const MACHINE: [&str; 30] = [
     "virtio-serial",
     "-device",
     "virtserialport,chardev=files",
-    // Since threads take turns, input by `-serial` would wait for ever.
+    // In record mode, input through `-serial` would wait forever.
     "-device",
     "isa-serial,chardev=commands",
 ];
-/// Makes the threads of QEMU take turns, as they do while it records. Otherwise, idle time may be
-/// skipped before the last instructions are counted, which is common on a busy host.
-const TAKE_TURNS: &str = ",rr=record,rrfile=/dev/null";
-/// Parameters of the kernel. Those after `--` are for the first process. With programs at fixed
-/// addresses, QEMU translates code that processes share only once.
-const KERNEL: &str = "console=ttyS0 quiet norandmaps random.trust_cpu=off panic=-1 tsc=reliable \
+/// Options that enable QEMU's record mode and discard the recording. In this mode QEMU's threads
+/// take turns. Without it, idle time may be skipped before the last instructions are counted, which
+/// is common on a busy host.
+const RECORD_MODE: &str = ",rr=record,rrfile=/dev/null";
+/// The kernel command line. Parameters after `--` are for init. Address randomization is off, so
+/// that QEMU translates code that several processes share only once.
+const KERNEL_PARAMETERS: &str = "console=ttyS0 quiet norandmaps random.trust_cpu=off panic=-1 tsc=reliable \
                       mitigations=off thash_entries=1024 rdinit=/tribunal/program -- guest nokaslr";
 
-/// The duration of an instruction: 2 to the power of this, in nanoseconds.
+/// The emulated duration of one instruction, as an exponent: each instruction takes 2^n nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IcountShift(pub(crate) u8);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Emulator {
     program: PathBuf,
-    /// As QEMU prints it.
+    /// The version string, as QEMU prints it.
     pub(crate) version: String,
-    /// The types of machines that it supports, with the type for which each alias stands.
+    /// The supported machine types. An alias maps to its concrete type.
     types: BTreeMap<String, Option<String>>,
 }
 
@@ -85,10 +87,10 @@ pub(super) struct MachineSpec<'a> {
     pub(super) kernel: &'a Path,
     pub(super) image: &'a Path,
     pub(super) machine_type: &'a str,
-    /// Holds the memory of the machine.
+    /// The file that backs the machine's memory.
     pub(super) memory: &'a Path,
     pub(super) speed: IcountShift,
-    /// Whether writes to the machine's memory change that file.
+    /// Whether the guest's writes to its memory are written through to the `memory` file.
     pub(super) keeps_memory: bool,
     pub(super) console: &'a Console,
     pub(super) files: &'a Path,
@@ -99,24 +101,24 @@ pub(super) struct MachineSpec<'a> {
 }
 
 impl Emulator {
-    /// Fails if QEMU is not installed, and says how to install it.
+    /// Finds the installed QEMU. If there is none, the error says how to install it.
     pub(crate) fn find() -> anyhow::Result<Self> {
         if cfg!(not(all(target_os = "linux", target_arch = "x86_64"))) {
             bail!("the deterministic machine needs Linux on x86-64");
         }
         let program = program::find(PROGRAM).ok();
-        let program = program.with_context(|| format!("{PROGRAM} is missing: {INSTALL}"))?;
-        let ask = |arguments: &[&str]| {
-            let said = std::process::Command::new(&program)
+        let program = program.with_context(|| format!("{PROGRAM} is missing: {INSTALL_HINT}"))?;
+        let query = |arguments: &[&str]| {
+            let output = std::process::Command::new(&program)
                 .args(arguments)
                 .output();
-            let said =
-                said.with_context(|| format!("cannot start {}: {INSTALL}", program.display()));
-            said.map(|said| String::from_utf8_lossy(&said.stdout).into_owned())
+            let output = output
+                .with_context(|| format!("cannot start {}: {INSTALL_HINT}", program.display()));
+            output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
         };
-        let version = ask(&["--version"])?;
+        let version = query(&["--version"])?;
         let version = version.lines().next().unwrap_or_default().trim().to_owned();
-        let types = parse_types(&ask(&["-machine", "help"])?);
+        let types = parse_machine_types(&query(&["-machine", "help"])?);
         Ok(Self {
             program,
             version,
@@ -124,63 +126,70 @@ impl Emulator {
         })
     }
 
-    pub(super) fn newest_type(&self) -> anyhow::Result<&str> {
+    pub(super) fn newest_machine_type(&self) -> anyhow::Result<&str> {
         let newest = self.types.get(NEWEST_TYPE).and_then(Option::as_deref);
         newest.with_context(|| {
             format!(
-                "{} has no machine of type `{NEWEST_TYPE}`: {INSTALL}",
+                "{} has no machine of type `{NEWEST_TYPE}`: {INSTALL_HINT}",
                 self.version
             )
         })
     }
 
     /// Whether it can emulate this type of machine: QEMU removes old ones.
-    pub(crate) fn has_type(&self, machine_type: &str) -> bool {
+    pub(crate) fn has_machine_type(&self, machine_type: &str) -> bool {
         self.types.contains_key(machine_type)
     }
 
-    pub(super) async fn start(
+    pub(super) async fn start_machine(
         &self,
-        parts: &MachineSpec<'_>,
-        more: &[&str],
+        spec: &MachineSpec<'_>,
+        extra_arguments: &[&str],
     ) -> anyhow::Result<(Child, QmpConnection)> {
         let mut command = Command::new(&self.program);
-        command.args(MACHINE).args(parts.arguments()).args(more);
+        command
+            .args(MACHINE_ARGUMENTS)
+            .args(spec.arguments())
+            .args(extra_arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        command.stderr(parts.console.complaints()?);
+        command.stderr(spec.console.stderr_handle()?);
         // Ctrl-C must only reach this program, which then ends the run in the machine.
         command.process_group(0).kill_on_drop(true);
         die_with_parent(&mut command);
         let mut child = command.spawn().context("cannot start the emulator")?;
         let (commands, answers) = (child.stdin.take(), child.stdout.take());
-        let (commands, answers) = commands.zip(answers).context("the emulator has no pipes")?;
-        match QmpConnection::begin(commands, answers).await {
+        let (commands, answers) = commands
+            .zip(answers)
+            .context("the emulator's stdin and stdout are not piped")?;
+        match QmpConnection::connect(commands, answers).await {
             Ok(control) => Ok((child, control)),
             Err(error) => {
                 child.kill().await?;
-                Err(parts
+                Err(spec
                     .console
-                    .last_words(&format!("{}: {error:#}", self.version)))
+                    .error_with_tail(&format!("{}: {error:#}", self.version)))
             }
         }
     }
 }
 
-/// Everything besides the kernel, the image and the input that decides what a machine does. It is
-/// stored with saved machines. [`machine_type`] depends on its beginning.
-pub(super) fn settings(machine_type: &str, speed: IcountShift) -> String {
-    format!("{machine_type},{OPTIONS} {MACHINE:?} {KERNEL} {MEMORY_MIB} {speed:?}")
+/// A string with all settings that determine a machine's behaviour, apart from its kernel, image
+/// and input. It is stored with snapshots, and starts with the machine type.
+pub(super) fn describe_settings(machine_type: &str, speed: IcountShift) -> String {
+    format!(
+        "{machine_type},{OPTIONS} {MACHINE_ARGUMENTS:?} {KERNEL_PARAMETERS} {MEMORY_MIB} {speed:?}"
+    )
 }
 
-pub(super) fn machine_type(settings: &str) -> &str {
+pub(super) fn parse_machine_type(settings: &str) -> &str {
     settings.split(',').next().unwrap_or_default()
 }
 
 /// Parses the output of `-machine help`.
-fn parse_types(help: &str) -> BTreeMap<String, Option<String>> {
+fn parse_machine_types(help: &str) -> BTreeMap<String, Option<String>> {
     let parse = |line: &str| {
-        let (name, about) = line.split_once(' ')?;
-        let alias = about.split_once("(alias of ");
+        let (name, description) = line.split_once(' ')?;
+        let alias = description.split_once("(alias of ");
         let alias = alias.and_then(|(_, rest)| rest.split_once(')'));
         Some((name.to_owned(), alias.map(|(name, _)| name.to_owned())))
     };
@@ -189,17 +198,18 @@ fn parse_types(help: &str) -> BTreeMap<String, Option<String>> {
 
 impl MachineSpec<'_> {
     fn arguments(&self) -> Vec<OsString> {
-        let with = |text: &str, path: &Path| {
-            let mut word = OsString::from(text);
-            word.push(escaped(path));
-            word
+        let with_path = |text: &str, path: &Path| {
+            let mut argument = OsString::from(text);
+            argument.push(escape_path(path));
+            argument
         };
         let memory = format!("{MEMORY_MIB}M");
         let share = if self.keeps_memory { "on" } else { "off" };
-        let mut words: Vec<OsString> = vec![
+        let mut arguments: Vec<OsString> = vec![
             "-machine".into(),
             format!("{},{OPTIONS}", self.machine_type).into(),
-            // Otherwise a thread handles the output at times that depend on the host.
+            // Without this option, a separate QEMU thread would handle the output, at times that
+            // depend on the host.
             "-global".into(),
             "virtio-pci.ioeventfd=off".into(),
             "-m".into(),
@@ -209,11 +219,11 @@ impl MachineSpec<'_> {
                 "shift={},sleep=off,align=off{}",
                 self.speed.0,
                 // QEMU cannot save a state while it records.
-                if self.keeps_memory { "" } else { TAKE_TURNS }
+                if self.keeps_memory { "" } else { RECORD_MODE }
             )
             .into(),
             "-object".into(),
-            with(
+            with_path(
                 &format!("memory-backend-file,id=ram,size={memory},share={share},mem-path="),
                 self.memory,
             ),
@@ -222,33 +232,33 @@ impl MachineSpec<'_> {
             "-initrd".into(),
             self.image.into(),
             "-append".into(),
-            KERNEL.into(),
+            KERNEL_PARAMETERS.into(),
             "-chardev".into(),
-            with("file,id=console,append=on,path=", &self.console.path()),
+            with_path("file,id=console,append=on,path=", &self.console.path()),
             "-serial".into(),
             "chardev:console".into(),
             "-chardev".into(),
-            with("file,id=files,path=", self.files),
+            with_path("file,id=files,path=", self.files),
             "-chardev".into(),
             match self.commands {
-                Some(pipe) => with("pipe,id=commands,path=", pipe),
+                Some(pipe) => with_path("pipe,id=commands,path=", pipe),
                 None => "null,id=commands".into(),
             },
         ];
         if let Some(file) = self.work {
-            words.push("-fw_cfg".into());
-            words.push(with(&format!("name={},file=", work::WORK), file));
+            arguments.push("-fw_cfg".into());
+            arguments.push(with_path(&format!("name={},file=", work::WORK), file));
         }
-        words
+        arguments
     }
 }
 
 /// Escapes a path in a list of options, where a comma is doubled.
-fn escaped(path: &Path) -> OsString {
+fn escape_path(path: &Path) -> OsString {
     path.to_string_lossy().replace(',', ",,").into()
 }
 
-/// Standard input and output of the emulator.
+/// A connection to QEMU's control protocol (QMP), over the emulator's standard input and output.
 #[derive(Debug)]
 pub(super) struct QmpConnection {
     commands: ChildStdin,
@@ -257,24 +267,28 @@ pub(super) struct QmpConnection {
 
 impl QmpConnection {
     /// Connects to an emulator that was just started.
-    pub(super) async fn begin(commands: ChildStdin, answers: ChildStdout) -> anyhow::Result<Self> {
+    pub(super) async fn connect(
+        commands: ChildStdin,
+        answers: ChildStdout,
+    ) -> anyhow::Result<Self> {
         let answers = BufReader::new(answers);
         let mut control = Self { commands, answers };
-        control.next().await?;
-        control.order("qmp_capabilities", json!({})).await?;
+        // QEMU sends a greeting first, and accepts other commands only after this negotiation.
+        control.read_message().await?;
+        control.execute("qmp_capabilities", json!({})).await?;
         Ok(control)
     }
 
-    pub(super) async fn order(&mut self, command: &str, arguments: Json) -> anyhow::Result<()> {
+    pub(super) async fn execute(&mut self, command: &str, arguments: Json) -> anyhow::Result<()> {
         let mut line = json!({ "execute": command, "arguments": arguments }).to_string();
         line.push('\n');
         let sent = self.commands.write_all(line.as_bytes()).await;
-        sent.context("the emulator takes no commands")?;
+        sent.context("cannot send a command to the emulator")?;
         loop {
-            let answer = self.next().await?;
+            let answer = self.read_message().await?;
             if let Some(error) = answer.get("error") {
-                let why = error.get("desc").and_then(Json::as_str).unwrap_or("?");
-                bail!("the emulator refused `{command}`: {why}");
+                let reason = error.get("desc").and_then(Json::as_str).unwrap_or("?");
+                bail!("the emulator refused `{command}`: {reason}");
             }
             if answer.get("return").is_some() {
                 return Ok(());
@@ -282,14 +296,15 @@ impl QmpConnection {
         }
     }
 
-    /// Waits for an event with this name in whose data `find` finds something.
-    pub(super) async fn event<T>(
+    /// Waits for a QMP event with this name whose data `find` accepts, and returns the result of
+    /// `find`.
+    pub(super) async fn wait_for_event<T>(
         &mut self,
         name: &str,
         find: impl Fn(&Json) -> Option<T>,
     ) -> anyhow::Result<T> {
         loop {
-            let event = self.next().await?;
+            let event = self.read_message().await?;
             if event.get("event").and_then(Json::as_str) == Some(name)
                 && let Some(found) = find(event.get("data").unwrap_or(&Json::Null))
             {
@@ -298,13 +313,14 @@ impl QmpConnection {
         }
     }
 
-    async fn next(&mut self) -> anyhow::Result<Json> {
+    async fn read_message(&mut self) -> anyhow::Result<Json> {
         let mut line = String::new();
         let read = self.answers.read_line(&mut line).await;
-        if read.context("the emulator does not answer")? == 0 {
-            bail!("the emulator ended");
+        if read.context("cannot read from the emulator")? == 0 {
+            bail!("the emulator exited");
         }
-        serde_json::from_str(&line).with_context(|| format!("the emulator says {line:?}"))
+        serde_json::from_str(&line)
+            .with_context(|| format!("cannot parse the emulator's message {line:?}"))
     }
 }
 
@@ -316,7 +332,7 @@ mod tests {
         Emulator {
             program: PROGRAM.into(),
             version: "QEMU emulator version 12.2.0".into(),
-            types: parse_types(help),
+            types: parse_machine_types(help),
         }
     }
 
@@ -329,17 +345,23 @@ mod tests {
              pc-i440fx-12.2       Standard PC (i440FX + PIIX, 1996) (default)\n\
              pc-i440fx-7.0        Standard PC (i440FX + PIIX, 1996) (deprecated)\n",
         );
-        let newest = emulator.newest_type().unwrap();
+        let newest = emulator.newest_machine_type().unwrap();
         assert_eq!(newest, "pc-i440fx-12.2");
-        assert_eq!(machine_type(&settings(newest, IcountShift(1))), newest);
-        assert!(emulator.has_type(newest) && emulator.has_type("pc-i440fx-7.0"));
-        assert!(!emulator.has_type("pc-i440fx-6.2"));
+        assert_eq!(
+            parse_machine_type(&describe_settings(newest, IcountShift(1))),
+            newest
+        );
+        assert!(emulator.has_machine_type(newest) && emulator.has_machine_type("pc-i440fx-7.0"));
+        assert!(!emulator.has_machine_type("pc-i440fx-6.2"));
     }
 
     #[test]
-    fn an_emulator_without_such_a_machine_is_named() {
-        let why = emulator("microvm              microvm (i386)\n");
-        let why = why.newest_type().unwrap_err().to_string();
-        assert!(why.contains("`pc`") && why.contains(INSTALL), "{why}");
+    fn a_missing_machine_type_is_reported() {
+        let outcome = emulator("microvm              microvm (i386)\n");
+        let outcome = outcome.newest_machine_type().unwrap_err().to_string();
+        assert!(
+            outcome.contains("`pc`") && outcome.contains(INSTALL_HINT),
+            "{outcome}"
+        );
     }
 }

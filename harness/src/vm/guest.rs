@@ -1,5 +1,5 @@
-//! The first process in the machine: sets it up, starts the work, and packs its files. Also the
-//! requests by which the machine stands still, takes work, and stays busy.
+//! The machine's init process: sets up the system, starts the worker, and packs its files. Also the
+//! calls by which the guest pauses the machine, receives work, and keeps the CPU busy.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufReader, BufWriter, Write as _};
@@ -24,9 +24,10 @@ use super::image::{self, WorkEnvironment};
 use super::work::{self, GuestWork};
 use super::{archive, devices, session};
 
-/// Modules loaded after the work: their devices answer when the host does.
+/// Kernel modules whose names contain this text are loaded only after the run has finished, since
+/// the timing of their devices depends on the host.
 const DEVICE_MODULES: &str = "virtio";
-/// Files that leave the machine.
+/// The directory whose files are sent to the host.
 const FILES: &str = "/run/tribunal/files";
 
 /// File system, mount point and options.
@@ -39,29 +40,28 @@ const MOUNTS: [(&str, &str, &str); 6] = [
     ("tmpfs", "/run", "mode=755,size=100%"),
 ];
 
-/// Runs `work`, which gets a directory for its files, and ends the machine.
-pub(super) fn main(work: &str) -> u8 {
+/// The entry point of the machine's init process: runs `subcommand` of this program as a child, and
+/// then powers the machine off. Returns an exit code only on failure.
+pub(super) fn run_init(subcommand: &str) -> u8 {
     if std::process::id() != 1 {
-        note!(
-            "this command is the first process of the deterministic machine, and does nothing else"
-        );
+        note!("this command only works as the first process of the deterministic machine");
         return 1;
     }
-    if let Err(error) = in_own_namespace(|| run_machine(work)) {
-        let told = OpenOptions::new().write(true).open(devices::CONSOLE);
-        let _nobody_hears = told.and_then(|mut console| writeln!(console, "error: {error:#}"));
+    if let Err(error) = in_pid_namespace(|| run_machine(subcommand)) {
+        let opened = OpenOptions::new().write(true).open(devices::CONSOLE);
+        let _ignored = opened.and_then(|mut console| writeln!(console, "error: {error:#}"));
     }
     // This returns only on failure. Then the kernel panics, which ends the machine, too.
     let _failed = reboot(RebootMode::RB_POWER_OFF);
     1
 }
 
-/// Runs `work` in its own process namespace, without the kernel's threads.
+/// Runs `work` in a new PID namespace, which hides the kernel's threads.
 #[expect(
     unsafe_code,
-    reason = "only a copy of this process can be the first of others"
+    reason = "`fork` is needed: only a child can be PID 1 of the new namespace"
 )]
-fn in_own_namespace(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn in_pid_namespace(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWPID)?;
     // SAFETY: there is no other thread that could hold a lock.
     match unsafe { fork()? } {
@@ -70,13 +70,20 @@ fn in_own_namespace(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result
     }
 }
 
-fn run_machine(work: &str) -> anyhow::Result<()> {
-    for (kind, at, options) in MOUNTS {
-        fs::create_dir_all(at)?;
-        mount(Some(kind), at, Some(kind), MsFlags::empty(), Some(options))
-            .with_context(|| format!("cannot mount {at}"))?;
+fn run_machine(subcommand: &str) -> anyhow::Result<()> {
+    for (kind, mount_point, options) in MOUNTS {
+        fs::create_dir_all(mount_point)?;
+        mount(
+            Some(kind),
+            mount_point,
+            Some(kind),
+            MsFlags::empty(),
+            Some(options),
+        )
+        .with_context(|| format!("cannot mount {mount_point}"))?;
     }
-    // Files may fill the memory, which ends the machine: no node is blamed for a full disk.
+    // Let the root file system grow to the size of the memory. Running out of memory ends the
+    // machine, whereas a "disk full" error would be blamed on a node.
     mount(
         None::<&str>,
         "/",
@@ -85,47 +92,50 @@ fn run_machine(work: &str) -> anyhow::Result<()> {
         Some("size=100%"),
     )?;
     symlink("/proc/self/fd", "/dev/fd")?;
-    // The image may contain this folder.
+    // The image may already contain `/tmp`, so creating it must not fail in that case.
     fs::create_dir_all("/tmp")?;
     fs::set_permissions("/tmp", Permissions::from_mode(0o1777))?;
     fs::write("/proc/sys/kernel/hostname", "localhost")?;
     fs::create_dir_all(FILES)?;
-    // Without memory the machine ends: otherwise, a node that is killed would be blamed.
+    // Panic when memory runs out. Otherwise a node that the OOM killer chose would be blamed.
     fs::write("/proc/sys/vm/panic_on_oom", "1")?;
     load_modules(|name| !name.contains(DEVICE_MODULES))?;
     switch::loopback_up().context("cannot bring up the loopback interface")?;
-    wait_for(start_worker(work)?)?;
+    wait_for_worker(start_worker(subcommand)?)?;
     load_modules(|name| name.contains(DEVICE_MODULES))?;
     let port = OpenOptions::new().write(true).open(devices::FILES);
-    let port = BufWriter::with_capacity(1 << 16, port.context("cannot open the port for files")?);
-    archive::pack(Path::new(FILES), port, |name| name.ends_with("data"))?;
+    let port = BufWriter::with_capacity(
+        1 << 16,
+        port.context("cannot open the port that sends the run's files to the host")?,
+    );
+    archive::pack_directory(Path::new(FILES), port, |name| name.ends_with("data"))?;
     Ok(())
 }
 
 /// Loads the matching modules of the kernel, in order.
-fn load_modules(fits: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+fn load_modules(matches: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let entries = fs::read_dir(image::MODULES)?;
     let paths = entries.map(|entry| Ok(entry?.path()));
     let mut paths: Vec<PathBuf> = paths.collect::<io::Result<_>>()?;
     paths.sort();
-    for path in paths.iter().filter(|path| fits(&path.to_string_lossy())) {
+    for path in paths.iter().filter(|path| matches(&path.to_string_lossy())) {
         finit_module(File::open(path)?, c"", ModuleInitFlags::empty())
             .with_context(|| format!("cannot load {}", path.display()))?;
     }
     Ok(())
 }
 
-fn start_worker(work: &str) -> anyhow::Result<Pid> {
+fn start_worker(subcommand: &str) -> anyhow::Result<Pid> {
     let console = OpenOptions::new().write(true).open(devices::CONSOLE)?;
-    let place = match fs::read(image::PLACE) {
+    let environment = match fs::read(image::ENVIRONMENT) {
         Ok(text) => serde_json::from_slice(&text)?,
         Err(_) => WorkEnvironment::default(),
     };
     let child = Command::new(image::PROGRAM)
-        .args([work, FILES])
-        .current_dir(place.directory)
+        .args([subcommand, FILES])
+        .current_dir(environment.directory)
         .env_clear()
-        .envs(place.variables)
+        .envs(environment.variables)
         .stdin(File::open("/dev/null")?)
         .stdout(console.try_clone()?)
         .stderr(console)
@@ -134,39 +144,42 @@ fn start_worker(work: &str) -> anyhow::Result<Pid> {
 }
 
 /// Waits until the worker has ended, and reaps orphaned processes.
-fn wait_for(worker: Pid) -> anyhow::Result<()> {
+fn wait_for_worker(worker: Pid) -> anyhow::Result<()> {
     loop {
         match waitpid(None, Some(WaitPidFlag::WUNTRACED))? {
             WaitStatus::Exited(pid, 0) if pid == worker => return Ok(()),
-            WaitStatus::Exited(pid, code) if pid == worker => bail!("the work ended with {code}"),
-            WaitStatus::Signaled(pid, signal, _) if pid == worker => {
-                bail!("the work was ended by {signal}")
+            WaitStatus::Exited(pid, code) if pid == worker => {
+                bail!("the worker exited with {code}")
             }
-            // The worker stops itself after all other processes, so that the host can inspect them.
-            WaitStatus::Stopped(pid, _) if pid == worker => look_around()?,
+            WaitStatus::Signaled(pid, signal, _) if pid == worker => {
+                bail!("the worker was killed by {signal}")
+            }
+            // At a breakpoint, the worker stops all other processes and then itself, so that the
+            // host can inspect them.
+            WaitStatus::Stopped(pid, _) if pid == worker => serve_shell()?,
             _ => {}
         }
     }
 }
 
-/// Opens a shell on the terminal of the host, which adds its devices now, and ends.
-fn look_around() -> anyhow::Result<()> {
-    freeze()?;
+/// Runs a shell on the host's terminal, whose devices the host adds now, and then powers off.
+fn serve_shell() -> anyhow::Result<()> {
+    freeze_machine()?;
     load_modules(|name| name.contains(DEVICE_MODULES))?;
-    let tools = plugged_in(File::options().read(true), devices::TOOLS)?;
+    let tools = open_when_present(File::options().read(true), devices::TOOLS)?;
     let mut tools = BufReader::with_capacity(1 << 16, tools);
     // The first archive has the script that starts the shell, the second one the tools.
     for _ in 0..2 {
-        archive::install(&mut tools, Path::new("/")).context("cannot unpack the programs")?;
+        archive::install_files(&mut tools, Path::new("/")).context("cannot unpack the programs")?;
     }
     let mut terminal = File::options();
     terminal.read(true).write(true).custom_flags(libc::O_NOCTTY);
-    let mut terminal = plugged_in(&terminal, devices::TERMINAL)?;
-    // If a person types, the shell shows the input itself.
+    let mut terminal = open_when_present(&terminal, devices::TERMINAL)?;
+    // The shell echoes interactive input itself.
     let mut settings = termios::tcgetattr(&terminal)?;
     settings.local_flags.remove(LocalFlags::ECHO);
     termios::tcsetattr(&terminal, SetArg::TCSANOW, &settings)?;
-    terminal.write_all(session::LISTENS)?;
+    terminal.write_all(session::READY_MARK)?;
     let mut shell = Command::new(session::SHELL)
         .stdin(terminal.try_clone()?)
         .stdout(terminal.try_clone()?)
@@ -174,48 +187,49 @@ fn look_around() -> anyhow::Result<()> {
         .spawn()
         .context("cannot start the shell")?;
     while shell.try_wait()?.is_none() {
-        keep_pace()?;
+        wait_one_time_step()?;
     }
     reboot(RebootMode::RB_POWER_OFF)?;
     Ok(())
 }
 
 /// Opens a device as soon as the kernel has found it.
-fn plugged_in(how: &OpenOptions, path: &str) -> anyhow::Result<File> {
-    const MOMENTS: usize = 500;
-    for _ in 0..MOMENTS {
-        match how.open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => keep_pace()?,
+fn open_when_present(options: &OpenOptions, path: &str) -> anyhow::Result<File> {
+    const ATTEMPTS_MAX: usize = 500;
+    for _ in 0..ATTEMPTS_MAX {
+        match options.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => wait_one_time_step()?,
             opened => return opened.with_context(|| format!("cannot open {path}")),
         }
     }
-    bail!("{path} does not appear")
+    bail!("timed out waiting for {path}")
 }
 
-/// Lets a moment pass both in the machine and outside. Otherwise, the clock would skip the time in
-/// which a person thinks, and the kernel would close the connections of nodes.
+/// Advances the guest's clock by one time step, and then pauses the machine until the host resumes
+/// it. Otherwise the guest's clock would skip ahead while the shell waits for user input, and the
+/// kernel would time out the nodes' connections.
 #[expect(
     clippy::disallowed_methods,
-    reason = "there is nothing to wait for but time"
+    reason = "sleeps on purpose, to advance the guest's clock"
 )]
-fn keep_pace() -> io::Result<()> {
-    std::thread::sleep(session::MOMENT);
-    freeze()
+fn wait_one_time_step() -> io::Result<()> {
+    std::thread::sleep(session::TIME_STEP);
+    freeze_machine()
 }
 
-/// Stops the machine until the host has work. Here its state may be saved.
+/// Pauses the machine until the host has work for it. A snapshot may be taken here.
 pub(crate) fn next_work() -> anyhow::Result<GuestWork> {
-    freeze()?;
-    let work = value(work::WORK).context("the host has no work")?;
-    let work = GuestWork::read(&work)?;
+    freeze_machine()?;
+    let work = read_host_value(work::WORK).context("cannot read the next task from the host")?;
+    let work = GuestWork::from_bytes(&work)?;
     seed_kernel_random(work.seed)?;
     Ok(work)
 }
 
 /// Allows this thread to use I/O ports.
-#[expect(unsafe_code, reason = "the kernel has no other way to allow it")]
-fn allow(first: u16, count: c_ulong) -> io::Result<()> {
-    // SAFETY: the call takes plain numbers.
+#[expect(unsafe_code, reason = "calls `ioperm(2)`, which has no safe wrapper")]
+fn allow_io_ports(first: u16, count: c_ulong) -> io::Result<()> {
+    // SAFETY: the call takes only integers.
     let allowed =
         unsafe { libc::syscall(libc::SYS_ioperm, c_ulong::from(first), count, 1 as c_int) };
     match allowed {
@@ -227,17 +241,16 @@ fn allow(first: u16, count: c_ulong) -> io::Result<()> {
 /// Makes the host stop the machine at this instruction.
 #[expect(
     unsafe_code,
-    reason = "only an instruction of the processor stops the machine exactly there"
+    reason = "inline assembly is needed to stop the machine at an exact instruction"
 )]
-pub(super) fn freeze() -> io::Result<()> {
-    allow(devices::FREEZER, 1)?;
-    // SAFETY: the instruction writes one byte to a port that this thread was just allowed to use; it
-    // touches neither memory nor stack. Nothing but the emulated device that freezes the machine listens
-    // on that port.
+pub(super) fn freeze_machine() -> io::Result<()> {
+    allow_io_ports(devices::FREEZE_PORT, 1)?;
+    // SAFETY: the instruction writes one byte to a port that this thread was just allowed to use,
+    // and touches neither memory nor stack. Only the emulated pvpanic device listens on that port.
     unsafe {
         std::arch::asm!(
             "out dx, al",
-            in("dx") devices::FREEZER,
+            in("dx") devices::FREEZE_PORT,
             in("al") devices::FREEZE,
             options(nomem, nostack, preserves_flags)
         );
@@ -245,32 +258,36 @@ pub(super) fn freeze() -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a value from the host. The kernel's own module would only read the list of names once.
-fn value(name: &str) -> io::Result<Vec<u8>> {
-    allow(devices::SELECTOR, 2)?;
-    select(devices::NAMES);
+/// Reads a value from QEMU's `fw_cfg` device. The kernel's driver would read the directory only once.
+fn read_host_value(name: &str) -> io::Result<Vec<u8>> {
+    allow_io_ports(devices::SELECTOR, 2)?;
+    select_fw_cfg_value(devices::FW_CFG_DIRECTORY);
     let mut count = [0; 4];
-    receive(&mut count);
+    read_fw_cfg_bytes(&mut count);
+    // A directory entry has a 32-bit size, a 16-bit selector, 16 reserved bits, and a name.
     for _ in 0..u32::from_be_bytes(count) {
-        let (mut size, mut number, mut called) = ([0; 4], [0; 4], [0; 56]);
-        receive(&mut size);
-        receive(&mut number);
-        receive(&mut called);
-        if called.starts_with(name.as_bytes()) && called.get(name.len()) == Some(&0) {
+        let (mut size, mut number, mut entry_name) = ([0; 4], [0; 4], [0; 56]);
+        read_fw_cfg_bytes(&mut size);
+        read_fw_cfg_bytes(&mut number);
+        read_fw_cfg_bytes(&mut entry_name);
+        if entry_name.starts_with(name.as_bytes()) && entry_name.get(name.len()) == Some(&0) {
             let mut value = vec![0; u32::from_be_bytes(size) as usize];
-            select(u16::from_be_bytes([number[0], number[1]]));
-            receive(&mut value);
+            select_fw_cfg_value(u16::from_be_bytes([number[0], number[1]]));
+            read_fw_cfg_bytes(&mut value);
             return Ok(value);
         }
     }
     Err(io::ErrorKind::NotFound.into())
 }
 
-/// Selects a value. This thread must be allowed to use the ports.
-#[expect(unsafe_code, reason = "the device has no other way")]
-fn select(number: u16) {
-    // SAFETY: the instruction writes a number to a port, and touches neither memory nor stack. Without
-    // leave, it ends the process.
+/// Selects the `fw_cfg` value to read next. This thread must be allowed to use the I/O ports.
+#[expect(
+    unsafe_code,
+    reason = "inline assembly is needed to access the `fw_cfg` I/O ports"
+)]
+fn select_fw_cfg_value(number: u16) {
+    // SAFETY: the instruction writes a number to a port, and touches neither memory nor stack.
+    // Without permission for the port, it kills the process.
     unsafe {
         std::arch::asm!(
             "out dx, ax",
@@ -282,10 +299,13 @@ fn select(number: u16) {
 }
 
 /// Reads the next bytes of the selected value.
-#[expect(unsafe_code, reason = "the device has no other way")]
-fn receive(bytes: &mut [u8]) {
-    // SAFETY: the instruction reads as many bytes from a port as the slice has, and writes them there. The
-    // direction flag is clear, as the calling convention has it.
+#[expect(
+    unsafe_code,
+    reason = "inline assembly is needed to access the `fw_cfg` I/O ports"
+)]
+fn read_fw_cfg_bytes(bytes: &mut [u8]) {
+    // SAFETY: the instruction reads exactly `bytes.len()` bytes from a port into the slice. The
+    // direction flag is clear, as the calling convention requires.
     unsafe {
         std::arch::asm!(
             "rep insb",
@@ -314,7 +334,10 @@ mod pool {
 }
 
 /// Makes all random numbers depend on the seed, not on the saved state.
-#[expect(unsafe_code, reason = "the kernel takes a seed only by these requests")]
+#[expect(
+    unsafe_code,
+    reason = "seeding the kernel's generator needs raw ioctls"
+)]
 fn seed_kernel_random(seed: u64) -> anyhow::Result<()> {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -325,8 +348,8 @@ fn seed_kernel_random(seed: u64) -> anyhow::Result<()> {
     };
     let random = OpenOptions::new().write(true).open("/dev/urandom")?;
     let fd = random.as_raw_fd();
-    // SAFETY: the file is open, and the request takes a `struct rand_pool_info` with 32 bytes, which
-    // `Entropy` is; the other takes nothing.
+    // SAFETY: the file is open. The first request takes a `struct rand_pool_info` with 32 bytes,
+    // which `Entropy` is, and the second takes no argument.
     unsafe {
         pool::add(fd, &entropy)?;
         pool::reseed(fd)?;
@@ -334,25 +357,25 @@ fn seed_kernel_random(seed: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Keeps the processor busy until it is dropped, with a process that has the lowest priority: so
-/// the clock skips no time, and the state can be saved at any moment.
+/// Keeps the CPU busy with a lowest-priority process, until this handle is dropped. The machine's
+/// clock then never skips idle time, so the machine's state can be saved at any moment.
 #[derive(Debug)]
 pub(crate) struct BusyProcess(Pid);
 
 impl BusyProcess {
-    /// Must be called while there is only one thread.
+    /// Forks the busy process. Must be called while this process has only one thread.
     #[expect(
         unsafe_code,
-        reason = "only a copy of this process begins without any wait"
+        reason = "uses `fork`, so that the child spins at once, without an exec"
     )]
     pub(crate) fn begin() -> anyhow::Result<Self> {
-        // SAFETY: there is no other thread that could hold a lock. The copy only works from here on.
+        // SAFETY: there is no other thread that could hold a lock. The child only spins.
         match unsafe { fork()? } {
             ForkResult::Parent { child } => Ok(Self(child)),
             ForkResult::Child => {
-                give_way();
+                set_idle_priority();
                 loop {
-                    work_long();
+                    execute_nops();
                 }
             }
         }
@@ -367,14 +390,18 @@ impl BusyProcess {
 
 impl Drop for BusyProcess {
     fn drop(&mut self) {
-        // Nobody else ends it, or waits for it.
-        let _ended = kill(self.0, Signal::SIGKILL).and_then(|()| waitpid(self.0, None));
+        // No other code kills or reaps this process, so its id is still valid.
+        let _ignored = kill(self.0, Signal::SIGKILL).and_then(|()| waitpid(self.0, None));
     }
 }
 
-/// Instructions that the emulator executes as one block.
-#[expect(unsafe_code, reason = "no other code is sure to stay as it is")]
-fn work_long() {
+/// Executes a run of `nop` instructions, which the emulator translates as one block and so runs
+/// cheaply.
+#[expect(
+    unsafe_code,
+    reason = "inline assembly keeps the compiler from removing the busy loop"
+)]
+fn execute_nops() {
     // SAFETY: the instructions do nothing.
     unsafe {
         std::arch::asm!(
@@ -386,11 +413,10 @@ fn work_long() {
     }
 }
 
-/// Lets this process run only when no other one wants to.
-#[expect(unsafe_code, reason = "the call has no safe wrapper")]
-fn give_way() {
-    let none = libc::sched_param { sched_priority: 0 };
-    // SAFETY: the call takes numbers and a structure that lives until it returns. If it fails, the machine is
-    // only slower.
-    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const none) };
+/// Lets this process run only when no other one is runnable.
+#[expect(unsafe_code, reason = "`sched_setscheduler` has no safe wrapper")]
+fn set_idle_priority() {
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the structure outlives the call. If the call fails, the machine is only slower.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters) };
 }

@@ -1,4 +1,5 @@
-//! Packs the files of the machine: this program, what it starts, and the libraries of both.
+//! Packs the files of the machine: the Tribunal binary, the programs that it starts, and their
+//! libraries.
 //! [`selection`](super::selection) chooses the files of other programs.
 
 use std::collections::BTreeMap;
@@ -21,10 +22,10 @@ use crate::program::cache;
 pub(super) const PROGRAM: &str = "/tribunal/program";
 pub(super) const MODULES: &str = "/tribunal/modules";
 /// The path of the [`WorkEnvironment`] in the machine.
-pub(super) const PLACE: &str = "/tribunal/place.json";
+pub(super) const ENVIRONMENT: &str = "/tribunal/place.json";
 
-/// Files that every program may need: users, hosts, time zone, UTF-8, cancelled threads.
-const SYSTEM: [&str; 14] = [
+/// Files that any program may need: users, hosts, time zone, UTF-8 locale, thread cancellation.
+const SYSTEM_FILES: [&str; 14] = [
     "/etc/group",
     "/etc/hosts",
     "/etc/ld.so.cache",
@@ -54,7 +55,7 @@ enum ImageContent {
 }
 
 impl ImageFiles {
-    /// This program, and the modules of the kernel.
+    /// Creates the minimal image: this program with its libraries, and the kernel's modules.
     pub(crate) fn new(program: &Path, kernel: &Kernel) -> anyhow::Result<Self> {
         let mut files = Self::default();
         files
@@ -70,22 +71,22 @@ impl ImageFiles {
     }
 
     /// The files that every program may need.
-    pub(crate) fn system() -> anyhow::Result<Self> {
+    pub(crate) fn system_files() -> anyhow::Result<Self> {
         let mut files = Self::default();
-        let paths = SYSTEM.iter().map(Path::new);
+        let paths = SYSTEM_FILES.iter().map(Path::new);
         paths
             .filter(|path| path.exists())
-            .try_for_each(|path| files.add_all(path))?;
+            .try_for_each(|path| files.add_recursively(path))?;
         Ok(files)
     }
 
-    pub(crate) fn set_place(&mut self, place: &WorkEnvironment) -> anyhow::Result<()> {
-        let home = place.variables.get("HOME").map(PathBuf::from);
-        for folder in home.into_iter().chain([place.directory.clone()]) {
+    pub(crate) fn set_environment(&mut self, environment: &WorkEnvironment) -> anyhow::Result<()> {
+        let home = environment.variables.get("HOME").map(PathBuf::from);
+        for folder in home.into_iter().chain([environment.directory.clone()]) {
             self.0.entry(folder).or_insert(ImageContent::Folder);
         }
-        let text = serde_json::to_string(place)?;
-        self.0.insert(PLACE.into(), ImageContent::Text(text));
+        let text = serde_json::to_string(environment)?;
+        self.0.insert(ENVIRONMENT.into(), ImageContent::Text(text));
         Ok(())
     }
 
@@ -94,68 +95,73 @@ impl ImageFiles {
     }
 
     /// Whether there is anything at this path, or below it.
-    pub(crate) fn has(&self, path: &Path) -> bool {
+    pub(crate) fn contains(&self, path: &Path) -> bool {
+        // Paths sort by component, so a path's descendants follow it directly.
         let mut from = self.0.range(path.to_owned()..);
         from.next()
             .is_some_and(|(found, _)| found.starts_with(path))
     }
 
     /// Adds a file under the same path, or a directory with its contents.
-    pub(crate) fn add_all(&mut self, path: &Path) -> anyhow::Result<()> {
-        self.add(path)?;
+    pub(crate) fn add_recursively(&mut self, path: &Path) -> anyhow::Result<()> {
+        self.add_path(path)?;
         if !path.is_dir() {
             return Ok(());
         }
         for entry in WalkDir::new(path).min_depth(1) {
-            self.add(entry.with_context(|| unreadable(path))?.path())?;
+            self.add_path(entry.with_context(|| read_error_message(path))?.path())?;
         }
         Ok(())
     }
 
-    /// Adds a file, or a directory without its contents, under the same path. Links lead to the
-    /// same files as on the host, and programs get their libraries and interpreters.
-    pub(crate) fn add(&mut self, path: &Path) -> anyhow::Result<()> {
+    /// Adds a file, or a directory without its contents, under the same path. Also adds the targets
+    /// of links, and the libraries and interpreters of programs.
+    pub(crate) fn add_path(&mut self, path: &Path) -> anyhow::Result<()> {
         let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
             return Ok(());
         };
-        self.add_links(folder).with_context(|| unreadable(path))?;
-        let folder = folder.canonicalize().with_context(|| unreadable(path))?;
+        self.add_ancestor_links(folder)
+            .with_context(|| read_error_message(path))?;
+        let folder = folder
+            .canonicalize()
+            .with_context(|| read_error_message(path))?;
         let real = folder.join(name);
         if self.0.contains_key(&real) {
             return Ok(());
         }
-        let about = fs::symlink_metadata(&real).with_context(|| unreadable(path))?;
+        let metadata = fs::symlink_metadata(&real).with_context(|| read_error_message(path))?;
         self.0.insert(real.clone(), ImageContent::Of(real.clone()));
-        if about.is_symlink() {
-            let target = plain(&folder.join(fs::read_link(&real)?));
+        if metadata.is_symlink() {
+            let target = normalize_path(&folder.join(fs::read_link(&real)?));
             return match target.exists() {
-                true => self.add(&target),
+                true => self.add_path(&target),
                 false => Ok(()),
             };
         }
-        if about.is_file() && about.mode() & 0o111 != 0 {
+        if metadata.is_file() && metadata.mode() & 0o111 != 0 {
             self.add_libraries(&real)?;
         }
         Ok(())
     }
 
-    /// Adds the links on the way to a directory, such as `/lib` for `/usr/lib`.
-    fn add_links(&mut self, folder: &Path) -> std::io::Result<()> {
-        let Some(above) = folder.parent() else {
+    /// Adds the symbolic links among a directory's ancestors, such as `/lib`, which links to
+    /// `/usr/lib`.
+    fn add_ancestor_links(&mut self, folder: &Path) -> std::io::Result<()> {
+        let Some(parent) = folder.parent() else {
             return Ok(());
         };
-        self.add_links(above)?;
+        self.add_ancestor_links(parent)?;
         if folder.is_symlink() {
-            let link = above
+            let link = parent
                 .canonicalize()?
                 .join(folder.file_name().unwrap_or_default());
-            let target = plain(&above.join(fs::read_link(folder)?));
+            let target = normalize_path(&parent.join(fs::read_link(folder)?));
             if self
                 .0
                 .insert(link.clone(), ImageContent::Of(link))
                 .is_none()
             {
-                self.add_links(&target)?;
+                self.add_ancestor_links(&target)?;
             }
         }
         Ok(())
@@ -163,13 +169,13 @@ impl ImageFiles {
 
     /// Adds the interpreter of a script, or the libraries of a program.
     fn add_libraries(&mut self, program: &Path) -> anyhow::Result<()> {
-        if let Some(interpreter) = interpreter(program).filter(|path| path.exists()) {
-            return self.add(&interpreter);
+        if let Some(interpreter) = script_interpreter(program).filter(|path| path.exists()) {
+            return self.add_path(&interpreter);
         }
-        let Some(loader) = loader(program) else {
+        let Some(loader) = elf_loader(program) else {
             return Ok(());
         };
-        self.add(&loader)?;
+        self.add_path(&loader)?;
         let listed = Command::new(&loader).arg("--list").arg(program).output();
         let listed = listed.with_context(|| format!("cannot start {}", loader.display()))?;
         let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
@@ -179,52 +185,59 @@ impl ImageFiles {
         paths
             .map(Path::new)
             .filter(|path| path.exists())
-            .try_for_each(|path| self.add(path))
+            .try_for_each(|path| self.add_path(path))
     }
 
     /// The number of files, and their size in bytes.
-    pub(crate) fn size(&self) -> (usize, u64) {
+    pub(crate) fn count_and_size(&self) -> (usize, u64) {
         let size = |content: &ImageContent| match content {
-            ImageContent::Of(path) => fs::symlink_metadata(path).map_or(0, |about| about.len()),
+            ImageContent::Of(path) => {
+                fs::symlink_metadata(path).map_or(0, |metadata| metadata.len())
+            }
             ImageContent::Text(text) => text.len() as u64,
             ImageContent::Folder => 0,
         };
         (self.0.len(), self.0.values().map(size).sum())
     }
 
-    /// A hash that changes when any of the files does. Of directories, only the permissions count.
-    pub(crate) fn key(&self) -> String {
+    /// A hash of the files' metadata, which changes when any file does. For directories, only the
+    /// permissions count.
+    pub(crate) fn fingerprint(&self) -> String {
         let mut list = String::new();
         for (name, content) in &self.0 {
-            let about = match content {
+            let metadata = match content {
                 ImageContent::Of(path) => fs::symlink_metadata(path).ok(),
                 _ => None,
             };
-            let about = about.map(|a| match a.is_dir() {
+            let metadata = metadata.map(|a| match a.is_dir() {
                 true => (a.mode(), 0, 0, 0),
                 false => (a.mode(), a.len(), a.mtime(), a.mtime_nsec()),
             });
-            let _never_fails = writeln!(list, "{name:?} {content:?} {about:?}");
+            let _never_fails = writeln!(list, "{name:?} {content:?} {metadata:?}");
         }
-        cache::hash(list.as_bytes())
+        cache::hash_bytes(list.as_bytes())
     }
 
-    pub(super) fn write(&self, to: &Path) -> anyhow::Result<()> {
+    pub(super) fn write_archive(&self, to: &Path) -> anyhow::Result<()> {
         let mut archive = CpioWriter::new(BufWriter::new(File::create(to)?));
         let mut folders = std::collections::BTreeSet::new();
         for (name, content) in &self.0 {
-            let inside = |path: &Path| path.to_string_lossy().trim_start_matches('/').to_owned();
-            let mut above: Vec<&Path> = name.ancestors().skip(1).collect();
-            above.reverse();
-            for folder in above.into_iter().skip(1) {
+            let entry_name =
+                |path: &Path| path.to_string_lossy().trim_start_matches('/').to_owned();
+            let mut ancestors: Vec<&Path> = name.ancestors().skip(1).collect();
+            ancestors.reverse();
+            // The kernel does not create missing parent directories when it unpacks the archive.
+            for folder in ancestors.into_iter().skip(1) {
                 if !self.0.contains_key(folder) && folders.insert(folder.to_owned()) {
-                    archive.directory(&inside(folder), 0o755)?;
+                    archive.add_directory(&entry_name(folder), 0o755)?;
                 }
             }
             let added = match content {
-                ImageContent::Of(path) => archive.add(&inside(name), path),
-                ImageContent::Text(text) => archive.bytes(&inside(name), 0o644, text.as_bytes()),
-                ImageContent::Folder => archive.directory(&inside(name), 0o755),
+                ImageContent::Of(path) => archive.add_from_disk(&entry_name(name), path),
+                ImageContent::Text(text) => {
+                    archive.add_bytes(&entry_name(name), 0o644, text.as_bytes())
+                }
+                ImageContent::Folder => archive.add_directory(&entry_name(name), 0o755),
             };
             added.with_context(|| format!("cannot pack {}", name.display()))?;
         }
@@ -252,12 +265,12 @@ impl Default for WorkEnvironment {
     }
 }
 
-fn unreadable(path: &Path) -> String {
+fn read_error_message(path: &Path) -> String {
     format!("cannot read {}", path.display())
 }
 
-/// The program that the first line of a script names.
-fn interpreter(script: &Path) -> Option<PathBuf> {
+/// The interpreter in a script's `#!` line, if it has one.
+fn script_interpreter(script: &Path) -> Option<PathBuf> {
     let mut start = Vec::new();
     File::open(script)
         .ok()?
@@ -272,22 +285,23 @@ fn interpreter(script: &Path) -> Option<PathBuf> {
     line.split_whitespace().next().map(PathBuf::from)
 }
 
-/// A path without `.` and `..`.
-pub(crate) fn plain(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
+/// Removes `.` and `..` from a path, without resolving links.
+pub(crate) fn normalize_path(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
     for part in path.components() {
         match part {
             Component::CurDir => {}
-            Component::ParentDir => drop(plain.pop()),
-            part => plain.push(part),
+            Component::ParentDir => drop(normalized.pop()),
+            part => normalized.push(part),
         }
     }
-    plain
+    normalized
 }
 
-/// The loader that an ELF file names, if it has shared libraries.
-fn loader(program: &Path) -> Option<PathBuf> {
-    /// The type of the segment with the name, and the size of a table entry.
+/// The dynamic loader of an ELF file, if it is dynamically linked.
+fn elf_loader(program: &Path) -> Option<PathBuf> {
+    /// The program header type `PT_INTERP`. The next constant is the size of a program header in
+    /// bytes.
     const INTERPRETER: usize = 3;
     const ENTRY: usize = 56;
     let mut start = Vec::new();
@@ -296,8 +310,8 @@ fn loader(program: &Path) -> Option<PathBuf> {
         .take(4096)
         .read_to_end(&mut start)
         .ok()?;
-    let number = |at: usize, bytes: usize| {
-        let bytes = start.get(at..at + bytes)?.iter().rev();
+    let number = |offset: usize, bytes: usize| {
+        let bytes = start.get(offset..offset + bytes)?.iter().rev();
         Some(bytes.fold(0_u64, |value, byte| value << 8 | u64::from(*byte)) as usize)
     };
     if !start.starts_with(b"\x7fELF\x02\x01") {
@@ -305,7 +319,7 @@ fn loader(program: &Path) -> Option<PathBuf> {
     }
     let (table, entries) = (number(32, 8)?, number(56, 2)?);
     let mut entries = (0..entries).map(|entry| table + entry * ENTRY);
-    let entry = entries.find(|at| number(*at, 4) == Some(INTERPRETER))?;
+    let entry = entries.find(|offset| number(*offset, 4) == Some(INTERPRETER))?;
     let (from, length) = (number(entry + 8, 8)?, number(entry + 32, 8)?);
     let name = start.get(from..from + length.checked_sub(1)?)?;
     Some(PathBuf::from(String::from_utf8(name.to_vec()).ok()?))

@@ -20,13 +20,13 @@ const PACKAGES: [&str; 3] = [
     "linux-image-virtual",
 ];
 /// The prefix of kernel packages. The version follows.
-const IMAGE: &str = "linux-image-";
+const PACKAGE_PREFIX: &str = "linux-image-";
 /// Advice if no kernel is found.
-const MISSING: &str = "no installed kernel can be read, and none could be fetched: install one, such as with \
+const NO_KERNEL_MESSAGE: &str = "no readable kernel is installed, and none could be downloaded: install one, such as with \
                        `apt-get install linux-image-cloud-amd64`";
 /// File names in the cache.
 const KERNEL: &str = "vmlinuz";
-const READY: &str = "version";
+const VERSION_FILE: &str = "version";
 
 /// A kernel with its modules, in the order in which they are loaded.
 #[derive(Clone, Debug)]
@@ -37,56 +37,65 @@ pub(crate) struct Kernel {
 }
 
 impl Kernel {
-    /// The kernel in the cache. If there is none, one is copied from the host or downloaded, and
-    /// then kept: an upgrade of the host must not change what runs do.
-    pub(crate) fn find() -> anyhow::Result<Self> {
-        let cache = cache::directory("kernel")?;
-        if let Some(kept) = Self::kept(&cache) {
-            return Ok(kept);
+    /// The kernel in the cache. If there is none, one is copied from the host or downloaded. It
+    /// stays cached, so that an upgrade of the host does not change the behaviour of runs.
+    pub(crate) fn find_or_fetch() -> anyhow::Result<Self> {
+        let cache = cache::ensure_directory("kernel")?;
+        if let Some(cached) = Self::load_cached(&cache) {
+            return Ok(cached);
         }
-        let new = CacheAddition::begin(&cache, "kernel")?;
-        // Another process may have been faster.
-        if let Some(kept) = Self::kept(&cache) {
-            return Ok(kept);
+        let new = CacheAddition::create(&cache, "kernel")?;
+        // Another process may have cached a kernel while this process waited for the lock.
+        if let Some(cached) = Self::load_cached(&cache) {
+            return Ok(cached);
         }
         let fetched = tempfile::tempdir_in(new.path())?;
-        let root = match Installed::find(Path::new("/")) {
+        let root = match InstalledKernel::find(Path::new("/")) {
             Some(_) => Path::new("/"),
             None => {
-                fetch(fetched.path()).context(MISSING)?;
+                download_kernel(fetched.path()).context(NO_KERNEL_MESSAGE)?;
                 fetched.path()
             }
         };
-        let found = Installed::find(root).context("the package has no kernel")?;
-        found.copy(new.path()).with_context(|| {
-            let cache = cache.display();
-            format!("cannot copy the kernel {} to {cache}", found.version)
-        })?;
+        let installed_kernel =
+            InstalledKernel::find(root).context("the downloaded package contains no kernel")?;
+        installed_kernel
+            .copy_to_cache(new.path())
+            .with_context(|| {
+                let cache = cache.display();
+                format!(
+                    "cannot copy the kernel {} to {cache}",
+                    installed_kernel.version
+                )
+            })?;
         drop(fetched);
-        new.keep(&cache.join(found.version))?;
-        Self::kept(&cache).context("the kernel that was kept is gone")
+        new.commit(&cache.join(installed_kernel.version))?;
+        Self::load_cached(&cache).context("the cached kernel has disappeared")
     }
 
-    /// Describes the kernel that [`Self::find`] would return, but copies and downloads nothing.
-    pub(crate) fn look() -> anyhow::Result<String> {
-        let kept = Self::kept(&cache::directory("kernel")?).map(|kept| kept.version);
-        let installed = || Installed::find(Path::new("/")).map(|found| found.version);
-        if let Some(version) = kept.or_else(installed) {
+    /// Describes the kernel that a run would use, without copying or downloading anything.
+    pub(crate) fn describe_available() -> anyhow::Result<String> {
+        let cached =
+            Self::load_cached(&cache::ensure_directory("kernel")?).map(|cached| cached.version);
+        let installed = || {
+            InstalledKernel::find(Path::new("/")).map(|installed_kernel| installed_kernel.version)
+        };
+        if let Some(version) = cached.or_else(installed) {
             return Ok(format!("Linux {version}"));
         }
-        let package = newest_package().context(MISSING)?;
+        let package = newest_package().context(NO_KERNEL_MESSAGE)?;
         Ok(format!("{package}, which the first run fetches"))
     }
 
-    fn kept(cache: &Path) -> Option<Self> {
+    fn load_cached(cache: &Path) -> Option<Self> {
         let folders = fs::read_dir(cache)
             .ok()?
             .flatten()
             .map(|entry| entry.path());
         let folder = folders
-            .filter(|folder| folder.join(READY).is_file())
+            .filter(|folder| folder.join(VERSION_FILE).is_file())
             .min()?;
-        let version = fs::read_to_string(folder.join(READY)).ok()?;
+        let version = fs::read_to_string(folder.join(VERSION_FILE)).ok()?;
         let files = fs::read_dir(folder.join("modules")).ok()?.flatten();
         let mut modules: Vec<PathBuf> = files.map(|entry| entry.path()).collect();
         modules.sort();
@@ -100,13 +109,13 @@ impl Kernel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Installed {
+struct InstalledKernel {
     version: String,
     image: PathBuf,
     modules: PathBuf,
 }
 
-impl Installed {
+impl InstalledKernel {
     /// Finds a readable kernel with modules. Packages have the modules in `lib`, or since Debian 13
     /// in `usr/lib`, and the kernel in `boot`, or since Debian 14 beside the modules.
     fn find(root: &Path) -> Option<Self> {
@@ -129,24 +138,24 @@ impl Installed {
         entries.flatten().flatten().filter_map(kernel).max()
     }
 
-    fn copy(&self, to: &Path) -> anyhow::Result<()> {
+    fn copy_to_cache(&self, to: &Path) -> anyhow::Result<()> {
         fs::copy(&self.image, to.join(KERNEL))?;
         let modules = to.join("modules");
         fs::create_dir(&modules)?;
-        let (mut all, folder) = (Vec::new(), self.modules.join("kernel"));
+        let (mut available, folder) = (Vec::new(), self.modules.join("kernel"));
         if folder.exists() {
             for entry in WalkDir::new(&folder) {
                 let entry = entry?;
                 if !entry.file_type().is_dir() {
-                    all.push(entry.into_path());
+                    available.push(entry.into_path());
                 }
             }
         }
         let mut loaded = Vec::new();
         for name in MODULES {
-            add_module(name, &all, &modules, &mut loaded)?;
+            copy_module(name, &available, &modules, &mut loaded)?;
         }
-        fs::write(to.join(READY), &self.version)?;
+        fs::write(to.join(VERSION_FILE), &self.version)?;
         Ok(())
     }
 }
@@ -154,51 +163,53 @@ impl Installed {
 /// The name of the package with the distribution's current kernel.
 fn newest_package() -> Option<String> {
     let image = |package| {
-        let mut needed = dependencies(package).into_iter();
-        needed.find(|name| name.starts_with(IMAGE))
+        let mut needed = package_dependencies(package).into_iter();
+        needed.find(|name| name.starts_with(PACKAGE_PREFIX))
     };
     PACKAGES.into_iter().find_map(image)
 }
 
 /// Downloads and unpacks the packages of the kernel, which needs no privileges.
-fn fetch(into: &Path) -> anyhow::Result<()> {
-    let image = newest_package().context("the package manager knows no kernel")?;
+fn download_kernel(into: &Path) -> anyhow::Result<()> {
+    let image = newest_package().context("the package manager has no kernel package")?;
     note!("fetching the kernel of the deterministic machine: {image}");
-    let packages = packages_of(&image, dependencies(&image));
-    output(
+    let packages = kernel_packages(&image, package_dependencies(&image));
+    run_command(
         Command::new("apt-get")
             .arg("download")
             .args(packages)
             .current_dir(into),
     )?;
-    unpack(into)
+    unpack_packages(into)
 }
 
-/// The packages of a kernel, which all end with its version. Some have the modules apart.
-fn packages_of(image: &str, dependencies: Vec<String>) -> Vec<String> {
-    let version = image.strip_prefix(IMAGE).unwrap_or(image);
+/// The names of the packages to download for the kernel package `image`: itself, and those of its
+/// dependencies whose names end with the same version. Some distributions package the modules
+/// separately.
+fn kernel_packages(image: &str, dependencies: Vec<String>) -> Vec<String> {
+    let version = image.strip_prefix(PACKAGE_PREFIX).unwrap_or(image);
     let mut packages = dependencies;
     packages.retain(|name| name.ends_with(version));
     packages.push(image.to_owned());
     packages
 }
 
-fn unpack(into: &Path) -> anyhow::Result<()> {
+fn unpack_packages(into: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(into)? {
         let package = entry?.path();
         if package
             .extension()
             .is_some_and(|extension| extension == "deb")
         {
-            output(Command::new("dpkg-deb").arg("-x").arg(&package).arg(into))?;
+            run_command(Command::new("dpkg-deb").arg("-x").arg(&package).arg(into))?;
             fs::remove_file(&package)?;
         }
     }
     Ok(())
 }
 
-fn dependencies(package: &str) -> Vec<String> {
-    let listed = output(Command::new("apt-cache").args(["depends", "--important", package]));
+fn package_dependencies(package: &str) -> Vec<String> {
+    let listed = run_command(Command::new("apt-cache").args(["depends", "--important", package]));
     let text = String::from_utf8_lossy(&listed.unwrap_or_default()).into_owned();
     let names = text
         .lines()
@@ -206,41 +217,43 @@ fn dependencies(package: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Copies a module after those that it depends on.
-fn add_module(
+/// Copies a kernel module to the directory `to`, after first copying the modules that it depends
+/// on. `loaded` lists the modules copied so far, in load order.
+fn copy_module(
     name: &str,
-    all: &[PathBuf],
+    available: &[PathBuf],
     to: &Path,
     loaded: &mut Vec<String>,
 ) -> anyhow::Result<()> {
-    let is_it = |path: &&PathBuf| {
+    let is_module = |path: &&PathBuf| {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         let stem = file.split(".ko").next().unwrap_or_default();
         file.contains(".ko") && stem.replace('-', "_") == name
     };
     // A module without a file is built into the kernel.
-    let Some(path) = all
+    let Some(path) = available
         .iter()
-        .find(is_it)
+        .find(is_module)
         .filter(|_| !loaded.iter().any(|l| l == name))
     else {
         return Ok(());
     };
-    let content = unpacked(path)?;
-    for needed in needs(&content) {
-        add_module(&needed, all, to, loaded)?;
+    let content = decompress(path)?;
+    for needed in module_dependencies(&content) {
+        copy_module(&needed, available, to, loaded)?;
     }
+    // The numeric prefix is the load order, in which dependencies come first.
     fs::write(to.join(format!("{:02}-{name}.ko", loaded.len())), content)?;
     loaded.push(name.to_owned());
     Ok(())
 }
 
 /// The names of the modules that a module depends on.
-fn needs(module: &[u8]) -> Vec<String> {
+fn module_dependencies(module: &[u8]) -> Vec<String> {
     let label = b"\0depends=";
-    let at = memchr::memmem::find(module, label).map(|at| at + label.len());
-    let list = at.map(|at| {
-        module[at..]
+    let offset = memchr::memmem::find(module, label).map(|offset| offset + label.len());
+    let list = offset.map(|offset| {
+        module[offset..]
             .split(|byte| *byte == 0)
             .next()
             .unwrap_or_default()
@@ -252,11 +265,11 @@ fn needs(module: &[u8]) -> Vec<String> {
         .collect()
 }
 
-fn unpacked(path: &Path) -> anyhow::Result<Vec<u8>> {
+fn decompress(path: &Path) -> anyhow::Result<Vec<u8>> {
     let extension = path.extension().unwrap_or_default().to_string_lossy();
     match &*extension {
-        "xz" => output(Command::new("xz").arg("-dc").arg(path)),
-        "zst" => output(Command::new("zstd").arg("-dc").arg(path)),
+        "xz" => run_command(Command::new("xz").arg("-dc").arg(path)),
+        "zst" => run_command(Command::new("zstd").arg("-dc").arg(path)),
         "gz" => {
             let mut content = Vec::new();
             flate2::read::GzDecoder::new(fs::File::open(path)?).read_to_end(&mut content)?;
@@ -266,19 +279,19 @@ fn unpacked(path: &Path) -> anyhow::Result<Vec<u8>> {
     }
 }
 
-fn output(command: &mut Command) -> anyhow::Result<Vec<u8>> {
+fn run_command(command: &mut Command) -> anyhow::Result<Vec<u8>> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let done = command
+    let output = command
         .output()
         .with_context(|| format!("cannot start `{name}`, which must be installed"))?;
-    if !done.status.success() {
-        let said = String::from_utf8_lossy(&done.stderr);
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr);
         bail!(
             "`{name}` failed: {}",
-            said.trim().lines().last().unwrap_or_default()
+            stderr.trim().lines().last().unwrap_or_default()
         );
     }
-    Ok(done.stdout)
+    Ok(output.stdout)
 }
 
 #[cfg(test)]
@@ -290,12 +303,12 @@ mod tests {
     /// Unpacks packages with these files, and copies the kernel that they have. Returns its image and modules.
     fn kernel_of(packages: &[&[&str]]) -> Option<(String, Vec<String>)> {
         let folder = tempfile::tempdir().unwrap();
-        let (root, kept) = (folder.path().join("root"), folder.path().join("kept"));
-        for made in [&root, &kept] {
-            fs::create_dir(made).unwrap();
+        let (root, cached) = (folder.path().join("root"), folder.path().join("kept"));
+        for directory in [&root, &cached] {
+            fs::create_dir(directory).unwrap();
         }
-        for (nth, files) in packages.iter().enumerate() {
-            let package = folder.path().join(format!("{nth}"));
+        for (index, files) in packages.iter().enumerate() {
+            let package = folder.path().join(format!("{index}"));
             let write = |name: &str, text: &str| {
                 let path = package.join(name.replace("VERSION", VERSION));
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -304,18 +317,18 @@ mod tests {
             let control = "Package: linux\nVersion: 1\nArchitecture: all\nMaintainer: a <a@b>\nDescription: a\n";
             write("DEBIAN/control", control);
             files.iter().for_each(|file| write(file, file));
-            let to = root.join(format!("{nth}.deb"));
-            output(Command::new("dpkg-deb").arg("-b").arg(&package).arg(to)).unwrap();
+            let to = root.join(format!("{index}.deb"));
+            run_command(Command::new("dpkg-deb").arg("-b").arg(&package).arg(to)).unwrap();
         }
-        unpack(&root).unwrap();
-        let found = Installed::find(&root)?;
+        unpack_packages(&root).unwrap();
+        let found = InstalledKernel::find(&root)?;
         assert_eq!(found.version, VERSION);
-        found.copy(&kept).unwrap();
-        let modules = fs::read_dir(kept.join("modules")).unwrap();
+        found.copy_to_cache(&cached).unwrap();
+        let modules = fs::read_dir(cached.join("modules")).unwrap();
         let modules = modules.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let mut modules: Vec<String> = modules.collect();
         modules.sort();
-        Some((fs::read_to_string(kept.join(KERNEL)).unwrap(), modules))
+        Some((fs::read_to_string(cached.join(KERNEL)).unwrap(), modules))
     }
 
     #[test]
@@ -330,21 +343,21 @@ mod tests {
             "lib/modules/VERSION/kernel/drivers/net/tun.ko",
             "lib/modules/VERSION/kernel/drivers/virtio/virtio_pci.ko",
         ];
-        let all = ["00-tun.ko", "01-virtio_pci.ko"];
+        let available = ["00-tun.ko", "01-virtio_pci.ko"];
         assert_eq!(
             kernel_of(&[&debian_12]),
-            found("boot/vmlinuz-VERSION", &all)
+            found("boot/vmlinuz-VERSION", &available)
         );
         assert_eq!(
             kernel_of(&[&debian_12[..1], &debian_12[1..]]),
-            found("boot/vmlinuz-VERSION", &all),
+            found("boot/vmlinuz-VERSION", &available),
             "as Ubuntu has it"
         );
         let debian_13 = [
             "boot/vmlinuz-VERSION",
             "usr/lib/modules/VERSION/kernel/drivers/net/tun.ko",
         ];
-        let tun = &all[..1];
+        let tun = &available[..1];
         assert_eq!(kernel_of(&[&debian_13]), found("boot/vmlinuz-VERSION", tun));
         let debian_14 = "usr/lib/modules/VERSION/vmlinuz";
         assert_eq!(
@@ -361,7 +374,7 @@ mod tests {
 
     #[test]
     fn all_packages_of_a_kernel_are_fetched_and_no_others() {
-        let image = format!("{IMAGE}{VERSION}");
+        let image = format!("{PACKAGE_PREFIX}{VERSION}");
         let named = |names: &[&str]| -> Vec<String> {
             names
                 .iter()
@@ -375,7 +388,7 @@ mod tests {
             "linux-modules-VERSION",
         ]);
         let fetched = ["linux-binary-VERSION", "linux-modules-VERSION", &image];
-        assert_eq!(packages_of(&image, needed), named(&fetched));
-        assert_eq!(packages_of(&image, named(&["kmod"])), [image.as_str()]);
+        assert_eq!(kernel_packages(&image, needed), named(&fetched));
+        assert_eq!(kernel_packages(&image, named(&["kmod"])), [image.as_str()]);
     }
 }

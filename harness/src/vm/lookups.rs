@@ -11,11 +11,11 @@ use nix::errno::Errno;
 use nix::libc::{self, c_long};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::image::plain;
+use super::image::normalize_path;
 use super::selection::FileLookups;
-use crate::program::held_calls::{HeldSyscall, SyscallFilter};
+use crate::program::seccomp::{HeldSyscall, SyscallFilter};
 
-/// System calls that name a file, with the arguments for its directory and path.
+/// The system calls that take a path, each with the argument indexes of its directory and its path.
 const CALLS: [(c_long, Option<usize>, usize); 14] = [
     (libc::SYS_open, None, 0),
     (libc::SYS_openat, Some(0), 1),
@@ -33,32 +33,37 @@ const CALLS: [(c_long, Option<usize>, usize); 14] = [
     (libc::SYS_readlinkat, Some(0), 1),
 ];
 const PATH_MAX: usize = 4096;
-/// The memory after the end of a page may not be readable.
-const PAGE: u64 = 4096;
+/// The page size in bytes. Reads from another process stop at page boundaries, since the next page
+/// may not be mapped.
+const PAGE_BYTES: u64 = 4096;
 
 /// Runs `work` on another thread, and records each file that it and its processes look up.
-pub(crate) fn watch<T: Send>(
+pub(crate) fn record_lookups<T: Send>(
     is_ignored: impl Fn(&Path) -> bool,
     work: impl FnOnce() -> T + Send,
 ) -> io::Result<(T, FileLookups)> {
-    let filter = SyscallFilter::of(&CALLS.map(|(call, ..)| call));
+    let filter = SyscallFilter::new(&CALLS.map(|(call, ..)| call));
+    // The worker closes the pipe when it is done. The listener may stay open for longer, since
+    // descendants inherit the filter.
     let (finished, working) = io::pipe()?;
-    let (tell, told) = mpsc::sync_channel(1);
+    let (sender, receiver) = mpsc::sync_channel(1);
     std::thread::scope(|scope| {
         let worker = scope.spawn(move || {
             // Without root, Linux accepts a seccomp filter only after `no_new_privs` is set.
             let allowed = nix::sys::prctl::set_no_new_privs();
-            let is_watched = allowed.and_then(|()| filter.apply()).map(|l| tell.send(l));
-            let done = is_watched.map(|_| work());
+            let is_watched = allowed
+                .and_then(|()| filter.install())
+                .map(|descriptor| sender.send(descriptor));
+            let result = is_watched.map(|_| work());
             drop(working);
-            done
+            result
         });
         let mut lookups = FileLookups::default();
-        if let Ok(listener) = told.recv() {
-            handle_calls(&Arc::new(listener), &finished, |call| {
+        if let Ok(listener) = receiver.recv() {
+            serve_intercepted_calls(&Arc::new(listener), &finished, |call| {
                 let is_program = [libc::SYS_execve, libc::SYS_execveat].contains(&call.number());
-                let path = path(&call);
-                call.go_on();
+                let path = path_argument(&call);
+                call.resume_in_kernel();
                 let Some(path) = path.filter(|path| !is_ignored(path)) else {
                     return;
                 };
@@ -68,13 +73,19 @@ pub(crate) fn watch<T: Send>(
                 lookups.files.insert(path);
             });
         }
-        let done = worker.join().map_err(|_| io::Error::other("it panicked"))?;
-        Ok((done?, lookups))
+        let result = worker
+            .join()
+            .map_err(|_| io::Error::other("the worker thread panicked"))?;
+        Ok((result?, lookups))
     })
 }
 
-/// Handles system calls until the work is finished.
-fn handle_calls(listener: &Arc<OwnedFd>, finished: &PipeReader, mut note: impl FnMut(HeldSyscall)) {
+/// Passes each intercepted system call to `on_call`, until the pipe `finished` is closed.
+fn serve_intercepted_calls(
+    listener: &Arc<OwnedFd>,
+    finished: &PipeReader,
+    mut on_call: impl FnMut(HeldSyscall),
+) {
     loop {
         let mut waiting =
             [listener.as_fd(), finished.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
@@ -83,44 +94,47 @@ fn handle_calls(listener: &Arc<OwnedFd>, finished: &PipeReader, mut note: impl F
             Err(_) => return,
             Ok(_) => {}
         }
-        let [is_asked, is_finished] = waiting.map(|fd| fd.any() != Some(false));
+        let [has_call, is_finished] = waiting.map(|fd| fd.any() != Some(false));
         if is_finished {
             return;
         }
-        if is_asked && let Ok(call) = HeldSyscall::next(listener) {
-            note(call);
+        if has_call && let Ok(call) = HeldSyscall::receive_next(listener) {
+            on_call(call);
         }
     }
 }
 
-fn path(call: &HeldSyscall) -> Option<PathBuf> {
+fn path_argument(call: &HeldSyscall) -> Option<PathBuf> {
     let (_, folder, path) = CALLS
         .into_iter()
         .find(|(number, ..)| *number == call.number())?;
-    let text = text(&File::open(call.proc("mem")).ok()?, call.argument(path))?;
+    let text = read_c_string(
+        &File::open(call.proc_path("mem")).ok()?,
+        call.argument(path),
+    )?;
     let path = PathBuf::from(
         String::from_utf8(text)
             .ok()
             .filter(|text| !text.is_empty())?,
     );
     if path.is_absolute() {
-        return Some(plain(&path));
+        return Some(normalize_path(&path));
     }
     let folder = folder.map_or(libc::AT_FDCWD, |index| call.argument(index) as i32);
     let folder = match folder {
-        libc::AT_FDCWD => call.proc("cwd"),
-        folder => call.proc(&format!("fd/{folder}")),
+        libc::AT_FDCWD => call.proc_path("cwd"),
+        folder => call.proc_path(&format!("fd/{folder}")),
     };
-    Some(plain(&std::fs::read_link(folder).ok()?.join(path)))
+    Some(normalize_path(&std::fs::read_link(folder).ok()?.join(path)))
 }
 
-/// Reads a text from the memory of a process, up to its NUL.
-fn text(memory: &File, mut at: u64) -> Option<Vec<u8>> {
+/// Reads a NUL-terminated string from the memory of a process.
+fn read_c_string(memory: &File, mut address: u64) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     while text.len() < PATH_MAX {
-        let mut page = vec![0; (PAGE - at % PAGE) as usize];
+        let mut page = vec![0; (PAGE_BYTES - address % PAGE_BYTES) as usize];
         let read = memory
-            .read_at(&mut page, at)
+            .read_at(&mut page, address)
             .ok()
             .filter(|read| *read > 0)?;
         if let Some(end) = page[..read].iter().position(|byte| *byte == 0) {
@@ -128,7 +142,7 @@ fn text(memory: &File, mut at: u64) -> Option<Vec<u8>> {
             return Some(text);
         }
         text.extend(&page[..read]);
-        at += read as u64;
+        address += read as u64;
     }
     None
 }
@@ -139,10 +153,10 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn files_of_processes_are_noted() {
+    fn lookups_of_child_processes_are_recorded() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("read"), "x").unwrap();
-        let (status, lookups) = watch(
+        let (status, lookups) = record_lookups(
             |path| path.starts_with("/proc"),
             || {
                 let script = "read x <read; [ -e /no/such/../file ]; sh -c 'exec true'";

@@ -1,22 +1,22 @@
 //! A small emulated computer whose clock counts instructions, so that what happens inside depends on
 //! its image and its input alone.
 //!
-//! QEMU emulates one processor. Its clock advances with each instruction, and skips the time in which
-//! nothing runs. Everything that the machine reads lies in its memory. Nothing in it can see the
-//! host: no real time, no randomness, no other load.
+//! QEMU emulates one CPU. Its clock advances with each instruction, and skips idle time. All data
+//! that the machine reads is in its memory. Nothing in it can observe the host: no real time, no
+//! randomness, no other load.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | [`emulator`] | finds QEMU, and controls the machine that it emulates |
-//! | [`console`] | what a machine prints, and whether it hangs |
+//! | [`console`] | reads a machine's output, and detects hangs |
 //! | [`kernel`] | finds or downloads a kernel and its modules |
 //! | [`lookups`], [`selection`] | which files programs look up, and which of them the machine gets |
 //! | [`image`], [`archive`] | the files in the machine, and how they are packed |
 //! | [`snapshot`] | saved machines, from which runs start |
 //! | [`session`] | one run of a machine, and a shell in it |
-//! | [`work`] | what the host gives the machine to do |
-//! | [`guest`] | the first process in the machine |
-//! | [`devices`] | how it reaches the host |
+//! | [`work`] | the tasks that the host sends to the machine |
+//! | [`guest`] | the machine's init process |
+//! | [`devices`] | the devices through which the guest reaches the host |
 
 pub(crate) mod archive;
 mod console;
@@ -37,20 +37,20 @@ pub(crate) mod work;
 use std::fs::File;
 use std::io::{self, BufReader};
 
-/// The lines from the host, for a process in the machine.
-pub(crate) fn commands() -> io::Result<BufReader<File>> {
+/// Opens the port on which the guest receives the host's commands.
+pub(crate) fn open_commands() -> io::Result<BufReader<File>> {
     File::open(work::COMMANDS).map(BufReader::new)
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub(crate) use self::{
     guest::{BusyProcess, next_work},
-    lookups::watch,
+    lookups::record_lookups,
 };
 
 /// Not supported on this platform.
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-pub(crate) fn watch<T: Send>(
+pub(crate) fn record_lookups<T: Send>(
     _: impl Fn(&std::path::Path) -> bool,
     _: impl FnOnce() -> T + Send,
 ) -> io::Result<(T, selection::FileLookups)> {
@@ -59,8 +59,8 @@ pub(crate) fn watch<T: Send>(
 
 /// Runs the first process of the machine. Returns only if this process is not the first.
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-pub(crate) fn first_process(work: &str) -> u8 {
-    guest::main(work)
+pub(crate) fn run_guest_init(work: &str) -> u8 {
+    guest::run_init(work)
 }
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
@@ -84,6 +84,6 @@ impl BusyProcess {
 }
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-pub(crate) fn first_process(_: &str) -> u8 {
+pub(crate) fn run_guest_init(_: &str) -> u8 {
     1
 }

@@ -1,5 +1,5 @@
-//! Selects the files of the host for the machine: those that programs looked up, with the packages
-//! that they are from, but none that may contain a secret.
+//! Selects the host's files for the machine: those that programs looked up, and the rest of their
+//! packages, except for files that may contain a secret.
 //!
 //! A run without faults does not look up files that are only needed after a failure. These are
 //! mostly in the same packages.
@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::image::ImageFiles;
 use crate::program::cache;
 
-/// Files at the top of a project: its repository, or else the manifest of its build tool.
-const PROJECTS: [&[&str]; 2] = [
+/// File names that mark the root directory of a project. Those of a repository are tried first,
+/// then the manifests of build tools.
+const PROJECT_MARKERS: [&[&str]; 2] = [
     &[".git", ".hg", ".jj"],
     &[
         "Cargo.toml",
@@ -30,15 +31,15 @@ const PROJECTS: [&[&str]; 2] = [
     ],
 ];
 /// Directories that the kernel or the machine itself fills.
-const MADE_INSIDE: [&str; 4] = ["/proc", "/sys", "/dev", "/run"];
+const VIRTUAL_DIRS: [&str; 4] = ["/proc", "/sys", "/dev", "/run"];
 /// Parts of packages, below `/usr/share`, that no program reads.
-const FOR_PEOPLE: [&str; 7] = ["bug", "doc", "i18n", "info", "lintian", "locale", "man"];
+const DOCUMENTATION_DIRS: [&str; 7] = ["bug", "doc", "i18n", "info", "lintian", "locale", "man"];
 /// Names of folders that contain libraries.
 const LIBRARIES: [&str; 6] = ["lib", "lib64", "libs", "libexec", "node_modules", "share"];
-/// Files in one folder of a library, at most.
+/// A library folder with more files than this is not added as a whole.
 const LIBRARY_MAX: usize = 1000;
-/// In bytes. Larger files are only taken if they were looked up.
-const LARGE: u64 = 16 << 20;
+/// Larger files are only added if they were looked up.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Names of files with passwords, tokens and keys.
 const SECRETS: [&str; 9] = [
     ".env",
@@ -56,7 +57,7 @@ const SECRETS: [&str; 9] = [
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FileLookups {
     pub(crate) files: BTreeSet<PathBuf>,
-    /// Those that were to be executed.
+    /// The looked-up files that a process tried to execute.
     pub(crate) programs: BTreeSet<PathBuf>,
 }
 
@@ -67,39 +68,46 @@ pub(crate) struct FileSelection {
     pub(crate) files: ImageFiles,
     /// Files that were looked up, but are personal or may contain a secret.
     pub(crate) withheld: BTreeSet<PathBuf>,
-    /// The [`ImageFiles::key`] when the files were selected.
+    /// The fingerprint of the files at the time when they were selected.
     key: String,
 }
 
 impl FileSelection {
-    /// Selects from the files that were looked up. The `named` ones are taken in any case.
-    pub(crate) fn of(lookups: FileLookups, named: &BTreeSet<PathBuf>) -> anyhow::Result<Self> {
-        let is_taken = |path: &PathBuf| named.contains(path) || lookups.programs.contains(path);
-        let folders = named
+    /// Chooses the machine's files from those that were looked up, and adds the rest of their
+    /// packages. Private files are withheld, but `required` ones are always included.
+    pub(crate) fn from_lookups(
+        lookups: FileLookups,
+        required: &BTreeSet<PathBuf>,
+    ) -> anyhow::Result<Self> {
+        let is_required =
+            |path: &PathBuf| required.contains(path) || lookups.programs.contains(path);
+        let folders = required
             .iter()
             .chain(&lookups.programs)
             .filter(|path| path.exists());
-        let folders: BTreeSet<PathBuf> = folders.filter_map(|path| own_folder(path)).collect();
-        let is_near = |path: &Path| path.ancestors().any(|above| folders.contains(above));
-        let is_free = |path: &Path| personal(path).is_none() || is_near(path);
+        let folders: BTreeSet<PathBuf> = folders.filter_map(|path| project_folder(path)).collect();
+        let is_in_project = |path: &Path| path.ancestors().any(|above| folders.contains(above));
+        // A file in a home or temporary directory is personal, unless it belongs to the project of
+        // a program that the suite names or runs.
+        let is_public = |path: &Path| personal_root(path).is_none() || is_in_project(path);
         let (mut chosen, mut withheld) = (BTreeSet::new(), BTreeSet::new());
         for path in lookups
             .files
             .iter()
-            .chain(named)
-            .filter(|path| is_here(path))
+            .chain(required)
+            .filter(|path| exists_on_host(path))
         {
-            if is_taken(path) || is_free(path) && !is_secret(path) {
+            if is_required(path) || is_public(path) && !is_secret(path) {
                 chosen.insert(path.clone());
-            } else if is_read(path) {
+            } else if is_data_file(path) {
                 withheld.insert(path.clone());
             }
         }
-        chosen.extend(companions(&chosen));
-        let mut files = ImageFiles::system()?;
-        chosen.iter().try_for_each(|path| files.add(path))?;
-        withheld.retain(|path| !files.has(&real(path)));
-        let key = files.key();
+        chosen.extend(related_files(&chosen));
+        let mut files = ImageFiles::system_files()?;
+        chosen.iter().try_for_each(|path| files.add_path(path))?;
+        withheld.retain(|path| !files.contains(&resolve_parent_links(path)));
+        let key = files.fingerprint();
         Ok(Self {
             lookups,
             files,
@@ -108,64 +116,73 @@ impl FileSelection {
         })
     }
 
-    /// Waits until no other process selects files under this name, and returns a lock.
-    pub(crate) async fn lock(name: &str) -> anyhow::Result<File> {
-        let lock = File::create(Self::path(name)?.with_extension("lock"))?;
+    /// Locks the cache entry `name`, waiting while another process selects files for it. The lock
+    /// is held until the returned file is dropped.
+    pub(crate) async fn lock_cache_entry(name: &str) -> anyhow::Result<File> {
+        let lock = File::create(Self::cache_path(name)?.with_extension("lock"))?;
         Ok(tokio::task::spawn_blocking(move || lock.lock().map(|()| lock)).await??)
     }
 
     /// The selection in the cache, unless any of its files has changed.
-    pub(crate) fn kept(name: &str) -> anyhow::Result<Option<Self>> {
-        let kept = fs::read(Self::path(name)?).ok();
-        let kept = kept.and_then(|text| serde_json::from_slice::<Self>(&text).ok());
-        Ok(kept.filter(|kept| kept.files.key() == kept.key))
+    pub(crate) fn load_cached(name: &str) -> anyhow::Result<Option<Self>> {
+        let cached = fs::read(Self::cache_path(name)?).ok();
+        let cached = cached.and_then(|text| serde_json::from_slice::<Self>(&text).ok());
+        Ok(cached.filter(|cached| cached.files.fingerprint() == cached.key))
     }
 
-    pub(crate) fn keep(&self, name: &str) -> anyhow::Result<()> {
-        let path = Self::path(name)?;
+    pub(crate) fn save_to_cache(&self, name: &str) -> anyhow::Result<()> {
+        let path = Self::cache_path(name)?;
         let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
         serde_json::to_writer(&mut new, self)?;
         new.persist(path)?;
         Ok(())
     }
 
-    fn path(name: &str) -> anyhow::Result<PathBuf> {
-        let name = format!("{}.json", cache::hash(name.as_bytes()));
-        Ok(cache::directory("files")?.join(name))
+    fn cache_path(name: &str) -> anyhow::Result<PathBuf> {
+        let name = format!("{}.json", cache::hash_bytes(name.as_bytes()));
+        Ok(cache::ensure_directory("files")?.join(name))
     }
 
     /// Files of the host that were looked up in the machine, but were missing there.
-    pub(crate) fn missing(&self, inside: &FileLookups) -> BTreeSet<PathBuf> {
-        let unknown = inside.files.difference(&self.lookups.files);
-        let missing = unknown.filter(|path| is_here(path) && !self.files.has(&real(path)));
+    pub(crate) fn missing_files(&self, guest_lookups: &FileLookups) -> BTreeSet<PathBuf> {
+        let unknown = guest_lookups.files.difference(&self.lookups.files);
+        let missing = unknown.filter(|path| {
+            exists_on_host(path) && !self.files.contains(&resolve_parent_links(path))
+        });
         missing.cloned().collect()
     }
 
     /// Adds the files that were looked up in the machine.
-    pub(crate) fn with(
+    pub(crate) fn with_lookups(
         mut self,
-        inside: FileLookups,
-        named: &BTreeSet<PathBuf>,
+        guest_lookups: FileLookups,
+        required: &BTreeSet<PathBuf>,
     ) -> anyhow::Result<Self> {
-        let here = |paths: BTreeSet<PathBuf>| paths.into_iter().filter(|path| is_here(path));
-        self.lookups.files.extend(here(inside.files));
-        self.lookups.programs.extend(here(inside.programs));
-        Self::of(self.lookups, named)
+        let existing =
+            |paths: BTreeSet<PathBuf>| paths.into_iter().filter(|path| exists_on_host(path));
+        self.lookups.files.extend(existing(guest_lookups.files));
+        self.lookups
+            .programs
+            .extend(existing(guest_lookups.programs));
+        Self::from_lookups(self.lookups, required)
     }
 }
 
 /// Whether the host has this file, and the machine could need it.
-fn is_here(path: &Path) -> bool {
-    !MADE_INSIDE.iter().any(|made| path.starts_with(made)) && path.exists()
+fn exists_on_host(path: &Path) -> bool {
+    !VIRTUAL_DIRS
+        .iter()
+        .any(|directory| path.starts_with(directory))
+        && path.exists()
 }
 
-/// Whether it is a file, but not a program: programs were only looked up, not started.
-fn is_read(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|about| about.is_file() && about.mode() & 0o111 == 0)
+/// Whether the path is a regular file that is not executable.
+fn is_data_file(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o111 == 0)
 }
 
-/// Resolves the links to folders in a path.
-pub(crate) fn real(path: &Path) -> PathBuf {
+/// Resolves the symbolic links in a path's directory, but not in its last component.
+pub(crate) fn resolve_parent_links(path: &Path) -> PathBuf {
     let folder = path.parent().and_then(|folder| folder.canonicalize().ok());
     match (folder, path.file_name()) {
         (Some(folder), Some(name)) => folder.join(name),
@@ -173,26 +190,28 @@ pub(crate) fn real(path: &Path) -> PathBuf {
     }
 }
 
-/// All files of the packages that these belong to, or else of the same library.
-fn companions(chosen: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
+/// The other files of the packages that contain the `chosen` files. For an unpackaged library file,
+/// the other files in its folder.
+fn related_files(chosen: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let files = chosen.iter().filter(|path| !path.is_dir());
-    let files: BTreeSet<PathBuf> = files.map(|path| real(path)).collect();
-    let mut found = packaged(&files);
+    let files: BTreeSet<PathBuf> = files.map(|path| resolve_parent_links(path)).collect();
+    let mut related = package_files(&files);
     let folders: BTreeSet<&Path> = files
-        .difference(&found)
+        .difference(&related)
         .filter_map(|path| path.parent())
         .collect();
-    let siblings: Vec<PathBuf> = folders.into_iter().flat_map(library).collect();
-    found.extend(siblings);
+    let siblings: Vec<PathBuf> = folders.into_iter().flat_map(library_files).collect();
+    related.extend(siblings);
     let is_wanted = |path: &PathBuf| {
-        let about = fs::metadata(path);
-        about.is_ok_and(|about| about.is_file() && about.len() <= LARGE) && !is_secret(path)
+        let metadata = fs::metadata(path);
+        metadata.is_ok_and(|metadata| metadata.is_file() && metadata.len() <= FILE_BYTES_MAX)
+            && !is_secret(path)
     };
-    found.into_iter().filter(is_wanted).collect()
+    related.into_iter().filter(is_wanted).collect()
 }
 
 /// The files of a folder, if it belongs to a library.
-fn library(folder: &Path) -> Vec<PathBuf> {
+fn library_files(folder: &Path) -> Vec<PathBuf> {
     let is_library = |part: Component<'_>| LIBRARIES.iter().any(|name| part.as_os_str() == *name);
     let entries = fs::read_dir(folder)
         .ok()
@@ -204,8 +223,8 @@ fn library(folder: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// The home, or the folder for temporary files, that contains the path.
-fn personal(path: &Path) -> Option<PathBuf> {
+/// The home or temporary directory that contains the path, if any.
+fn personal_root(path: &Path) -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let home = home.filter(|home| home.parent().is_some());
     let fixed = ["/root", "/tmp", "/var/tmp"].map(PathBuf::from);
@@ -216,15 +235,15 @@ fn personal(path: &Path) -> Option<PathBuf> {
     })
 }
 
-/// The folder with the other files of a personal program, never a whole home.
-fn own_folder(path: &Path) -> Option<PathBuf> {
-    let home = personal(path)?;
-    let above = path.ancestors().skip(usize::from(!path.is_dir()));
-    let inside = above.take_while(|folder| *folder != home);
+/// The project folder of a program in a personal directory. It is never the whole home directory.
+fn project_folder(path: &Path) -> Option<PathBuf> {
+    let home = personal_root(path)?;
+    let ancestors = path.ancestors().skip(usize::from(!path.is_dir()));
+    let inside = ancestors.take_while(|folder| *folder != home);
     let inside = Vec::from_iter(inside);
     let has_one =
         |folder: &Path, marks: &[&str]| marks.iter().any(|mark| folder.join(mark).exists());
-    let project = PROJECTS.iter().find_map(|marks| {
+    let project = PROJECT_MARKERS.iter().find_map(|marks| {
         let mut folders = inside.iter();
         folders.find(|folder| has_one(folder, marks))
     });
@@ -232,33 +251,36 @@ fn own_folder(path: &Path) -> Option<PathBuf> {
     folder.map(|folder| (*folder).to_owned())
 }
 
-/// Whether only its owner may read it, or its name or content suggest a secret.
+/// Whether a file is not world-readable, or its name or content suggests a secret.
 fn is_secret(path: &Path) -> bool {
-    let Ok(about) = fs::metadata(path) else {
+    let Ok(metadata) = fs::metadata(path) else {
         return false;
     };
-    if about.is_dir() {
+    if metadata.is_dir() {
         return false;
     }
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_key = || {
         let extension = path.extension().unwrap_or_default();
-        let may_be = extension == "pem" || extension == "key";
-        may_be
+        let has_key_extension = extension == "pem" || extension == "key";
+        has_key_extension
             && fs::read(path)
                 .is_ok_and(|text| memchr::memmem::find(&text, b"PRIVATE KEY").is_some())
     };
-    about.mode() & 0o004 == 0 || SECRETS.contains(&&*name) || name.starts_with(".env.") || is_key()
+    metadata.mode() & 0o004 == 0
+        || SECRETS.contains(&&*name)
+        || name.starts_with(".env.")
+        || is_key()
 }
 
-/// All files of the packages that these belong to. Empty without `dpkg`.
-fn packaged(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+/// All files of the Debian packages that contain any of `files`. Empty if `dpkg` is not installed.
+fn package_files(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     // Packages may list a file in /lib that is now in /usr/lib.
-    let older = files
+    let unmerged = files
         .iter()
         .filter_map(|path| path.strip_prefix("/usr").ok());
-    let older = older.map(|path| Path::new("/").join(path));
-    let owners = output_of(Command::new("dpkg").arg("-S").args(files).args(older));
+    let unmerged = unmerged.map(|path| Path::new("/").join(path));
+    let owners = read_output(Command::new("dpkg").arg("-S").args(files).args(unmerged));
     let owners = owners
         .lines()
         .filter(|line| !line.starts_with("diversion "));
@@ -267,20 +289,22 @@ fn packaged(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     if packages.is_empty() {
         return BTreeSet::new();
     }
-    let listed = output_of(Command::new("dpkg").arg("-L").args(packages));
+    let listed = read_output(Command::new("dpkg").arg("-L").args(packages));
     let paths = listed
         .lines()
         .map(Path::new)
         .filter(|path| path.is_absolute());
     let is_used = |path: &&Path| {
         let share = path.strip_prefix("/usr/share").unwrap_or(Path::new(""));
-        !FOR_PEOPLE.iter().any(|part| share.starts_with(part))
+        !DOCUMENTATION_DIRS
+            .iter()
+            .any(|part| share.starts_with(part))
     };
-    paths.filter(is_used).map(real).collect()
+    paths.filter(is_used).map(resolve_parent_links).collect()
 }
 
 /// The output of a command, even if it failed for some of its arguments.
-fn output_of(command: &mut Command) -> String {
+fn read_output(command: &mut Command) -> String {
     let output = command.env("LC_ALL", "C").output();
     output.map_or_else(
         |_| String::new(),
@@ -292,9 +316,9 @@ fn output_of(command: &mut Command) -> String {
 mod tests {
     use super::*;
 
-    fn chosen(lookups: &FileLookups, named: &[&Path]) -> FileSelection {
+    fn select(lookups: &FileLookups, named: &[&Path]) -> FileSelection {
         let named = named.iter().map(|path| path.to_path_buf()).collect();
-        FileSelection::of(lookups.clone(), &named).unwrap()
+        FileSelection::from_lookups(lookups.clone(), &named).unwrap()
     }
 
     /// Writes files below a temporary directory, which counts as personal.
@@ -325,21 +349,21 @@ mod tests {
             files: files.iter().cloned().collect(),
             programs: BTreeSet::new(),
         };
-        let by_server = chosen(&lookups, &[server]);
+        let by_server = select(&lookups, &[server]);
         for path in [server, lib, certificate] {
-            assert!(by_server.files.has(path), "{}", path.display());
+            assert!(by_server.files.contains(path), "{}", path.display());
         }
         assert_eq!(
             by_server.withheld,
             [env, key, diary].map(Clone::clone).into()
         );
-        assert!(!by_server.files.has(env) && !by_server.files.has(key));
-        let with_key = chosen(&lookups, &[server, key]);
-        assert!(with_key.files.has(key));
+        assert!(!by_server.files.contains(env) && !by_server.files.contains(key));
+        let with_key = select(&lookups, &[server, key]);
+        assert!(with_key.files.contains(key));
     }
 
     #[test]
-    fn a_project_is_no_personal_file_wherever_its_program_lies() {
+    fn all_files_of_a_programs_project_are_selected() {
         let names = [
             "kv/package.json",
             "kv/dist/src/server.js",
@@ -352,22 +376,24 @@ mod tests {
             files: files.iter().cloned().collect(),
             programs: BTreeSet::new(),
         };
-        let by_server = chosen(&lookups, &[&files[1]]);
+        let by_server = select(&lookups, &[&files[1]]);
         assert_eq!(by_server.withheld, [files[4].clone()].into());
     }
 
     #[test]
-    fn what_only_the_machine_looked_for_is_missing_once() {
-        let known = chosen(&FileLookups::default(), &[]);
+    fn a_file_accessed_only_in_the_machine_is_missing_once() {
+        let known = select(&FileLookups::default(), &[]);
         let inside = FileLookups {
             files: ["/usr/bin/id", "/no/such/file", "/proc/self"]
                 .map(PathBuf::from)
                 .into(),
             programs: BTreeSet::new(),
         };
-        assert_eq!(known.missing(&inside), ["/usr/bin/id".into()].into());
-        let learned = known.with(inside.clone(), &BTreeSet::new()).unwrap();
-        assert_eq!(learned.missing(&inside), BTreeSet::new());
-        assert!(learned.files.has(Path::new("/usr/bin/id")));
+        assert_eq!(known.missing_files(&inside), ["/usr/bin/id".into()].into());
+        let learned = known
+            .with_lookups(inside.clone(), &BTreeSet::new())
+            .unwrap();
+        assert_eq!(learned.missing_files(&inside), BTreeSet::new());
+        assert!(learned.files.contains(Path::new("/usr/bin/id")));
     }
 }

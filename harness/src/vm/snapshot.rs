@@ -1,4 +1,4 @@
-//! Saves machines that have booted, or whose nodes are ready, for runs to start from at once.
+//! Snapshots of machines that have booted, or whose nodes are ready, so that runs start at once.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -9,20 +9,23 @@ use anyhow::ensure;
 use serde_json::{Value as Json, json};
 
 use super::console::Console;
-use super::emulator::{Emulator, IcountShift, MachineSpec, QmpConnection, machine_type, settings};
+use super::emulator::{
+    Emulator, IcountShift, MachineSpec, QmpConnection, describe_settings, parse_machine_type,
+};
 use super::image::ImageFiles;
 use super::kernel::Kernel;
 use super::work::{GuestWork, RunPart};
 use crate::program::cache::{self, CacheAddition};
 
-/// What the machine may write to its memory, besides its files, before it is saved; in bytes.
+/// The disk space, in bytes, to reserve for the memory that a machine uses before it is saved, in
+/// addition to the space for its files.
 const MEMORY_ROOM: u64 = 256 << 20;
-/// The total size of all snapshots, in bytes. Those that were used last are kept.
-const KEPT_MAX: u64 = 8 << 30;
-/// Snapshots within a run that are kept, at most: they are the cheapest to make again.
+/// The limit for the total size of all snapshots, in bytes. The least recently used are evicted.
+const CACHE_BYTES_MAX: u64 = 8 << 30;
+/// The limit for the number of snapshots at forks, which are the cheapest to rebuild.
 const FORKS_MAX: usize = 8;
 
-/// While it works, Linux has a timer at least this often, in nanoseconds.
+/// The longest interval between the guest kernel's timer ticks while the CPU is busy, in nanoseconds.
 const TICK_NANOS: i64 = 10_000_000;
 
 /// The files of a snapshot.
@@ -30,7 +33,7 @@ const IMAGE: &str = "image";
 const KERNEL: &str = "vmlinuz";
 const MEMORY: &str = "memory";
 const STATE: &str = "state";
-const ABOUT: &str = "about.json";
+const METADATA: &str = "about.json";
 const WORK: &str = "work";
 const CONSOLE: &str = "console";
 
@@ -38,8 +41,8 @@ const CONSOLE: &str = "console";
 #[derive(Clone, Debug)]
 pub(crate) struct MachineSnapshot {
     directory: PathBuf,
-    /// How it was made, for the record.
-    pub(crate) about: SnapshotMetadata,
+    /// How the snapshot was made. This is written to the run's record.
+    pub(crate) metadata: SnapshotMetadata,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -51,25 +54,25 @@ pub(crate) struct SnapshotMetadata {
     pub(crate) image_hash: String,
     pub(crate) image_files: usize,
     pub(crate) image_bytes: u64,
-    /// See [`IcountShift`].
+    /// The emulated duration of one instruction, as an exponent: see [`IcountShift`].
     pub(crate) speed: u8,
-    /// The [`settings`] of its machine: others cannot load the state.
+    /// The machine's settings. A machine with other settings cannot load the state.
     #[serde(default)]
     settings: String,
-    /// Whether it was saved within a run.
+    /// Whether the snapshot was saved at a fork point in the middle of a run.
     #[serde(default)]
     is_fork: bool,
 }
 
 impl SnapshotMetadata {
     pub(crate) fn machine_type(&self) -> &str {
-        machine_type(&self.settings)
+        parse_machine_type(&self.settings)
     }
 }
 
 /// A snapshot in the cache, or the place for a new one.
 enum SnapshotSlot {
-    Kept(MachineSnapshot),
+    Cached(MachineSnapshot),
     New {
         addition: CacheAddition,
         cache: PathBuf,
@@ -78,127 +81,153 @@ enum SnapshotSlot {
 
 impl MachineSnapshot {
     /// The snapshot of a machine with these files. The machine is booted if there is none yet.
-    pub(crate) async fn of(
+    pub(crate) async fn find_or_boot(
         emulator: &Emulator,
         kernel: &Kernel,
         files: &ImageFiles,
         speed: IcountShift,
     ) -> anyhow::Result<Self> {
-        let settings = settings(emulator.newest_type()?, speed);
-        let made_of = format!("{} {} {settings}", emulator.version, kernel.version);
-        let key = cache::hash(format!("{} {made_of}", files.key()).as_bytes());
-        let (new, cache) = match Self::place(&key).await? {
-            SnapshotSlot::Kept(kept) => return Ok(kept),
+        let settings = describe_settings(emulator.newest_machine_type()?, speed);
+        let versions = format!("{} {} {settings}", emulator.version, kernel.version);
+        let key = cache::hash_bytes(format!("{} {versions}", files.fingerprint()).as_bytes());
+        let (new, cache) = match Self::find_slot(&key).await? {
+            SnapshotSlot::Cached(cached) => return Ok(cached),
             SnapshotSlot::New { addition, cache } => (addition, cache),
         };
-        let at = |name: &str| new.path().join(name);
-        // The files are in the image, and in the memory of the machine, both packed and unpacked.
-        new.needs(3 * files.size().1 + MEMORY_ROOM)?;
-        fs::copy(&kernel.path, at(KERNEL))?;
-        files.write(&at(IMAGE))?;
+        let path_to = |name: &str| new.path().join(name);
+        // The files take space three times: once in the image, and twice in the machine's memory
+        // (packed and unpacked).
+        new.require_space(3 * files.count_and_size().1 + MEMORY_ROOM)?;
+        fs::copy(&kernel.path, path_to(KERNEL))?;
+        files.write_archive(&path_to(IMAGE))?;
         let machine = UnsavedMachine {
             emulator,
             directory: new.path(),
-            machine_type: machine_type(&settings),
+            machine_type: parse_machine_type(&settings),
             speed,
-            goes_on: None,
+            parent: None,
         };
-        machine.save(|_| ()).await?;
-        let (image_files, image_bytes) = files.size();
-        let about = SnapshotMetadata {
+        machine.run_and_save(|_| ()).await?;
+        let (image_files, image_bytes) = files.count_and_size();
+        let metadata = SnapshotMetadata {
             key,
             emulator: emulator.version.clone(),
             kernel: kernel.version.clone(),
-            kernel_hash: cache::hash_file(&at(KERNEL))?,
-            image_hash: cache::hash_file(&at(IMAGE))?,
+            kernel_hash: cache::hash_file(&path_to(KERNEL))?,
+            image_hash: cache::hash_file(&path_to(IMAGE))?,
             image_files,
             image_bytes,
             speed: speed.0,
             settings,
             is_fork: false,
         };
-        Self::keep(new, &cache, about)
+        Self::commit(new, &cache, metadata)
     }
 
-    /// The snapshot of this machine after it has done `work` and asks for more. The work is done if
-    /// there is none yet. `None` if the machine ends without asking.
-    pub(crate) async fn after(
+    /// Returns the snapshot of this machine after it has executed `work` and is waiting for its
+    /// next task. Executes `work` only if that snapshot is not cached yet. Returns `None` if the
+    /// machine exits instead of waiting.
+    pub(crate) async fn run_to_snapshot(
         &self,
         emulator: &Emulator,
         work: &GuestWork,
-        said: impl FnMut(&str),
+        on_line: impl FnMut(&str),
     ) -> anyhow::Result<Option<Self>> {
-        let is_fork = work.part == RunPart::BEFORE;
+        let is_fork = work.part == RunPart::UNTIL_FORK;
         let work = work.to_bytes();
-        let key = cache::hash(&[self.about.key.as_bytes(), &work].concat());
-        let (new, cache) = match Self::place(&key).await? {
-            SnapshotSlot::Kept(kept) => return Ok(Some(kept)),
+        // The machine is deterministic, so the parent's key and the work identify the result.
+        let key = cache::hash_bytes(&[self.metadata.key.as_bytes(), &work].concat());
+        let (new, cache) = match Self::find_slot(&key).await? {
+            SnapshotSlot::Cached(cached) => return Ok(Some(cached)),
             SnapshotSlot::New { addition, cache } => (addition, cache),
         };
-        new.needs(allocated(&self.directory) + MEMORY_ROOM)?;
+        new.require_space(allocated_bytes(&self.directory) + MEMORY_ROOM)?;
         for name in [KERNEL, IMAGE] {
             fs::hard_link(self.directory.join(name), new.path().join(name))?;
         }
-        cache::copy_filled(&self.directory.join(MEMORY), &new.path().join(MEMORY))?;
+        cache::copy_sparse(&self.directory.join(MEMORY), &new.path().join(MEMORY))?;
         fs::write(new.path().join(WORK), work)?;
         let machine = UnsavedMachine {
             emulator,
             directory: new.path(),
-            machine_type: self.about.machine_type(),
-            speed: IcountShift(self.about.speed),
-            goes_on: Some(self),
+            machine_type: self.metadata.machine_type(),
+            speed: IcountShift(self.metadata.speed),
+            parent: Some(self),
         };
-        if !machine.save(said).await? {
+        if !machine.run_and_save(on_line).await? {
             return Ok(None);
         }
-        let about = SnapshotMetadata {
+        let metadata = SnapshotMetadata {
             key,
             is_fork,
-            ..self.about.clone()
+            ..self.metadata.clone()
         };
-        Self::keep(new, &cache, about).map(Some)
+        Self::commit(new, &cache, metadata).map(Some)
     }
 
-    /// Finds a snapshot, or the place for it. Only one of several runs makes it.
-    async fn place(key: &str) -> anyhow::Result<SnapshotSlot> {
-        if let Some(kept) = Self::find(key)? {
-            return Ok(SnapshotSlot::Kept(kept));
+    /// Finds a snapshot, or locks the slot for a new one, so that concurrent runs build it only once.
+    async fn find_slot(key: &str) -> anyhow::Result<SnapshotSlot> {
+        if let Some(cached) = Self::find_cached(key)? {
+            return Ok(SnapshotSlot::Cached(cached));
         }
-        let cache = cache::directory("machines")?;
+        let cache = cache::ensure_directory("machines")?;
         let (within, name) = (cache.clone(), key.to_owned());
-        let begun = tokio::task::spawn_blocking(move || CacheAddition::begin(&within, &name));
-        let addition = begun.await??;
-        Ok(match Self::find(key)? {
-            Some(kept) => SnapshotSlot::Kept(kept),
+        let locking = tokio::task::spawn_blocking(move || CacheAddition::create(&within, &name));
+        let addition = locking.await??;
+        Ok(match Self::find_cached(key)? {
+            Some(cached) => SnapshotSlot::Cached(cached),
             None => SnapshotSlot::New { addition, cache },
         })
     }
 
-    fn keep(new: CacheAddition, cache: &Path, about: SnapshotMetadata) -> anyhow::Result<Self> {
-        fs::write(new.path().join(ABOUT), serde_json::to_vec_pretty(&about)?)?;
-        let directory = cache.join(&about.key);
-        new.keep(&directory)?;
-        forget_old(cache);
-        Ok(Self { directory, about })
+    fn commit(
+        new: CacheAddition,
+        cache: &Path,
+        metadata: SnapshotMetadata,
+    ) -> anyhow::Result<Self> {
+        fs::write(
+            new.path().join(METADATA),
+            serde_json::to_vec_pretty(&metadata)?,
+        )?;
+        let directory = cache.join(&metadata.key);
+        new.commit(&directory)?;
+        evict_old_snapshots(cache);
+        Ok(Self {
+            directory,
+            metadata,
+        })
     }
 
-    /// The snapshot with this key, if it is in the cache, and of this program.
-    pub(crate) fn find(key: &str) -> anyhow::Result<Option<Self>> {
-        let directory = cache::directory("machines")?.join(key);
-        let Ok(about) = fs::read(directory.join(ABOUT)) else {
+    /// The snapshot with this key, if it is cached and has this program's machine settings.
+    pub(crate) fn find_cached(key: &str) -> anyhow::Result<Option<Self>> {
+        let directory = cache::ensure_directory("machines")?.join(key);
+        let Ok(metadata) = fs::read(directory.join(METADATA)) else {
             return Ok(None);
         };
-        let about: SnapshotMetadata = serde_json::from_slice(&about)?;
-        if about.settings != settings(about.machine_type(), IcountShift(about.speed)) {
+        let metadata: SnapshotMetadata = serde_json::from_slice(&metadata)?;
+        if metadata.settings
+            != describe_settings(metadata.machine_type(), IcountShift(metadata.speed))
+        {
             return Ok(None);
         }
-        // The time of the last use. A read-only cache stays as it is.
-        #[expect(clippy::disallowed_methods, reason = "it is no part of a record")]
-        let _unchanged = File::open(directory.join(ABOUT))?.set_modified(SystemTime::now());
-        Ok(Some(Self { directory, about }))
+        // Record the use, for eviction. This fails harmlessly in a read-only cache.
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "wall-clock time only orders cache eviction"
+        )]
+        let _unchanged = File::open(directory.join(METADATA))?.set_modified(SystemTime::now());
+        Ok(Some(Self {
+            directory,
+            metadata,
+        }))
     }
 
-    pub(super) fn parts<'a>(&self, paths: &'a mut [PathBuf; 3]) -> (&'a Path, &'a Path, &'a Path) {
+    /// Stores the paths of the snapshot's kernel, image and memory files in `paths`, and returns
+    /// them in this order.
+    pub(super) fn file_paths<'a>(
+        &self,
+        paths: &'a mut [PathBuf; 3],
+    ) -> (&'a Path, &'a Path, &'a Path) {
         *paths = [KERNEL, IMAGE, MEMORY].map(|name| self.directory.join(name));
         let [kernel, image, memory] = paths;
         (kernel, image, memory)
@@ -206,16 +235,16 @@ impl MachineSnapshot {
 
     /// Loads this snapshot into a machine that waits for commands, and starts it.
     pub(super) async fn resume(&self, control: &mut QmpConnection) -> anyhow::Result<()> {
-        exclude_memory(control).await?;
-        let state = quoted(&self.directory.join(STATE));
+        exclude_memory_from_state(control).await?;
+        let state = quote_path(&self.directory.join(STATE));
         control
-            .order(
+            .execute(
                 "migrate-incoming",
                 json!({ "uri": format!("exec:cat {state}") }),
             )
             .await?;
         wait_for_migration(control).await?;
-        control.order("cont", json!({})).await
+        control.execute("cont", json!({})).await
     }
 }
 
@@ -226,17 +255,22 @@ struct UnsavedMachine<'a> {
     machine_type: &'a str,
     speed: IcountShift,
     /// The snapshot from which it continues; `None` if it boots.
-    goes_on: Option<&'a MachineSnapshot>,
+    parent: Option<&'a MachineSnapshot>,
 }
 
 impl UnsavedMachine<'_> {
-    /// Lets the machine work until it stops itself, and saves its state. Returns false if it
-    /// continued from a snapshot, and ended before it stopped.
-    async fn save(&self, said: impl FnMut(&str)) -> anyhow::Result<bool> {
-        let at = |name: &str| self.directory.join(name);
-        let (kernel, image, memory, work) = (at(KERNEL), at(IMAGE), at(MEMORY), at(WORK));
-        let mut console = Console::new(&at(CONSOLE))?;
-        let parts = MachineSpec {
+    /// Runs the machine until it freezes itself, and saves its state. Returns false if a machine
+    /// that was resumed from a snapshot exited instead.
+    async fn run_and_save(&self, on_line: impl FnMut(&str)) -> anyhow::Result<bool> {
+        let path_to = |name: &str| self.directory.join(name);
+        let (kernel, image, memory, work) = (
+            path_to(KERNEL),
+            path_to(IMAGE),
+            path_to(MEMORY),
+            path_to(WORK),
+        );
+        let mut console = Console::new(&path_to(CONSOLE))?;
+        let spec = MachineSpec {
             kernel: &kernel,
             image: &image,
             machine_type: self.machine_type,
@@ -246,43 +280,45 @@ impl UnsavedMachine<'_> {
             console: &console,
             files: Path::new("/dev/null"),
             commands: None,
-            work: self.goes_on.map(|_| &*work),
+            work: self.parent.map(|_| &*work),
         };
-        let waits: &[&str] = match self.goes_on {
+        let extra_arguments: &[&str] = match self.parent {
             Some(_) => &["-incoming", "defer"],
             None => &[],
         };
-        let (mut machine, mut control) = self.emulator.start(&parts, waits).await?;
-        if let Some(before) = self.goes_on {
+        let (mut machine, mut control) =
+            self.emulator.start_machine(&spec, extra_arguments).await?;
+        if let Some(before) = self.parent {
             before.resume(&mut control).await?;
         }
-        let emulating = machine.id();
+        let emulator_pid = machine.id();
         let frozen = tokio::select! {
-            frozen = control.event("GUEST_PANICKED", |_| Some(())) => frozen,
-            problem = console.follow(emulating, said) => return Err(problem),
+            frozen = control.wait_for_event("GUEST_PANICKED", |_| Some(())) => frozen,
+            problem = console.follow_until_hang(emulator_pid, on_line) => return Err(problem),
         };
         match frozen {
             Ok(()) => {}
-            Err(_) if self.goes_on.is_some() => return Ok(false),
+            Err(_) if self.parent.is_some() => return Ok(false),
             Err(error) => {
-                let what = format!("the machine does not start: {error}");
-                return Err(console.last_words(&what));
+                let message = format!("the machine failed to boot: {error}");
+                return Err(console.error_with_tail(&message));
             }
         }
-        exclude_memory(&mut control).await?;
-        let state = quoted(&at(STATE));
+        exclude_memory_from_state(&mut control).await?;
+        let state = quote_path(&path_to(STATE));
         control
-            .order("migrate", json!({ "uri": format!("exec:cat > {state}") }))
+            .execute("migrate", json!({ "uri": format!("exec:cat > {state}") }))
             .await?;
         wait_for_migration(&mut control).await?;
-        control.order("quit", json!({})).await?;
+        control.execute("quit", json!({})).await?;
         machine.wait().await?;
-        let before = self.goes_on.map(|before| before.directory.join(STATE));
+        let before = self.parent.map(|before| before.directory.join(STATE));
         let mut before = before.map(fs::read).transpose()?.unwrap_or_default();
-        let before = SavedClock::find(&mut before).map_or(0, |clock| clock.read().0);
-        let mut saved = fs::read(at(STATE))?;
-        set_back(&mut saved, before, self.speed);
-        fs::write(at(STATE), saved)?;
+        let before = SavedClock::find_in_state(&mut before)
+            .map_or(0, |clock| clock.skipped_and_instructions().0);
+        let mut saved = fs::read(path_to(STATE))?;
+        normalize_clock(&mut saved, before, self.speed);
+        fs::write(path_to(STATE), saved)?;
         Ok(true)
     }
 }
@@ -291,7 +327,7 @@ impl UnsavedMachine<'_> {
 struct SavedClock<'a>(&'a mut [u8; 16]);
 
 impl<'a> SavedClock<'a> {
-    fn find(state: &'a mut [u8]) -> Option<Self> {
+    fn find_in_state(state: &'a mut [u8]) -> Option<Self> {
         let name = b"\x0ctimer/icount\0\0\0\x01";
         let found = memchr::memmem::find(state, name)?;
         let clock = state.get_mut(found + name.len()..)?;
@@ -299,95 +335,98 @@ impl<'a> SavedClock<'a> {
     }
 
     /// The time that was skipped, in nanoseconds, and the number of executed instructions.
-    fn read(&self) -> (i64, i64) {
+    fn skipped_and_instructions(&self) -> (i64, i64) {
         let [time, count] = [0, 8].map(|at| self.0[at..].first_chunk().copied());
         let [time, count] = [time, count].map(Option::unwrap_or_default);
         (i64::from_be_bytes(time), i64::from_be_bytes(count))
     }
 
-    fn write(&mut self, time: i64, count: i64) {
-        self.0[..8].copy_from_slice(&time.to_be_bytes());
-        self.0[8..].copy_from_slice(&count.to_be_bytes());
+    fn write(&mut self, skipped_nanos: i64, instructions: i64) {
+        self.0[..8].copy_from_slice(&skipped_nanos.to_be_bytes());
+        self.0[8..].copy_from_slice(&instructions.to_be_bytes());
     }
 }
 
-/// Makes the saved state independent of the moment at which the emulator stopped. The clock counts
-/// instructions, and idle time that it skipped. Between the last instruction and the stop, which
-/// takes longer on a busy host, it may skip to its next timer: this time is subtracted.
+/// Makes the saved state independent of the moment at which the emulator stopped. The clock is the
+/// sum of executed instructions and skipped idle time. Between the last instruction and the stop,
+/// which takes longer on a busy host, the clock may skip to its next timer. That skip is
+/// subtracted.
 ///
-/// Counts instructions from zero again: the emulator fails with more than 2³¹.
-fn set_back(state: &mut [u8], before: i64, speed: IcountShift) {
-    let Some(mut clock) = SavedClock::find(state) else {
-        return tracing::warn!("the clock of this machine is not known");
+/// Also resets the instruction count, since QEMU fails if a saved count exceeds 2³¹.
+fn normalize_clock(state: &mut [u8], parent_skipped: i64, speed: IcountShift) {
+    let Some(mut clock) = SavedClock::find_in_state(state) else {
+        return tracing::warn!("cannot find the clock in the machine's saved state");
     };
-    let (mut time, count) = clock.read();
-    if (0..TICK_NANOS).contains(&(time - before)) {
-        time = before;
+    let (mut time, count) = clock.skipped_and_instructions();
+    if (0..TICK_NANOS).contains(&(time - parent_skipped)) {
+        time = parent_skipped;
     } else {
-        tracing::warn!("this machine may give other histories if it is made again");
+        tracing::warn!(
+            "cannot normalize the snapshot's clock; a rebuilt snapshot may give other histories"
+        );
     }
     clock.write(time + (count << speed.0), 0);
 }
 
 /// Leaves the memory out of saved states, since it is a file of its own.
-async fn exclude_memory(control: &mut QmpConnection) -> anyhow::Result<()> {
+async fn exclude_memory_from_state(control: &mut QmpConnection) -> anyhow::Result<()> {
     let on = |capability: &str| json!({ "capability": capability, "state": true });
     let capabilities = json!({ "capabilities": [on("x-ignore-shared"), on("events")] });
     control
-        .order("migrate-set-capabilities", capabilities)
+        .execute("migrate-set-capabilities", capabilities)
         .await
 }
 
 /// Waits until a state is saved or loaded.
 async fn wait_for_migration(control: &mut QmpConnection) -> anyhow::Result<()> {
-    let ended = |data: &Json| {
+    let final_status = |data: &Json| {
         let status = data.get("status").and_then(Json::as_str);
         status
             .filter(|status| ["completed", "failed"].contains(status))
             .map(str::to_owned)
     };
-    let status = control.event("MIGRATION", ended).await?;
+    let status = control.wait_for_event("MIGRATION", final_status).await?;
     ensure!(
         status == "completed",
-        "the state of the machine cannot be saved or loaded"
+        "cannot save or load the machine's state"
     );
     Ok(())
 }
 
 /// Quotes a path for the shell that the emulator starts.
-fn quoted(path: &Path) -> String {
+fn quote_path(path: &Path) -> String {
     tribunal_results::run::quoted(&path.to_string_lossy())
 }
 
 /// The disk space of a snapshot's memory, in bytes.
-fn allocated(directory: &Path) -> u64 {
+fn allocated_bytes(directory: &Path) -> u64 {
     fs::metadata(directory.join(MEMORY)).map_or(0, |memory| memory.blocks() * 512)
 }
 
-/// Removes the snapshots that were not used for the longest time.
-fn forget_old(cache: &Path) {
+/// Evicts the least recently used snapshots, but never the newest one.
+fn evict_old_snapshots(cache: &Path) {
     let Ok(entries) = fs::read_dir(cache) else {
         return;
     };
-    let about = |path: PathBuf| {
-        let about = path.join(ABOUT);
-        let used = fs::metadata(&about).ok()?.modified().ok()?;
-        let about: SnapshotMetadata = serde_json::from_slice(&fs::read(about).ok()?).ok()?;
-        Some((used, path, about.is_fork))
+    let metadata = |path: PathBuf| {
+        let metadata = path.join(METADATA);
+        let used = fs::metadata(&metadata).ok()?.modified().ok()?;
+        let metadata: SnapshotMetadata = serde_json::from_slice(&fs::read(metadata).ok()?).ok()?;
+        Some((used, path, metadata.is_fork))
     };
-    let mut all: Vec<_> = entries
+    let mut snapshots: Vec<_> = entries
         .flatten()
-        .filter_map(|entry| about(entry.path()))
+        .filter_map(|entry| metadata(entry.path()))
         .collect();
-    all.sort();
+    snapshots.sort();
     let (mut bytes, mut forks) = (0, 0);
-    for (nth, (_, path, is_fork)) in all.iter().rev().enumerate() {
-        bytes += allocated(path);
+    for (rank, (_, path, is_fork)) in snapshots.iter().rev().enumerate() {
+        bytes += allocated_bytes(path);
         forks += usize::from(*is_fork);
-        let is_too_much = bytes > KEPT_MAX || (*is_fork && forks > FORKS_MAX);
-        if nth > 0 && is_too_much {
-            // Another process may have been faster.
-            let _gone = fs::remove_dir_all(path);
+        let is_over_limit = bytes > CACHE_BYTES_MAX || (*is_fork && forks > FORKS_MAX);
+        if rank > 0 && is_over_limit {
+            // The error is ignored, since another process may have evicted this snapshot already.
+            let _ignored = fs::remove_dir_all(path);
         }
     }
 }
@@ -397,7 +436,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_that_was_skipped_after_the_last_instruction_is_taken_back() {
+    fn time_skipped_after_the_last_instruction_is_subtracted() {
         let state = |time: i64, count: i64| {
             let clock = [time.to_be_bytes(), count.to_be_bytes()].concat();
             [
@@ -407,16 +446,16 @@ mod tests {
             ]
             .concat()
         };
-        let set_back = |time, before| {
+        let normalize_clock = |time, before| {
             let mut state = state(time, 1_000);
-            set_back(&mut state, before, IcountShift(1));
+            normalize_clock(&mut state, before, IcountShift(1));
             state
         };
-        assert_eq!(set_back(2_583_970, 0), state(2_000, 0));
-        assert_eq!(set_back(7_000_010, 7_000_000), state(7_002_000, 0));
+        assert_eq!(normalize_clock(2_583_970, 0), state(2_000, 0));
+        assert_eq!(normalize_clock(7_000_010, 7_000_000), state(7_002_000, 0));
         let slept = 1 << 40;
         assert_eq!(
-            set_back(slept, 0),
+            normalize_clock(slept, 0),
             state(slept + 2_000, 0),
             "it skipped time before, too"
         );

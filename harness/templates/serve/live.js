@@ -1,7 +1,7 @@
-// Draws what the server tells of a run that is going on. Texts of the record only become text.
+// Draws the status updates of a run in progress. Recorded strings are inserted as text, never as HTML.
 const number = (n) => n.toLocaleString("en");
 
-function made(name, text) {
+function listItem(name, text) {
   return element("li", { class: name }, text);
 }
 
@@ -19,7 +19,7 @@ function drawSeconds({ rates, since, stretches, time }) {
   drawRates(area, { width: second, before: since, ok, fail, info }, colours);
 }
 
-// The names of faults above their bands, in two rows; what finds no room there is in the list below.
+// Labels the fault bands in two rows. Labels that do not fit are skipped; the list below has them.
 function nameFaults({ g, x, left }, faults, colours) {
   const ends = [left, left];
   g.textAlign = "left";
@@ -52,13 +52,13 @@ function show(news) {
   drawSeconds(news);
   const nodes = Object.entries(news.nodes).map(([name, state]) => {
     const leads = news.leaders.includes(name) ? " ★ leader" : "";
-    return made(`state ${state}`, `${name} ${state}${leads}`);
+    return listItem(`state ${state}`, `${name} ${state}${leads}`);
   });
   byId("nodes").replaceChildren(...nodes);
-  const faults = Object.values(news.faults).map((what) => made("state fault", what));
-  byId("faults").replaceChildren(...(faults.length ? faults : [made("muted", "none")]));
+  const faults = Object.values(news.faults).map((what) => listItem("state fault", what));
+  byId("faults").replaceChildren(...(faults.length ? faults : [listItem("muted", "none")]));
   byId("injected").textContent = `${number(news.injected)} injected so far`;
-  // The verdict is given at the end; what is found before is told at once.
+  // The verdict comes at the end, but a contradiction is shown as soon as it is found.
   const isFound = !news.over && news.found;
   byId("class").className = `badge ${isFound ? "violation" : news.class}`;
   byId("class").replaceChildren(element("b", {}, news.sign), ` ${news.class}`);

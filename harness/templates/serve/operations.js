@@ -1,5 +1,5 @@
-// A timeline whose operations are fetched: those in view and as much again on either side, so that
-// panning draws what is there already.
+// A timeline that fetches its operations: those in view and one more view on either side, so that
+// panning needs no request.
 const EMPTY = { index: [], returned: [], time: [], took: [], outcome: [], kind: [], lane: [], process: [],
   node: [], key: [], asked: [], ended: [], reason: [] };
 
@@ -11,13 +11,13 @@ async function fetchJson(address) {
   return answer.status === 202 ? { progress: json } : json;
 }
 
-// Asks again until the index is there.
-async function fetchFrame(base, tell) {
+// Polls until the server has built the index.
+async function fetchFrame(base, onProgress) {
   for (;;) {
     const frame = await fetchJson(`${base}/frame.json`);
     if (!frame) throw new Error("the run has no history");
     if (!frame.progress) return frame;
-    tell(frame.progress);
+    onProgress(frame.progress);
   }
 }
 
@@ -34,7 +34,7 @@ class FetchedTimeline extends Timeline {
     return Math.max(this.canvas.clientWidth - GUTTER - MARGIN, 200);
   }
 
-  // Whether what is held shows the view as well as it can be shown, with room to pan.
+  // Whether the fetched operations cover the view at full resolution, with room to pan.
   get suffices() {
     const { loaded, view } = this;
     if (!loaded || loaded.filter !== this.filter) return false;
@@ -121,8 +121,8 @@ function listenToWords(timeline) {
   });
 }
 
-// What the page says of what it holds.
-function tellHeld(timeline, total) {
+// Shows how many operations are fetched and match the filter.
+function showCounts(timeline, total) {
   const number = (n) => n.toLocaleString("en");
   const { loaded, failed, record } = timeline;
   byId("reading").hidden = !failed;
@@ -154,8 +154,8 @@ function listenToPicks(timeline, tip) {
   timeline.missing = (index) => showMissing(byId("details"), index);
 }
 
-// What the marks of this run mean, besides those of operations.
-function tellMarks(frame) {
+// Adds the leaders, stalls and faults of this run to the legend.
+function showLegend(frame) {
   byId("leads").hidden = frame.leaders.length === 0;
   byId("stalls").hidden = frame.stalls.length === 0;
   const kinds = new Map(frame.faults.map(({ name, colour }) => [name, colour]));
@@ -180,11 +180,11 @@ async function startOperations() {
   });
   const record = layOut({ ...frame, calls: EMPTY, texts: [""] });
   byId("reading").hidden = true;
-  tellMarks(frame);
+  showLegend(frame);
   for (const id of ["tools", "timeline-view", "legend"]) byId(id).hidden = false;
   const view = new View(record.end);
   const timeline = new FetchedTimeline(record, view, byId("lanes"), byId("overview"), base);
-  timeline.held = () => tellHeld(timeline, frame.total);
+  timeline.held = () => showCounts(timeline, frame.total);
   listenToPicks(timeline, new Tip());
   listenToWords(timeline);
   listenToKeys(timeline, view);

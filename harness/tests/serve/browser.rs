@@ -161,12 +161,12 @@ fn the_legend_of_all_operations_says_what_is_broken_and_who_leads() {
     };
     let broken = legend(PLACE);
     assert!(
-        broken.contains("kill") && broken.contains("leads"),
+        broken.contains("kill") && broken.contains("claims to lead"),
         "{broken}"
     );
     let nothing = legend("/run/a/02-x/operations");
     assert!(
-        !nothing.contains("kill") && !nothing.contains("leads"),
+        !nothing.contains("kill") && !nothing.contains("claims to lead"),
         "{nothing}"
     );
     assert_eq!(browser.complaints(), Vec::<String>::new());

@@ -311,7 +311,10 @@ fn trends_tell_rates_with_intervals_and_two_runs_are_compared() {
         two.contains("because of that") && two.contains("none was found"),
         "{two}"
     );
-    assert!(two.contains("2 bit, back after 40.0 ms"), "{two}");
+    assert!(
+        two.contains("2 took effect, recovered after 40.0 ms"),
+        "{two}"
+    );
     // What came out otherwise is one step away, with how many runs came out how.
     let list = site.get("/").body;
     let next_to = |run: &str, other: &str| {

@@ -7,7 +7,7 @@ mod properties;
 
 use std::io::Write as _;
 
-use tribunal::plan::Plan;
+use tribunal::suite::plan::Plan;
 use tribunal::suite::{Overrides, SuiteError, SuiteSource, load};
 
 /// Loads a text as a file would be loaded.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
-use tribunal::plan::Plan;
+use tribunal::suite::plan::Plan;
 use tribunal::suite::{Catalogue, Overrides, SuiteSource, built_in, load, plan_to_yaml};
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_results::options::{DurationRange, HumanDuration};
@@ -223,7 +223,7 @@ fn what_is_not_there_is_told_with_what_is() {
     };
     let error = refused(SuiteSource::BuiltIn("dmeo"));
     assert!(
-        error.contains("there are: ") && error.contains(", demo, disk, "),
+        error.contains("available: ") && error.contains(", demo, disk, "),
         "{error}"
     );
     let error = refused(SuiteSource::File("no/such.yaml".into()));

@@ -3,14 +3,14 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Map, Value as Json, json};
-use tribunal::plan::{JudgePlan, Plan, TargetPlan, WorkloadPlan};
+use tribunal::suite::plan::{JudgePlan, Plan, TargetPlan, WorkloadPlan};
+use tribunal::suite::topology::{LinkLatency, Topology};
 use tribunal::suite::{Overrides, plan_to_yaml};
-use tribunal::topology::{LinkLatency, Topology};
 use tribunal_nemesis::fabric::{DelayDistribution, FabricKind as Fabric};
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan};
-use tribunal_results::gates::Gate;
 use tribunal_results::options::{ByteRate, DurationRange, HumanDuration};
 use tribunal_results::verdict::EvidenceFloor;
+use tribunal_results::verdict::gates::Gate;
 use tribunal_targets::TopologyShape;
 
 use super::load_bytes;

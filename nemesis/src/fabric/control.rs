@@ -1,4 +1,4 @@
-//! Every link of a cluster: opened, ruled and closed.
+//! Opens the links of a cluster, sets their rules, and closes them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,37 +18,40 @@ use super::links::tap::{LinkTap, TapSetup};
 use super::links::timer::Timer;
 use super::proxy::listener::{ProxyListener, ProxyRoute, SocketOwners};
 use super::{FabricKind, switch};
-use crate::{chance, locked};
+use crate::lock_mutex;
+use crate::rng::stream;
 
-/// A directed connection path that gets a proxy.
+/// Describes one proxy: who connects, where the proxy listens, and where it forwards to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkSpec {
-    /// Who dials: a node, or `clients`.
+    /// The connecting side: a node, or `clients`.
     pub from: NodeId,
-    /// Who is dialled.
+    /// The accepting node.
     pub to: NodeId,
-    /// Where the proxy listens; port 0 lets the kernel choose. Links to the same node may share an
-    /// address, if [`FabricOptions::owners`] tells who dials it.
+    /// The proxy's listening address. With port 0, the kernel chooses a port. Links to the same
+    /// node may share an address if [`FabricOptions::owners`] can identify the connecting node.
     pub listen: SocketAddr,
-    /// Where `to` itself listens.
+    /// The address on which `to` itself listens.
     pub dial: SocketAddr,
 }
 
-/// The owner of rules that are set without one.
-const NOBODY: &str = "";
+/// The owner name under which [`Fabric::set`] stores its rules. Each owner has at most one rule per
+/// link.
+const DEFAULT_OWNER: &str = "";
 
 pub(super) type DirectedLink = (NodeId, NodeId);
 
 /// Options of a fabric.
 #[derive(Clone, Debug, Default)]
 pub struct FabricOptions {
-    /// Rules of directed pairs that always hold, whatever faults add.
+    /// Permanent rules, keyed by the link's (sender, receiver). The rules of faults are combined
+    /// with them.
     pub base: BTreeMap<(NodeId, NodeId), LinkRule>,
-    /// Observes the lines between nodes, if set.
+    /// An optional observer of the messages that nodes send to each other.
     pub listener: Option<TapSetup>,
-    /// Whether nodes and clients send lines of the wire protocol, whose messages rules can hit.
+    /// Whether nodes and clients use the line-based wire protocol, which per-message rules need.
     pub is_framed: bool,
-    /// Identifies who dials an address that several links share.
+    /// Identifies the connecting node when several links share a listening address.
     pub owners: Option<Arc<dyn SocketOwners>>,
 }
 
@@ -56,12 +59,12 @@ pub struct FabricOptions {
 pub(super) struct LinkFactory {
     options: FabricOptions,
     seed: u64,
-    receivers: Arc<CorruptionContext>,
+    corruption_context: Arc<CorruptionContext>,
     timer: Arc<Timer>,
 }
 
-fn chance_of(seed: u64, from: &NodeId, to: &NodeId) -> Pcg64Mcg {
-    chance::stream(seed, &["link", from, to])
+fn link_rng(seed: u64, from: &NodeId, to: &NodeId) -> Pcg64Mcg {
+    stream(seed, &["link", from, to])
 }
 
 impl LinkFactory {
@@ -70,12 +73,14 @@ impl LinkFactory {
         mut nodes: Vec<NodeId>,
         seed: u64,
     ) -> std::io::Result<Self> {
+        // Equivocation derives each receiver's corrupted value from the receiver's index in this
+        // list, so the order must be stable.
         nodes.sort();
         nodes.dedup();
         Ok(Self {
             options,
             seed,
-            receivers: Arc::new(CorruptionContext {
+            corruption_context: Arc::new(CorruptionContext {
                 seed: seed.into(),
                 nodes,
             }),
@@ -83,12 +88,12 @@ impl LinkFactory {
         })
     }
 
-    pub(super) fn link(&self, from: &NodeId, to: &NodeId) -> Link {
+    pub(super) fn create_link(&self, from: &NodeId, to: &NodeId) -> Link {
         let pair = (Arc::clone(from), Arc::clone(to));
         let listener = self.options.listener.as_ref();
         let tapped = listener.and_then(|TapSetup { tap, nodes }| {
-            let both = nodes.contains(from) && nodes.contains(to);
-            both.then(|| LinkTap {
+            let is_observed = nodes.contains(from) && nodes.contains(to);
+            is_observed.then(|| LinkTap {
                 tap: Arc::clone(tap),
                 from: Arc::clone(from),
                 to: Arc::clone(to),
@@ -99,90 +104,88 @@ impl LinkFactory {
             base: self.options.base.get(&pair).copied().unwrap_or_default(),
             tapped,
             is_framed: self.options.is_framed,
-            receivers: Arc::clone(&self.receivers),
-            chance: chance_of(self.seed, from, to),
+            corruption_context: Arc::clone(&self.corruption_context),
+            rng: link_rng(self.seed, from, to),
             timer: Arc::clone(&self.timer),
         })
     }
 }
 
-fn by_address(specs: Vec<LinkSpec>) -> Vec<Vec<LinkSpec>> {
-    let mut all: Vec<Vec<LinkSpec>> = Vec::new();
+/// Groups the links that share a listening address.
+fn group_by_address(specs: Vec<LinkSpec>) -> Vec<Vec<LinkSpec>> {
+    let mut groups: Vec<Vec<LinkSpec>> = Vec::new();
     for spec in specs {
-        let same = |shared: &&mut Vec<LinkSpec>| {
+        let has_same_address = |shared: &&mut Vec<LinkSpec>| {
             let first = shared.first();
+            // Port 0 is never shared: the kernel assigns a different port to each bind.
             spec.listen.port() != 0 && first.is_some_and(|first| first.listen == spec.listen)
         };
-        match all.iter_mut().find(same) {
+        match groups.iter_mut().find(has_same_address) {
             Some(shared) => shared.push(spec),
-            None => all.push(vec![spec]),
+            None => groups.push(vec![spec]),
         }
     }
-    all
+    groups
 }
 
-/// Listens on the address that these links share.
-async fn listen(shared: &[LinkSpec], options: &FabricOptions) -> std::io::Result<TcpListener> {
+/// Binds the address that these links share.
+async fn bind_shared_address(
+    shared: &[LinkSpec],
+    options: &FabricOptions,
+) -> std::io::Result<TcpListener> {
     let Some(LinkSpec {
         from, to, listen, ..
     }) = shared.first()
     else {
         return Err(std::io::ErrorKind::InvalidInput.into());
     };
-    let why = |e: std::io::Error| {
+    let with_context = |e: std::io::Error| {
         std::io::Error::new(
             e.kind(),
-            format!("the fabric can't listen on {listen} for the link {from}→{to}: {e}"),
+            format!("the fabric cannot listen on {listen} for the link {from}→{to}: {e}"),
         )
     };
     if shared.len() > 1 && options.owners.is_none() {
-        let several = "several links share it, and nothing identifies the caller";
-        return Err(why(std::io::Error::new(
+        let message =
+            "several links share the address, but the connecting node cannot be identified";
+        return Err(with_context(std::io::Error::new(
             std::io::ErrorKind::InvalidInput,
-            several,
+            message,
         )));
     }
-    TcpListener::bind(listen).await.map_err(why)
-}
-
-/// The network of a node behind a switch.
-#[derive(Clone, Debug)]
-pub struct NodeNetwork {
-    /// Where the node listens, and other nodes reach it.
-    pub listen: SocketAddr,
-    /// Where the controller reaches it regardless of rules.
-    pub probe: SocketAddr,
-    /// The node's network namespace.
-    pub namespace: Arc<switch::NetworkNamespace>,
+    TcpListener::bind(listen).await.map_err(with_context)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FabricTraffic {
     Connections,
-    /// Single lines: nothing can be done to a connection.
+    /// Individual messages, which the fabric's user transports itself. Connection-level rules do
+    /// not apply.
     Lines,
 }
 
-/// Every link of a cluster. Dropping it closes it; [`Fabric::close`] also waits for that.
+/// All links of a cluster. Dropping the fabric closes them; [`Fabric::close`] also waits until they
+/// are closed.
 #[derive(Debug)]
 pub struct Fabric {
     pub(super) addresses: BTreeMap<DirectedLink, SocketAddr>,
     pub(super) links: BTreeMap<DirectedLink, Arc<Link>>,
     pub(super) is_framed: bool,
-    pub(super) carries: FabricTraffic,
+    pub(super) traffic: FabricTraffic,
     pub(super) services: Vec<NodeId>,
     pub(super) stop: watch::Sender<bool>,
     pub(super) servers: Mutex<Vec<JoinHandle<()>>>,
-    /// Set if packets are switched; otherwise proxies carry bytes.
+    /// The packet switch, if the fabric uses one. If it is `None`, the fabric uses no network
+    /// namespaces.
     pub(super) switch: Option<switch::Switch>,
 }
 
 impl Fabric {
-    /// Listens for every link. `seed` seeds the jitter, one stream per directed pair.
+    /// Starts a proxy for every link. Each directed pair derives its own random stream from `seed`.
     ///
     /// # Errors
-    /// If an address can't be listened on, or is shared although nothing identifies the caller; the error
-    /// names link and address.
+    /// Fails if an address cannot be bound, or is shared without a way to identify the caller. The
+    /// error names the link and the address.
     pub async fn open(specs: Vec<LinkSpec>, seed: u64) -> std::io::Result<Arc<Self>> {
         Self::open_as(FabricOptions::default(), specs, seed).await
     }
@@ -197,42 +200,44 @@ impl Fabric {
         seed: u64,
     ) -> std::io::Result<Arc<Self>> {
         let nodes = specs.iter().map(|spec| Arc::clone(&spec.to)).collect();
-        let maker = LinkFactory::new(options, nodes, seed)?;
+        let factory = LinkFactory::new(options, nodes, seed)?;
         let mut addresses = BTreeMap::new();
         let mut links = BTreeMap::new();
         let mut servers = Vec::new();
         let stop = watch::Sender::new(false);
-        for shared in by_address(specs) {
-            let listener = listen(&shared, &maker.options).await?;
-            let mut door = ProxyListener {
-                dials: Vec::new(),
-                owners: maker.options.owners.clone(),
+        for shared in group_by_address(specs) {
+            let listener = bind_shared_address(&shared, &factory.options).await?;
+            let mut proxy = ProxyListener {
+                routes: Vec::new(),
+                owners: factory.options.owners.clone(),
             };
             for spec in shared {
+                // A connection carries bytes in both directions, so it needs both directed links.
+                // The same two links also serve the connections that the other node opens.
                 let mut link = |from: &NodeId, to: &NodeId| {
                     let link = links
                         .entry((Arc::clone(from), Arc::clone(to)))
-                        .or_insert_with(|| Arc::new(maker.link(from, to)));
+                        .or_insert_with(|| Arc::new(factory.create_link(from, to)));
                     Arc::clone(link)
                 };
-                let dial = Arc::new(ProxyRoute {
+                let route = Arc::new(ProxyRoute {
                     to: spec.dial,
-                    forth: link(&spec.from, &spec.to),
-                    back: link(&spec.to, &spec.from),
+                    forward: link(&spec.from, &spec.to),
+                    reverse: link(&spec.to, &spec.from),
                 });
-                door.dials.push((Arc::clone(&spec.from), dial));
+                proxy.routes.push((Arc::clone(&spec.from), route));
                 let pair = (spec.from, spec.to);
                 addresses.entry(pair).or_insert(listener.local_addr()?);
             }
             servers.push(tokio::spawn(
-                Arc::new(door).serve(listener, stop.subscribe()),
+                Arc::new(proxy).accept_connections(listener, stop.subscribe()),
             ));
         }
         Ok(Arc::new(Self {
             addresses,
             links,
-            is_framed: maker.options.is_framed,
-            carries: FabricTraffic::Connections,
+            is_framed: factory.options.is_framed,
+            traffic: FabricTraffic::Connections,
             services: Vec::new(),
             stop,
             servers: Mutex::new(servers),
@@ -240,42 +245,43 @@ impl Fabric {
         }))
     }
 
-    /// Puts a switch between nodes in network namespaces of their own. `clients` is the name of the
-    /// controller's end of links. Lines cannot be observed: a switch carries packets.
+    /// Opens a fabric in which each node has its own network namespace, and a packet switch
+    /// connects the nodes. `clients_name` is the name that stands for the clients in links. Messages
+    /// cannot be observed with a tap, because a switch sees only packets.
     ///
     /// # Errors
-    /// If the machine does not allow it; the error says what to do.
+    /// Fails if this machine does not permit a switch. The error suggests a fix.
     pub fn open_switch(
-        private: switch::PrivateNetwork,
+        private_network: switch::PrivateNetwork,
         options: &FabricOptions,
         nodes: &[NodeId],
-        clients: &NodeId,
+        clients_name: &NodeId,
         seed: u64,
     ) -> std::io::Result<Arc<Self>> {
-        let maker = LinkFactory::new(options.clone(), nodes.to_vec(), seed)?;
-        let ends = || nodes.iter().chain([clients]);
+        let factory = LinkFactory::new(options.clone(), nodes.to_vec(), seed)?;
+        let ends = || nodes.iter().chain([clients_name]);
         let pairs = ends().flat_map(|from| ends().map(move |to| (from, to)));
         let links: BTreeMap<DirectedLink, Arc<Link>> = pairs
             .filter(|(from, to)| from != to)
             .map(|(from, to)| {
-                let link = Arc::new(maker.link(from, to));
+                let link = Arc::new(factory.create_link(from, to));
                 ((Arc::clone(from), Arc::clone(to)), link)
             })
             .collect();
-        let switch = switch::Switch::start(private, nodes, |from, to| {
-            let name = |end: Option<&NodeId>| Arc::clone(end.unwrap_or(clients));
+        let switch = switch::Switch::start(private_network, nodes, |from, to| {
+            let name = |end: Option<&NodeId>| Arc::clone(end.unwrap_or(clients_name));
             links.get(&(name(from), name(to))).cloned()
         })?;
         let address = |(from, to): &DirectedLink| {
-            let home = switch.homes.get(to)?;
-            Some(((Arc::clone(from), Arc::clone(to)), home.listen))
+            let network = switch.networks.get(to)?;
+            Some(((Arc::clone(from), Arc::clone(to)), network.listen))
         };
         Ok(Arc::new(Self {
             addresses: links.keys().filter_map(address).collect(),
             links,
-            // Packets are not read as lines.
+            // The switch does not reassemble packets into lines.
             is_framed: false,
-            carries: FabricTraffic::Connections,
+            traffic: FabricTraffic::Connections,
             services: Vec::new(),
             stop: watch::Sender::new(false),
             servers: Mutex::default(),
@@ -286,7 +292,7 @@ impl Fabric {
     /// Restarts the random streams of all links from a new seed.
     pub fn reseed(&self, seed: u64) {
         for ((from, to), link) in &self.links {
-            link.reseed(seed, chance_of(seed, from, to));
+            link.reseed(seed, link_rng(seed, from, to));
         }
     }
 
@@ -298,98 +304,99 @@ impl Fabric {
         }
     }
 
-    /// The network of a node, if the fabric is a switch.
-    pub fn home(&self, node: &str) -> Option<&NodeNetwork> {
-        self.switch.as_ref()?.homes.get(node)
+    /// Returns the addresses and the network namespace of a node, if the fabric is a switch.
+    pub fn home(&self, node: &str) -> Option<&switch::NodeNetwork> {
+        self.switch.as_ref()?.networks.get(node)
     }
 
-    /// Tells a switch that rules have changed.
-    fn changed(&self) {
+    /// Notifies the switch, if there is one, that rules have changed.
+    fn notify_switch(&self) {
         if let Some(switch) = &self.switch {
-            switch.wake();
+            switch.notify_rule_change();
         }
     }
 
-    /// Puts a rule in force at once, also on existing connections, in place of the one before.
-    /// Returns whether there is such a link (dialled by either side).
+    /// Sets the rule of the link from `from` to `to`, replacing the previous rule. The rule applies
+    /// immediately, also to existing connections. Returns `false` if the link does not exist.
     pub fn set(&self, from: &str, to: &str, rule: LinkRule) -> bool {
-        self.impose(NOBODY, from, to, rule)
+        self.impose(DEFAULT_OWNER, from, to, rule)
     }
 
-    /// Like [`set`](Self::set), for a named owner: rules of different owners hold together. Also
-    /// returns `false` for a rule about connections if the fabric carries single lines.
-    pub fn impose(&self, by: &str, from: &str, to: &str, rule: LinkRule) -> bool {
-        if self.carries == FabricTraffic::Lines && rule.is_about_connections() {
+    /// Like [`set`](Self::set), but stores the rule under the name `owner`, such as a fault's name.
+    /// The rules of different owners are combined. Returns `false` if the link does not exist, or
+    /// if the rule acts on connections while the fabric handles only individual messages.
+    pub fn impose(&self, owner: &str, from: &str, to: &str, rule: LinkRule) -> bool {
+        if self.traffic == FabricTraffic::Lines && rule.requires_connections() {
             return false;
         }
-        let is_link = self.link(from, to).map(|link| link.set(by, rule)).is_some();
-        self.changed();
+        let is_link = self
+            .find_link(from, to)
+            .map(|link| link.set_rule(owner, rule))
+            .is_some();
+        self.notify_switch();
         is_link
     }
 
-    /// Clears the rule of [`set`](Self::set); bytes that it held back flow.
+    /// Clears the rule that [`set`](Self::set) installed. Bytes that the rule held back are then
+    /// delivered.
     pub fn clear(&self, from: &str, to: &str) {
-        self.clear_of(NOBODY, from, to);
+        self.clear_of(DEFAULT_OWNER, from, to);
     }
 
-    /// Clears the rule of one owner.
-    pub fn clear_of(&self, by: &str, from: &str, to: &str) {
-        if let Some(link) = self.link(from, to) {
-            link.clear(by);
+    /// Clears the rule that `owner` installed on the link with [`impose`](Self::impose).
+    pub fn clear_of(&self, owner: &str, from: &str, to: &str) {
+        if let Some(link) = self.find_link(from, to) {
+            link.clear_rule(owner);
         }
-        self.changed();
-    }
-
-    /// The former name of [`clear_of`](Self::clear_of).
-    #[doc(hidden)]
-    pub fn lift(&self, by: &str, from: &str, to: &str) {
-        self.clear_of(by, from, to);
+        self.notify_switch();
     }
 
     /// Clears every rule.
     pub fn clear_all(&self) {
         for link in self.links.values() {
-            link.clear_all();
+            link.clear_all_rules();
         }
-        self.changed();
+        self.notify_switch();
     }
 
-    /// What the link did since the fabric was opened; zeros if there is no such link.
+    /// The link's counters since the fabric was opened; zeros if the link does not exist.
     pub fn counters(&self, from: &str, to: &str) -> Counters {
-        self.link(from, to)
+        self.find_link(from, to)
             .map(|link| link.counters())
             .unwrap_or_default()
     }
 
-    /// What the link did since [`set`](Self::set), even after the rule was cleared.
+    /// Returns how much the link's counters have increased since [`set`](Self::set) was last
+    /// called. This also works after the rule is cleared.
     pub fn since_set(&self, from: &str, to: &str) -> Counters {
-        self.since_imposed(NOBODY, from, to)
+        self.since_imposed(DEFAULT_OWNER, from, to)
     }
 
-    /// What the link did since the owner's rule was set, even after it was cleared.
-    pub fn since_imposed(&self, by: &str, from: &str, to: &str) -> Counters {
-        self.link(from, to)
-            .map(|link| link.since_set(by))
+    /// Returns how much the link's counters have increased since `owner` set its rule. This also
+    /// works after the rule is cleared.
+    pub fn since_imposed(&self, owner: &str, from: &str, to: &str) -> Counters {
+        self.find_link(from, to)
+            .map(|link| link.counters_since_set(owner))
             .unwrap_or_default()
     }
 
-    /// Participants other than nodes and clients.
+    /// The names of auxiliary services: the link endpoints that are neither nodes nor clients.
     pub fn services(&self) -> &[NodeId] {
         &self.services
     }
 
-    /// Whether rules can be about single messages.
+    /// Whether per-message rules are supported.
     pub const fn is_framed(&self) -> bool {
         self.is_framed
     }
 
-    /// Stops listening and drops every connection; returns when that is done. Idempotent.
+    /// Stops listening, drops every connection, and waits until they are closed. Idempotent.
     pub async fn close(&self) {
         self.stop.send_replace(true);
-        let servers = std::mem::take(&mut *locked(&self.servers));
+        let servers = std::mem::take(&mut *lock_mutex(&self.servers));
         for server in servers {
             if let Err(e) = server.await {
-                tracing::error!("a link of the fabric failed: {e}");
+                tracing::error!("a proxy task of the fabric failed: {e}");
             }
         }
         if let Some(switch) = &self.switch {
@@ -397,7 +404,7 @@ impl Fabric {
         }
     }
 
-    fn link(&self, from: &str, to: &str) -> Option<&Arc<Link>> {
+    fn find_link(&self, from: &str, to: &str) -> Option<&Arc<Link>> {
         self.links.get(&(NodeId::from(from), NodeId::from(to)))
     }
 }

@@ -1,17 +1,18 @@
-//! The network between nodes, and from clients to nodes, with rules by which it can be broken: as
-//! proxies, or as a packet [`switch`]. Both have the same links, rules and counters.
+//! The network between nodes, and from clients to nodes, into which faults are injected. It
+//! consists of TCP proxies or of a packet [`switch`]. Both have the same links, rules and counters.
 //!
-//! Every node is told its own address of each peer ([`Router`](tribunal_targets::Router)). A
-//! [`LinkRule`] belongs to a *directed pair* and governs the bytes that flow from the one to the other,
-//! whichever side dialled. Without rules the fabric is transparent to bytes, half-closes and resets.
+//! Each node gets a separate address for each peer ([`Router`](tribunal_targets::Router)). A
+//! [`LinkRule`] belongs to a *directed pair* and governs the bytes that flow in that direction,
+//! whichever side opened the connection. Without rules the fabric is transparent to bytes,
+//! half-closes and resets.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `control` | [`Fabric`]: opens every link of a cluster, and puts rules in force |
-//! | `links` | one direction between two nodes: its rules, random stream and counters |
+//! | `control` | [`Fabric`]: opens the links of a cluster and sets their rules |
+//! | `links` | directed links: their rules, random streams and counters |
 //! | `proxy` | carries bytes from socket to socket |
 //! | [`switch`] | carries packets between network namespaces |
-//! | `lines` | decides the fate of single lines that others carry |
+//! | `lines` | applies rules to individual messages that the caller transports |
 
 mod control;
 mod lines;
@@ -39,10 +40,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FabricKind {
-    /// As bytes of TCP connections, each of which ends at a proxy.
+    /// TCP connections pass through proxies.
     #[default]
     Proxy,
-    /// As packets between network namespaces.
+    /// A switch moves packets between network namespaces.
     Switch,
 }
 

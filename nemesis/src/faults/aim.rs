@@ -1,4 +1,4 @@
-//! Which nodes a fault hits.
+//! Selects the nodes that a fault targets.
 
 use std::fmt;
 
@@ -9,10 +9,11 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use tribunal_results::{NodeId, NodeState};
 
-use crate::field::FaultContext;
+use crate::context::FaultContext;
 
-/// Which nodes to break. In suites: one of the names in `NAMED`, a group such as `store`, one of
-/// the names in a group such as `one of store`, or a list of nodes and groups.
+/// Selects the nodes into which a fault is injected. A suite specifies a selector such as `leader`,
+/// a node group such as `store`, a selector within a group such as `one of store`, or a list of
+/// nodes and groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NodeSelector {
     /// One node.
@@ -23,37 +24,38 @@ pub enum NodeSelector {
     Majority,
     /// Every node.
     All,
-    /// The node that claims to lead; if several do, the one that most nodes follow.
+    /// The node that claims to be the leader. If several do, the one with the most followers.
     Leader,
-    /// The nodes that do not claim to lead; empty if no node does.
+    /// The nodes that do not claim to be the leader. Empty if there is no leader.
     Followers,
-    /// The nodes that hold a lock, or through which a client holds one.
+    /// The nodes that hold a lock or serve a client that holds one.
     Holder,
-    /// A random subset. Its size is uniform between one and the largest minority (at least one).
+    /// A random subset of the nodes. Its size is uniformly distributed from one to the size of the
+    /// largest minority, and is always at least one.
     #[default]
     Random,
     /// The named nodes, and those of the named groups.
     Given(Vec<String>),
-    /// The same choice within a group, as if that were the cluster.
+    /// Applies a selector within a group, as if the group were the whole cluster.
     Of(Box<Self>, String),
 }
 
-/// The nodes that a name means: one, or those of a group, which are called `store.n1`.
-pub(super) fn meant(name: &str, nodes: &[NodeId]) -> Vec<NodeId> {
-    those(nodes, |node| {
+/// Resolves a node name or a group name. The nodes of the group `store` are named like `store.n1`.
+pub(super) fn resolve_node_or_group(name: &str, nodes: &[NodeId]) -> Vec<NodeId> {
+    filter_nodes(nodes, |node| {
         let rest = node.strip_prefix(name);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     })
 }
 
 /// The largest number of nodes out of `n` that is less than half.
-pub fn minority(n: usize) -> usize {
-    n.saturating_sub(1) / 2
+pub fn minority(node_count: usize) -> usize {
+    node_count.saturating_sub(1) / 2
 }
 
 /// The smallest number of nodes out of `n` that is more than half.
-pub fn majority(n: usize) -> usize {
-    n / 2 + 1
+pub fn majority(node_count: usize) -> usize {
+    node_count / 2 + 1
 }
 
 static NAMED: [(&str, NodeSelector); 8] = [
@@ -68,24 +70,25 @@ static NAMED: [(&str, NodeSelector); 8] = [
 ];
 
 impl NodeSelector {
-    /// Chooses among `candidates`, in the order of the cluster; empty if none is eligible. Sizes
-    /// refer to the whole cluster, roles to the last [look](FaultContext::look).
+    /// Chooses nodes among `candidates`, and returns them in cluster order. The result is empty if
+    /// no candidate is eligible. Sizes such as `majority` are computed from the whole cluster, and
+    /// roles such as `leader` are taken from [`FaultContext::roles`].
     pub fn choose(
         &self,
-        field: &FaultContext,
+        context: &FaultContext,
         candidates: &[NodeId],
         rng: &mut Pcg64Mcg,
     ) -> Vec<NodeId> {
-        if let Self::Of(choice, group) = self {
-            let within = FaultContext {
-                nodes: meant(group, &field.nodes),
-                ..field.clone()
+        if let Self::Of(selector, group) = self {
+            let group_context = FaultContext {
+                nodes: resolve_node_or_group(group, &context.nodes),
+                ..context.clone()
             };
-            let candidates = meant(group, candidates);
-            return choice.choose(&within, &candidates, rng);
+            let candidates = resolve_node_or_group(group, candidates);
+            return selector.choose(&group_context, &candidates, rng);
         }
-        let roles = &field.roles;
-        let n = field.nodes.len();
+        let roles = &context.roles;
+        let n = context.nodes.len();
         let size = match self {
             Self::One => 1,
             Self::Minority => minority(n).max(1),
@@ -93,79 +96,86 @@ impl NodeSelector {
             Self::All => n,
             Self::Random | Self::Of(..) => rng.random_range(1..=minority(n).max(1)),
             Self::Leader => {
+                // `leaders` is sorted by number of followers, so the first match is the best.
                 let leader = roles.leaders.iter().find(|node| candidates.contains(node));
                 return leader.into_iter().cloned().collect();
             }
             Self::Followers if roles.leaders.is_empty() => return Vec::new(),
             Self::Followers => {
-                return those(&field.nodes, |node| {
+                return filter_nodes(&context.nodes, |node| {
                     candidates.contains(node) && !roles.leaders.contains(node)
                 });
             }
             Self::Holder => {
-                return those(&field.nodes, |node| {
+                return filter_nodes(&context.nodes, |node| {
                     candidates.contains(node) && roles.holders.contains(node)
                 });
             }
-            Self::Given(names) => return given(names, candidates),
+            Self::Given(names) => return resolve_names(names, candidates),
         };
+        // If there are fewer candidates than `size`, all of them are chosen.
         let mut chosen = shuffled(candidates, rng);
         chosen.truncate(size);
-        those(&field.nodes, |node| chosen.contains(node))
+        filter_nodes(&context.nodes, |node| chosen.contains(node))
     }
 
-    /// The nodes that it names, by their names or their group; all if it names none.
-    pub(super) fn among(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+    /// If the selector lists nodes by name or group, returns only those of `nodes` that it lists.
+    /// For any other selector, returns all of `nodes`.
+    pub(super) fn retain_candidates(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         match self {
-            Self::Of(_, group) => meant(group, nodes),
-            Self::Given(names) => given(names, nodes),
+            Self::Of(_, group) => resolve_node_or_group(group, nodes),
+            Self::Given(names) => resolve_names(names, nodes),
             _ => nodes.to_vec(),
         }
     }
 
     /// Explains why no node can be chosen.
-    pub fn no_eligible_node(&self, field: &FaultContext) -> String {
-        let why = match self {
-            Self::Of(_, group) if meant(group, &field.nodes).is_empty() => {
-                let nodes = field.nodes.join(", ");
+    pub fn no_eligible_node(&self, context: &FaultContext) -> String {
+        let reason = match self {
+            Self::Of(_, group) if resolve_node_or_group(group, &context.nodes).is_empty() => {
+                let nodes = context.nodes.join(", ");
                 let choices = NAMED.each_ref().map(|(name, _)| *name).join(", ");
                 return format!(
-                    "there is no node or group `{group}`; the nodes are {nodes}; or choose {choices}"
+                    "there is no node or group `{group}`; expected a node ({nodes}) or a selector ({choices})"
                 );
             }
-            Self::Of(choice, _) => return choice.no_eligible_node(field),
-            _ if running(field).is_empty() => "none is running",
-            Self::Leader | Self::Followers if field.roles.leaders.is_empty() => {
-                "the leader is unknown; a `command` target names it with `leader` or `status`"
+            Self::Of(selector, _) => return selector.no_eligible_node(context),
+            _ if running(context).is_empty() => "no node is running",
+            Self::Leader | Self::Followers if context.roles.leaders.is_empty() => {
+                "the leader is unknown; set `leader` or `status` in a `command` target"
             }
-            Self::Holder if field.roles.holders.is_empty() => "none holds a lock",
+            Self::Holder if context.roles.holders.is_empty() => "no node holds a lock",
             _ => return "no eligible node".into(),
         };
-        format!("no eligible node ({why})")
+        format!("no eligible node ({reason})")
     }
 }
 
-fn given(names: &[String], candidates: &[NodeId]) -> Vec<NodeId> {
+fn resolve_names(names: &[String], candidates: &[NodeId]) -> Vec<NodeId> {
     let named: Vec<NodeId> = names
         .iter()
-        .flat_map(|name| meant(name, candidates))
+        .flat_map(|name| resolve_node_or_group(name, candidates))
         .collect();
-    those(candidates, |node| named.contains(node))
+    filter_nodes(candidates, |node| named.contains(node))
 }
 
-fn those(nodes: &[NodeId], wanted: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
-    nodes.iter().filter(|node| wanted(node)).cloned().collect()
+fn filter_nodes(nodes: &[NodeId], predicate: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
+    nodes
+        .iter()
+        .filter(|node| predicate(node))
+        .cloned()
+        .collect()
 }
 
-/// The nodes that are ready or starting: only these can be broken.
-pub fn running(field: &FaultContext) -> Vec<NodeId> {
-    let runs = |node: &&NodeId| {
+/// Returns the nodes that are ready or starting. Faults can be injected only into these nodes.
+pub fn running(context: &FaultContext) -> Vec<NodeId> {
+    let is_running = |node: &&NodeId| {
         matches!(
-            field.processes.state(node),
+            context.processes.state(node),
             NodeState::Ready | NodeState::Starting
         )
     };
-    field.nodes.iter().filter(runs).cloned().collect()
+    context.nodes.iter().filter(is_running).cloned().collect()
 }
 
 /// Returns the nodes in random order.
@@ -180,25 +190,26 @@ impl<'de> Deserialize<'de> for NodeSelector {
         d.deserialize_any(NameOrList {
             named: &NAMED,
             from_name: |name| {
-                let (choice, group) = name.split_once(" of ").unwrap_or(("random", name));
-                let choice = NAMED.iter().find(|(known, _)| *known == choice)?;
+                // A bare group name means `random of GROUP`.
+                let (selector, group) = name.split_once(" of ").unwrap_or(("random", name));
+                let selector = NAMED.iter().find(|(known, _)| *known == selector)?;
                 let is_word = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
                 let is_name = !group.is_empty() && group.chars().all(is_word);
-                is_name.then(|| Self::Of(Box::new(choice.1.clone()), group.to_owned()))
+                is_name.then(|| Self::Of(Box::new(selector.1.clone()), group.to_owned()))
             },
             list: "a group, or a list of node names such as [n1]",
             from_list: |names: Vec<String>| match names.is_empty() {
-                true => Err("the list names no node"),
+                true => Err("the list must contain at least one node"),
                 false => Ok(Self::Given(names)),
             },
         })
     }
 }
 
-/// Reads an option that is one of some names, or a list.
+/// A serde visitor for an option whose value is either a name (a string) or a list.
 pub(super) struct NameOrList<T: 'static, I> {
     pub(super) named: &'static [(&'static str, T)],
-    /// Reads other names.
+    /// Parses names that are not in `named`.
     pub(super) from_name: fn(&str) -> Option<T>,
     /// Describes the list in error messages.
     pub(super) list: &'static str,

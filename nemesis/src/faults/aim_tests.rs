@@ -1,4 +1,4 @@
-//! Which nodes a selector chooses, in clusters of one to nine nodes.
+//! Tests of node selectors in clusters of one to nine nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,17 +8,21 @@ use serde_json::json;
 use tribunal_targets::Status;
 
 use super::*;
-use crate::chance::stream;
-use crate::field::LockHolder;
-use crate::field::fake::{FakeClients, FakeProcesses, NOWHERE, field, field_with, names};
+use crate::context::LockHolder;
+use crate::context::fake::{
+    FakeClients, FakeProcesses, NOWHERE, fake_context, fake_context_with, node_names,
+};
+use crate::rng::stream;
 
 #[tokio::test]
-async fn sizes_are_shares_of_the_cluster_and_never_nobody() {
+async fn sizes_are_shares_of_the_cluster_and_never_zero() {
     for n in 1..=9 {
-        let (field, _) = field(n).await;
-        let all = &field.nodes;
+        let (context, _) = fake_context(n).await;
+        let all = &context.nodes;
         for seed in 0..20 {
-            let size = |aim: NodeSelector| aim.choose(&field, all, &mut stream(seed, &[])).len();
+            let size = |selector: NodeSelector| {
+                selector.choose(&context, all, &mut stream(seed, &[])).len()
+            };
             assert_eq!(size(NodeSelector::One), 1);
             assert_eq!(size(NodeSelector::Minority), ((n - 1) / 2).max(1));
             assert_eq!(size(NodeSelector::Majority), n / 2 + 1);
@@ -30,11 +34,11 @@ async fn sizes_are_shares_of_the_cluster_and_never_nobody() {
 
 #[tokio::test]
 async fn random_reaches_every_size_up_to_the_minority() {
-    let (field, _) = field(7).await;
+    let (context, _) = fake_context(7).await;
     let size = |seed| {
         let mut rng = stream(seed, &[]);
         NodeSelector::Random
-            .choose(&field, &field.nodes, &mut rng)
+            .choose(&context, &context.nodes, &mut rng)
             .len()
     };
     let sizes: BTreeSet<usize> = (0..100).map(size).collect();
@@ -43,31 +47,31 @@ async fn random_reaches_every_size_up_to_the_minority() {
 
 #[tokio::test]
 async fn only_candidates_are_chosen_in_the_order_of_the_cluster() {
-    let (mut field, _) = field(5).await;
-    let all = names(5);
+    let (mut context, _) = fake_context(5).await;
+    let all = node_names(5);
     let candidates = [all[3].clone(), all[1].clone()];
     let mut rng = stream(7, &[]);
-    let chosen = NodeSelector::All.choose(&field, &candidates, &mut rng);
+    let chosen = NodeSelector::All.choose(&context, &candidates, &mut rng);
     assert_eq!(chosen, [all[1].clone(), all[3].clone()]);
-    assert!(NodeSelector::One.choose(&field, &[], &mut rng).is_empty());
+    assert!(NodeSelector::One.choose(&context, &[], &mut rng).is_empty());
     let named = NodeSelector::Given(vec!["n2".into(), "n5".into()]);
     assert_eq!(
-        named.choose(&field, &candidates, &mut rng),
+        named.choose(&context, &candidates, &mut rng),
         [all[1].clone()]
     );
-    field.roles.leaders = vec!["n5".into(), "n4".into()];
+    context.roles.leaders = vec!["n5".into(), "n4".into()];
     assert_eq!(
-        NodeSelector::Leader.choose(&field, &candidates, &mut rng),
+        NodeSelector::Leader.choose(&context, &candidates, &mut rng),
         [all[3].clone()]
     );
     assert_eq!(
-        NodeSelector::Followers.choose(&field, &candidates, &mut rng),
+        NodeSelector::Followers.choose(&context, &candidates, &mut rng),
         [all[1].clone()]
     );
 }
 
 /// The status of a node that follows `leader`.
-fn follower(leader: &str) -> Status {
+fn follower_status(leader: &str) -> Status {
     Status {
         ready: true,
         leader: Some(leader.into()),
@@ -76,43 +80,49 @@ fn follower(leader: &str) -> Status {
 }
 
 #[tokio::test]
-async fn the_leader_is_the_one_that_most_nodes_follow_and_the_others_are_asked_too() {
-    let (field, fake) = field(5).await;
+async fn the_leader_is_the_node_with_the_most_followers() {
+    let (context, fake) = fake_context(5).await;
     for (node, leader) in [("n1", "n1"), ("n2", "n4"), ("n3", "n4"), ("n4", "n4")] {
         let mut statuses = fake.statuses.lock().unwrap();
-        statuses.insert(node.into(), follower(leader));
+        statuses.insert(node.into(), follower_status(leader));
     }
-    let choose = |field: &FaultContext, aim: NodeSelector| {
-        let chosen = aim.choose(field, &field.nodes, &mut stream(1, &[]));
+    let choose = |context: &FaultContext, selector: NodeSelector| {
+        let chosen = selector.choose(context, &context.nodes, &mut stream(1, &[]));
         chosen.join(",")
     };
     assert_eq!(
-        choose(&field, NodeSelector::Leader),
+        choose(&context, NodeSelector::Leader),
         "",
-        "nobody was asked yet"
+        "roles were not queried yet"
     );
-    assert_eq!(choose(&field, NodeSelector::Followers), "");
-    let seen = field.look().await;
+    assert_eq!(choose(&context, NodeSelector::Followers), "");
+    let seen = context.with_current_roles().await;
     assert_eq!(seen.roles.leaders.join(","), "n4,n1");
     assert_eq!(choose(&seen, NodeSelector::Leader), "n4");
     assert_eq!(choose(&seen, NodeSelector::Followers), "n2,n3,n5");
     // A paused node does not answer, so it no longer counts as leader.
-    fake.put("n4", NodeState::Paused, Some(4));
-    assert_eq!(choose(&field.look().await, NodeSelector::Leader), "n1");
+    fake.set_state("n4", NodeState::Paused, Some(4));
+    assert_eq!(
+        choose(&context.with_current_roles().await, NodeSelector::Leader),
+        "n1"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_takes_a_second_to_say_so_is_found_all_the_same() {
+async fn a_leader_that_answers_slowly_is_still_found() {
     let slow = |fake: &mut FakeProcesses| fake.answers_after = Duration::from_secs(1);
-    let (field, fake) = field_with(3, NOWHERE, slow).await;
-    let leads = follower("n2");
+    let (context, fake) = fake_context_with(3, NOWHERE, slow).await;
+    let leads = follower_status("n2");
     fake.statuses.lock().unwrap().insert("n2".into(), leads);
-    assert_eq!(field.look().await.roles.leaders.join(","), "n2");
+    assert_eq!(
+        context.with_current_roles().await.roles.leaders.join(","),
+        "n2"
+    );
 }
 
 #[tokio::test]
-async fn holders_are_the_nodes_that_say_so_and_those_of_clients_that_are_inside() {
-    let (mut field, fake) = field(4).await;
+async fn holders_include_the_nodes_of_clients_with_locks() {
+    let (mut context, fake) = fake_context(4).await;
     let holder = Status {
         role: "holder".into(),
         ..Status::default()
@@ -124,17 +134,17 @@ async fn holders_are_the_nodes_that_say_so_and_those_of_clients_that_are_inside(
         node: Some("n2".into()),
         lock: "a".into(),
     });
-    field.clients = Arc::new(clients);
-    let seen = field.look().await;
+    context.clients = Arc::new(clients);
+    let seen = context.with_current_roles().await;
     let chosen = NodeSelector::Holder.choose(&seen, &seen.nodes, &mut stream(1, &[]));
     assert_eq!(chosen.join(","), "n2,n4");
 }
 
 #[test]
-fn suites_name_an_aim_or_list_nodes() {
+fn suites_name_a_selector_or_list_nodes() {
     let read = |json| serde_json::from_value::<NodeSelector>(json);
-    for (name, aim) in NAMED.clone() {
-        assert_eq!(read(json!(name)).unwrap(), aim);
+    for (name, selector) in NAMED.clone() {
+        assert_eq!(read(json!(name)).unwrap(), selector);
     }
     assert_eq!(
         read(json!(["n1"])).unwrap(),
@@ -147,11 +157,11 @@ fn suites_name_an_aim_or_list_nodes() {
 
 #[tokio::test]
 async fn a_group_is_chosen_from_as_if_it_were_the_cluster() {
-    let (mut field, _) = field(6).await;
+    let (mut context, _) = fake_context(6).await;
     let names = [
         "api.n1", "api.n2", "apis.n1", "store.n1", "store.n2", "store.n3",
     ];
-    field.nodes = names.map(NodeId::from).into();
+    context.nodes = names.map(NodeId::from).into();
     for (written, sizes, prefix) in [
         (json!("store"), 1..=1, "store."),
         (json!("all of store"), 3..=3, "store."),
@@ -162,9 +172,9 @@ async fn a_group_is_chosen_from_as_if_it_were_the_cluster() {
         (json!("store.n2"), 1..=1, "store.n2"),
         (json!("cache"), 0..=0, ""),
     ] {
-        let aim: NodeSelector = serde_json::from_value(written.clone()).unwrap();
+        let selector: NodeSelector = serde_json::from_value(written.clone()).unwrap();
         for seed in 0..20 {
-            let chosen = aim.choose(&field, &field.nodes, &mut stream(seed, &[]));
+            let chosen = selector.choose(&context, &context.nodes, &mut stream(seed, &[]));
             assert!(sizes.contains(&chosen.len()), "{written}: {chosen:?}");
             assert!(
                 chosen.iter().all(|node| node.starts_with(prefix)),
@@ -181,7 +191,7 @@ async fn a_group_is_chosen_from_as_if_it_were_the_cluster() {
     let unknown = NodeSelector::Of(Box::new(NodeSelector::One), "cache".into());
     assert!(
         unknown
-            .no_eligible_node(&field)
+            .no_eligible_node(&context)
             .contains("no node or group `cache`")
     );
 }

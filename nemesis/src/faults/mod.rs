@@ -1,19 +1,20 @@
-//! Every fault, in folders by what it breaks.
+//! All built-in faults, grouped by what they break.
 //!
-//! A new fault is one file in the folder of its kind, with its `mod` line there, one row in [`ALL`],
-//! and one in `docs/faults.md`. Its type begins with the comment ``/// The fault `NAME`.``, by which a
-//! test finds faults without a row. `harness/tests/faults.rs` tries it on real nodes.
+//! To add a fault, put a file in the folder of its kind, declare its `mod` there, and add a row to
+//! [`ALL`] and to `docs/faults.md`. Give the fault's type a doc comment of the form
+//! ``/// The fault `NAME`.``: a test searches for these comments to find unregistered faults.
+//! `harness/tests/faults.rs` runs every fault on real nodes.
 //!
 //! | module | faults | what they share |
 //! |---|---|---|
-//! | [`process`] | nodes end, freeze or restart | `ProcessFault`: what is done to one node |
+//! | [`process`] | nodes exit, freeze or restart | `ProcessFault`: an action on one node |
 //! | [`network`] | links are cut, slow or lossy | `LinkFault`, `PacketFault`: a rule for links |
 //! | [`disk`] | files are damaged, calls fail | `DiskFault`: a rule for a node's disk |
-//! | [`clock`] | nodes read a wrong time | `ClockFault`: how clocks are moved |
+//! | [`clock`] | nodes read a wrong time | `ClockFault`: a clock skew |
 //! | [`members`] | nodes join or leave the system | `MemberFault` |
-//! | [`clients`] | clients stop | |
-//! | [`elsewhere`] | nodes that other programs control | |
-//! | [`aim`] | | which nodes a fault hits |
+//! | [`clients`] | clients pause | |
+//! | [`elsewhere`] | externally managed nodes | |
+//! | [`aim`] | | selects the target nodes |
 
 pub mod aim;
 pub mod clients;
@@ -34,9 +35,9 @@ use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 
-use crate::fault::{Fault, LIMIT};
-use crate::field::disk::DiskRules;
-use crate::field::{FaultContext, on_each, revive};
+use crate::context::disk::DiskRules;
+use crate::context::{FaultContext, on_each, revive};
+use crate::fault::{FAULT_TIMEOUT, Fault};
 
 /// Every fault.
 pub static ALL: &[&dyn Fault] = &[
@@ -86,18 +87,21 @@ pub fn find(name: &str) -> Option<&'static dyn Fault> {
     ALL.iter().copied().find(|fault| fault.name() == name)
 }
 
-/// Heals everything that faults can have broken: clears the rules of the fabric, ends repeated
-/// work, releases clients, repairs disks and clocks, resumes paused nodes, starts nodes that faults
-/// ended, and restores the original members. Idempotent; call it at the start, at the end and on
-/// every way out. Returns what could not be healed.
-pub async fn heal_all(field: &FaultContext) -> Vec<String> {
-    field.fabric.clear_all();
-    field.clients.release_all();
-    let tasks = &field.tasks;
-    let healed = on_each(&field.nodes, field, |processes, node: NodeId| {
+/// Heals everything that faults may have broken, and returns the problems that remain.
+///
+/// Clears the fabric's rules, stops repeated work, releases clients, repairs disks and clocks,
+/// resumes paused nodes, restarts killed nodes, and restores the original members. Idempotent; call
+/// it at the start, at the end and on every exit path.
+pub async fn heal_all(context: &FaultContext) -> Vec<String> {
+    context.fabric.clear_all();
+    context.clients.release_all();
+    let tasks = &context.tasks;
+    let healed = on_each(&context.nodes, context, |processes, node: NodeId| {
         let tasks = tasks.clone();
         async move {
             let heal = async {
+                // Stop the node's background task (used by `slow-cpu`) first, or it could pause the
+                // node again after the node is resumed.
                 tasks.end(&node).await;
                 if let Ok(disk) = processes.disk(&node) {
                     disk.change(|rules| *rules = DiskRules::default());
@@ -105,15 +109,19 @@ pub async fn heal_all(field: &FaultContext) -> Vec<String> {
                 if processes.pid(&node).is_some() {
                     processes.resume(&node).await?;
                 }
-                if let Err(why) = processes.skew(&node, None).await
-                    && processes.clock(&node).is_ok_and(|view| view.skew.is_some())
+                // `skew` always fails on a node that was started without clock control. Report the
+                // failure only if the node's clock is still skewed.
+                if let Err(reason) = processes.skew(&node, None).await
+                    && processes
+                        .clock(&node)
+                        .is_ok_and(|reading| reading.skew.is_some())
                 {
-                    return Err(why);
+                    return Err(reason);
                 }
                 revive(&*processes, &node).await
             };
-            let took_too_long = |_| format!("took longer than {LIMIT:?}");
-            tokio::time::timeout(LIMIT, heal)
+            let took_too_long = |_| format!("healing timed out after {FAULT_TIMEOUT:?}");
+            tokio::time::timeout(FAULT_TIMEOUT, heal)
                 .await
                 .map_err(took_too_long)?
         }
@@ -121,17 +129,24 @@ pub async fn heal_all(field: &FaultContext) -> Vec<String> {
     let mut problems: Vec<String> = healed
         .await
         .into_iter()
-        .filter_map(|(node, answer)| Some(format!("cannot heal {node}: {}", answer.err()?)))
+        .filter_map(|(node, result)| Some(format!("cannot heal {node}: {}", result.err()?)))
         .collect();
-    let tokens = field.tasks.debts().into_iter().map(|debt| debt.token);
+    let tokens = context
+        .tasks
+        .pending_heals()
+        .into_iter()
+        .map(|pending_heal| pending_heal.token);
     let tokens: std::collections::BTreeSet<u64> = tokens.collect();
     for token in tokens {
-        problems.extend(field.pay(token).await);
+        problems.extend(context.run_pending_heals(token).await);
     }
-    if let Some(members) = &field.members
-        && let Err(problem) = members::change(field, members).await
+    // Restore the members last, because a membership change needs a working cluster with a leader.
+    if let Some(members) = &context.members
+        && let Err(problem) = members::change(context, members).await
     {
-        problems.push(format!("cannot restore the members: {problem}"));
+        problems.push(format!(
+            "cannot restore the original cluster members: {problem}"
+        ));
     }
     problems
 }
@@ -141,24 +156,25 @@ pub async fn heal_all(field: &FaultContext) -> Vec<String> {
 #[serde(default, deny_unknown_fields)]
 pub struct NoOptions {}
 
-/// Splits a fault's options: `names` select what it hits, the rest are its own.
-pub(crate) fn split<W: DeserializeOwned, T: DeserializeOwned>(
+/// Parses a fault's options in two parts: the keys in `selector_keys`, which select nodes or links,
+/// and the remaining keys, which are the fault's own options. Validates the latter with `check`.
+pub(crate) fn split_options<W: DeserializeOwned, T: DeserializeOwned>(
     options: &Json,
-    names: &[&str],
+    selector_keys: &[&str],
     check: impl Fn(&T) -> Result<(), OptionError>,
 ) -> Result<(W, T), OptionError> {
     let given = options.as_object().cloned().unwrap_or_default();
-    let (whom, own): (Map<_, _>, Map<_, _>) = given
+    let (selector, own): (Map<_, _>, Map<_, _>) = given
         .into_iter()
-        .partition(|(name, _)| names.contains(&name.as_str()));
-    let own = decode(&Json::Object(own)).map_err(|e| with_names(e, names))?;
-    let whom = decode(&Json::Object(whom))?;
+        .partition(|(name, _)| selector_keys.contains(&name.as_str()));
+    let own = decode(&Json::Object(own)).map_err(|e| add_expected_fields(e, selector_keys))?;
+    let selector = decode(&Json::Object(selector))?;
     check(&own)?;
-    Ok((whom, own))
+    Ok((selector, own))
 }
 
-/// Adds `names` to the fields that an error says are known.
-fn with_names(mut error: OptionError, names: &[&str]) -> OptionError {
+/// Adds `names` to the list of expected fields in an "unknown field" error.
+fn add_expected_fields(mut error: OptionError, names: &[&str]) -> OptionError {
     if error.message.starts_with("unknown field") {
         let names: Vec<_> = names.iter().map(|name| format!("`{name}`")).collect();
         let names = names.join(", ");
@@ -177,46 +193,49 @@ pub(crate) mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::chance::stream;
+    use crate::context::fake::fake_context;
     use crate::fault::{HealOutcome, Injection, InjectionOutcome};
-    use crate::field::fake::field;
+    use crate::rng::stream;
 
-    /// Lets a fault choose with a fixed seed.
-    pub(crate) fn resolved(fault: &str, options: &Json, field: &FaultContext) -> Injection {
+    /// Resolves a fault with a fixed seed.
+    pub(crate) fn resolve_fault(fault: &str, options: &Json, context: &FaultContext) -> Injection {
         let resolved = find(fault)
             .unwrap()
-            .resolve(options, field, &mut stream(1, &[]));
+            .resolve(options, context, &mut stream(1, &[]));
         resolved.unwrap()
     }
 
-    pub(crate) async fn inject(injection: &Injection, field: &FaultContext) -> InjectionOutcome {
+    pub(crate) async fn inject(injection: &Injection, context: &FaultContext) -> InjectionOutcome {
         find(&injection.fault)
             .unwrap()
-            .inject(injection, field)
+            .inject(injection, context)
             .await
     }
 
     /// Injects a fault that must succeed, and returns its proof.
-    pub(crate) async fn installed(injection: &Injection, field: &FaultContext) -> Json {
-        match inject(injection, field).await {
+    pub(crate) async fn expect_installed(injection: &Injection, context: &FaultContext) -> Json {
+        match inject(injection, context).await {
             InjectionOutcome::Installed(proof) => proof,
-            InjectionOutcome::Skipped(why) => panic!("skipped: {why}"),
+            InjectionOutcome::Skipped(reason) => panic!("skipped: {reason}"),
         }
     }
 
     /// Injects a fault that must be skipped, and returns the reason.
-    pub(crate) async fn skipped(injection: &Injection, field: &FaultContext) -> String {
-        match inject(injection, field).await {
+    pub(crate) async fn expect_skipped(injection: &Injection, context: &FaultContext) -> String {
+        match inject(injection, context).await {
             InjectionOutcome::Installed(proof) => panic!("installed: {proof}"),
-            InjectionOutcome::Skipped(why) => why,
+            InjectionOutcome::Skipped(reason) => reason,
         }
     }
 
-    pub(crate) async fn heal(injection: &Injection, field: &FaultContext) -> HealOutcome {
-        find(&injection.fault).unwrap().heal(injection, field).await
+    pub(crate) async fn heal(injection: &Injection, context: &FaultContext) -> HealOutcome {
+        find(&injection.fault)
+            .unwrap()
+            .heal(injection, context)
+            .await
     }
 
-    pub(crate) fn refused(fault: &str, options: Json) -> OptionError {
+    pub(crate) fn expect_option_error(fault: &str, options: Json) -> OptionError {
         find(fault).unwrap().check_options(&options).unwrap_err()
     }
 
@@ -268,15 +287,15 @@ pub(crate) mod tests {
             ("kill-starting", json!({ "times": 0 }), "times"),
             ("restart", json!({ "down": "1s..3s" }), "down"),
         ] {
-            assert_eq!(refused(fault, options).path, path);
+            assert_eq!(expect_option_error(fault, options).path, path);
         }
     }
 
     #[tokio::test]
     async fn every_injection_can_be_stored_and_is_the_same_from_the_same_seed() {
-        let (field, _) = field(5).await;
+        let (context, _) = fake_context(5).await;
         for fault in ALL.iter().filter(|fault| fault.name() != "command") {
-            let resolve = || fault.resolve(&Json::Null, &field, &mut stream(3, &[]));
+            let resolve = || fault.resolve(&Json::Null, &context, &mut stream(3, &[]));
             let stored = serde_json::to_string(&resolve()).unwrap();
             let read: Option<Injection> = serde_json::from_str(&stored).unwrap();
             assert!(read.is_some() && read == resolve(), "{stored}");
@@ -284,8 +303,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_unknown_option_is_told_with_those_that_there_are() {
-        let message = |fault| refused(fault, json!({ "node": "n1" })).message;
+    fn an_unknown_option_lists_the_valid_ones() {
+        let message = |fault| expect_option_error(fault, json!({ "node": "n1" })).message;
         assert_eq!(message("kill"), "unknown field `node`, expected `nodes`");
         let slow = "unknown field `node`, expected `share` or `period`, `nodes`";
         assert_eq!(message("slow-cpu"), slow);

@@ -1,9 +1,13 @@
-//! Admission of faults: conflicts, the budget, and nodes that must recover first.
+//! Decides whether a fault may start. This depends on conflicts with active faults, on the limit on
+//! unavailable nodes, and on nodes that are still recovering.
 //!
-//! Two faults never hold the same node or the same directed link: a later fault ends the earlier one
-//! first (a paused node is resumed before it is killed), so that each fault heals only what it broke. A
-//! [`DisruptionBudget`] limits how many nodes are out at once: a fault that would exceed it waits until
-//! enough nodes are healed, and is refused if it exceeds it alone.
+//! Two active faults never affect the same node or directed link. If a new fault conflicts with an
+//! active one, the active fault is healed first (for example, a paused node is resumed before it is
+//! killed). Each fault therefore heals only its own damage.
+//!
+//! A [`DisruptionBudget`] limits how many nodes are unavailable at the same time. A fault that
+//! would exceed the budget waits until enough nodes are healed. A fault that exceeds the budget
+//! even on its own is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -15,31 +19,31 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tribunal_results::NodeId;
 
+use crate::context::FaultContext;
 use crate::fault::{Fault, Injection};
 use crate::faults::aim;
-use crate::field::FaultContext;
-use crate::locked;
+use crate::lock_mutex;
 
-/// How many nodes may be out (down, paused or cut off) at once.
+/// How many nodes may be unavailable (down, paused or cut off) at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DisruptionBudget {
-    /// Fewer than half: a quorum is left.
+    /// Fewer than half, so that a quorum remains.
     Minority,
-    /// One more than a minority: there may be no quorum.
+    /// One more than a minority, so that there may be no quorum.
     Majority,
-    /// All.
+    /// Any number.
     #[default]
     Any,
 }
 
 impl DisruptionBudget {
-    /// How many of `n` nodes may be out.
-    pub(super) fn nodes(self, n: usize) -> usize {
+    /// How many of `n` nodes may be unavailable.
+    pub(super) fn max_unavailable(self, node_count: usize) -> usize {
         match self {
-            Self::Minority => aim::minority(n),
-            Self::Majority => aim::majority(n),
-            Self::Any => n,
+            Self::Minority => aim::minority(node_count),
+            Self::Majority => aim::majority(node_count),
+            Self::Any => node_count,
         }
     }
 
@@ -48,17 +52,19 @@ impl DisruptionBudget {
     }
 }
 
-/// What a fault holds while it is in force.
+/// The nodes and links that an active fault reserves, so that no other fault affects them.
 #[derive(Clone, Debug)]
 pub(super) struct FaultClaim {
     nodes: Vec<NodeId>,
     links: Vec<(NodeId, NodeId)>,
-    /// The nodes that cannot serve meanwhile.
+    /// The nodes that cannot serve requests while the fault is active.
     disabled: BTreeSet<NodeId>,
 }
 
 impl FaultClaim {
-    pub(super) fn of(fault: &dyn Fault, injection: &Injection, field: &FaultContext) -> Self {
+    pub(super) fn new(fault: &dyn Fault, injection: &Injection, context: &FaultContext) -> Self {
+        // A link fault reserves only links, so a process fault can still be injected into the nodes
+        // at their ends.
         let on_links = !injection.links.is_empty();
         Self {
             nodes: if on_links {
@@ -67,11 +73,11 @@ impl FaultClaim {
                 injection.nodes.clone()
             },
             links: injection.links.clone(),
-            disabled: fault.disables(injection, field).into_iter().collect(),
+            disabled: fault.disables(injection, context).into_iter().collect(),
         }
     }
 
-    fn conflicts(&self, other: &Self) -> bool {
+    fn conflicts_with(&self, other: &Self) -> bool {
         self.nodes.iter().any(|node| other.nodes.contains(node))
             || self.links.iter().any(|link| other.links.contains(link))
     }
@@ -81,23 +87,24 @@ impl FaultClaim {
 struct AdmittedFault {
     id: u64,
     claim: FaultClaim,
-    /// Whether it was asked to end early.
-    ending: bool,
+    /// Whether a conflicting fault has requested an early heal.
+    must_end: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AdmissionOutcome {
     Admitted,
-    /// Another fault had to be healed first. Choose again, and ask again.
-    Later,
-    /// The budget never allows it; the reason.
+    /// Another fault had to be healed first. Choose the targets again, and retry.
+    Retry,
+    /// The fault alone would make more nodes unavailable than the budget allows. Holds the error
+    /// message.
     Refused(String),
 }
 
 #[derive(Debug)]
 pub(super) struct FaultAdmission {
     nodes: usize,
-    most: AtomicUsize,
+    max_disabled: AtomicUsize,
     entries: watch::Sender<Vec<AdmittedFault>>,
 }
 
@@ -105,104 +112,122 @@ impl FaultAdmission {
     pub(super) fn new(budget: DisruptionBudget, nodes: usize) -> Self {
         Self {
             nodes,
-            most: AtomicUsize::new(budget.nodes(nodes)),
+            max_disabled: AtomicUsize::new(budget.max_unavailable(nodes)),
             entries: watch::Sender::new(Vec::new()),
         }
     }
 
-    pub(super) fn limit(&self, budget: DisruptionBudget) {
-        self.most.store(budget.nodes(self.nodes), Ordering::Relaxed);
+    pub(super) fn set_budget(&self, budget: DisruptionBudget) {
+        self.max_disabled
+            .store(budget.max_unavailable(self.nodes), Ordering::Relaxed);
     }
 
-    /// Registers a fault, or waits until something that blocks it has ended.
-    pub(super) async fn admit(&self, id: u64, claim: FaultClaim) -> AdmissionOutcome {
-        let mut seen = self.entries.subscribe();
-        seen.mark_unchanged();
-        let mut answer = AdmissionOutcome::Later;
+    /// Admits the fault if possible. If another fault blocks it, waits for a change and returns
+    /// `Retry`.
+    pub(super) async fn admit_or_wait(&self, id: u64, claim: FaultClaim) -> AdmissionOutcome {
+        // Subscribe before deciding, so that a change right after the decision is not missed.
+        let mut changes = self.entries.subscribe();
+        changes.mark_unchanged();
+        let mut outcome = AdmissionOutcome::Retry;
         self.entries.send_if_modified(|entries| {
-            let asked = |entries: &[AdmittedFault]| entries.iter().filter(|e| e.ending).count();
-            let before = asked(entries);
-            answer = self.decide(entries, id, claim);
-            // Notify only of changes: otherwise this task would wake itself again and again.
-            answer == AdmissionOutcome::Admitted || asked(entries) != before
+            let ending_count =
+                |entries: &[AdmittedFault]| entries.iter().filter(|e| e.must_end).count();
+            let before = ending_count(entries);
+            outcome = self.try_admit(entries, id, claim);
+            // Notify subscribers only if `entries` changed. This task is a subscriber too, and
+            // would otherwise keep waking itself.
+            outcome == AdmissionOutcome::Admitted || ending_count(entries) != before
         });
-        if answer == AdmissionOutcome::Later {
+        if outcome == AdmissionOutcome::Retry {
             // Cannot fail: `self` owns the sender.
-            let _ = seen.changed().await;
+            let _ = changes.changed().await;
         }
-        answer
+        outcome
     }
 
-    fn decide(
+    /// Adds the fault to `entries` if it has no conflicts and stays within the budget. Otherwise
+    /// marks any conflicting faults, so that they are healed early.
+    fn try_admit(
         &self,
         entries: &mut Vec<AdmittedFault>,
         id: u64,
         claim: FaultClaim,
     ) -> AdmissionOutcome {
-        let most = self.most.load(Ordering::Relaxed);
-        if claim.disabled.len() > most {
-            let names = names(&claim.disabled);
+        let max_disabled = self.max_disabled.load(Ordering::Relaxed);
+        if claim.disabled.len() > max_disabled {
+            let names = join_names(&claim.disabled);
             return AdmissionOutcome::Refused(format!(
-                "{names} would be out at once; the budget allows {most}"
+                "{names} would be unavailable at the same time, but the budget allows at most \
+                 {max_disabled} unavailable node(s)"
             ));
         }
-        let mut in_the_way = false;
+        // Ask conflicting faults to heal early. A fault that merely uses up the budget is not
+        // interrupted.
+        let mut has_conflict = false;
         for entry in entries
             .iter_mut()
-            .filter(|entry| entry.claim.conflicts(&claim))
+            .filter(|entry| entry.claim.conflicts_with(&claim))
         {
-            entry.ending = true;
-            in_the_way = true;
+            entry.must_end = true;
+            has_conflict = true;
         }
-        let mut out = claim.disabled.clone();
-        out.extend(entries.iter().flat_map(|e| e.claim.disabled.clone()));
-        if in_the_way || out.len() > most {
-            return AdmissionOutcome::Later;
+        // Count the union: a node that two faults disable is unavailable only once.
+        let mut disabled = claim.disabled.clone();
+        disabled.extend(entries.iter().flat_map(|e| e.claim.disabled.clone()));
+        if has_conflict || disabled.len() > max_disabled {
+            return AdmissionOutcome::Retry;
         }
-        let ending = false;
-        entries.push(AdmittedFault { id, claim, ending });
+        let must_end = false;
+        entries.push(AdmittedFault {
+            id,
+            claim,
+            must_end,
+        });
         AdmissionOutcome::Admitted
     }
 
-    /// Returns when the fault is asked to end early.
-    pub(super) async fn told_to_end(&self, id: u64) {
-        let told = |entries: &Vec<AdmittedFault>| entries.iter().any(|e| e.id == id && e.ending);
-        let _ = self.entries.subscribe().wait_for(told).await;
+    /// Waits until a conflicting fault requests that this one be healed early.
+    pub(super) async fn wait_for_preemption(&self, id: u64) {
+        let must_end_now =
+            |entries: &Vec<AdmittedFault>| entries.iter().any(|e| e.id == id && e.must_end);
+        let _ = self.entries.subscribe().wait_for(must_end_now).await;
     }
 
-    pub(super) fn leave(&self, id: u64) {
+    pub(super) fn release_claim(&self, id: u64) {
         self.entries
             .send_modify(|entries| entries.retain(|entry| entry.id != id));
     }
 }
 
-fn names(nodes: &BTreeSet<NodeId>) -> String {
+fn join_names(nodes: &BTreeSet<NodeId>) -> String {
     let names: Vec<&str> = nodes.iter().map(|node| &**node).collect();
     names.join(",")
 }
 
-/// Nodes that were healed and do not serve yet, each with the time until which the mix waits for it. If
-/// faults came faster than a system recovers, it would never be seen to recover.
+/// Nodes that have been healed but are not ready yet. The next random fault waits for each of them,
+/// up to a deadline. Otherwise faults could follow each other so quickly that the system never has
+/// time to recover.
 #[derive(Debug, Default)]
 pub(super) struct RecoveringNodes(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl RecoveringNodes {
-    pub(super) fn add(&self, nodes: &[NodeId], field: &FaultContext) {
-        let until = Instant::now() + field.recovery;
+    pub(super) fn track_recovery(&self, nodes: &[NodeId], context: &FaultContext) {
+        let until = Instant::now() + context.recovery;
         let nodes = nodes.iter().map(|node| (node.clone(), until));
-        locked(&self.0).extend(nodes);
+        lock_mutex(&self.0).extend(nodes);
     }
 
-    /// Waits until each node serves, has ended, or has used up its time.
-    pub(super) async fn done(&self, field: &FaultContext) {
+    /// Waits until each node is ready, has exited, or has passed its deadline.
+    pub(super) async fn wait_for_recovery(&self, context: &FaultContext) {
         loop {
-            let next = locked(&self.0)
+            let next = lock_mutex(&self.0)
                 .first_key_value()
                 .map(|(n, at)| (n.clone(), *at));
             let Some((node, until)) = next else { return };
-            // The result does not matter here: readiness is judged when the run settles.
-            let _ = timeout_at(until, field.processes.ready(&node)).await;
-            let mut nodes = locked(&self.0);
+            // Ignore the result: the harness checks the readiness of all nodes at the end of the run.
+            let _ = timeout_at(until, context.processes.ready(&node)).await;
+            let mut nodes = lock_mutex(&self.0);
+            // Keep the entry if another heal has extended its deadline meanwhile.
             if nodes.get(&node) == Some(&until) {
                 nodes.remove(&node);
             }
@@ -216,9 +241,9 @@ mod tests {
 
     #[test]
     fn a_budget_is_a_number_of_nodes() {
-        let of = |budget: DisruptionBudget| [3, 4, 5].map(|n| budget.nodes(n));
-        assert_eq!(of(DisruptionBudget::Minority), [1, 1, 2]);
-        assert_eq!(of(DisruptionBudget::Majority), [2, 3, 3]);
-        assert_eq!(of(DisruptionBudget::Any), [3, 4, 5]);
+        let limits = |budget: DisruptionBudget| [3, 4, 5].map(|n| budget.max_unavailable(n));
+        assert_eq!(limits(DisruptionBudget::Minority), [1, 1, 2]);
+        assert_eq!(limits(DisruptionBudget::Majority), [2, 3, 3]);
+        assert_eq!(limits(DisruptionBudget::Any), [3, 4, 5]);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a plan's faults, and reports each phase of each.
+//! Runs the faults of a plan, and reports each of their phases.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,65 +14,73 @@ use tribunal_results::{FaultEvent, FaultPhase};
 
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
 use super::draw::FaultMix;
-use super::step::{FaultPermit, NemesisChange, StepAction, StepStart, StepTriggers};
+use super::step::{StepAction, StepStart};
+use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
 use super::{NemesisPlan, heal_all};
-use crate::chance::stream;
-use crate::fault::{Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, LIMIT};
+use crate::context::FaultContext;
+use crate::fault::{
+    FAULT_TIMEOUT, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
+};
 use crate::faults::process::refreshed;
-use crate::field::FaultContext;
+use crate::rng::stream;
 
-/// Injects and heals faults until `stop` is true or its sender is gone; without faults to draw
-/// from, until the schedule is over. Faults in force are healed and reported before it returns.
+/// Injects and heals faults until `stop` is true or its sender is dropped. A plan without random
+/// faults ends after its last step. Active faults are healed and reported before this returns.
 ///
-/// A fault that had no effect is injected again with other choices, at most twice.
+/// A random fault that had no effect is retried with other choices, at most twice.
 ///
-/// Each fault reports four events with one id, in the order of [`FaultPhase`]. A skipped fault is
-/// healed at once and never counts as effective. The steps of the schedule have ids from 0, in the
-/// order in which they are written; drawn faults follow. A fault that panics or takes longer than
-/// 10 s is skipped, or, if that happens in healing, followed by [`heal_all`]. The receiver of
-/// `report` must be drained (or dropped) until this returns.
+/// Each fault reports four events with the same id, in the order of [`FaultPhase`]. Scheduled steps
+/// have ids from 0 in the order of the plan, and random faults get the following ids. A skipped
+/// fault is healed immediately, and never counts as having taken effect.
+///
+/// A fault that panics or takes longer than 10 s is skipped. If that happens during healing,
+/// [`heal_all`] runs instead. The receiver of `report` must be drained (or dropped) until this
+/// returns.
 pub async fn conduct(
     plan: &NemesisPlan,
-    field: &FaultContext,
+    context: &FaultContext,
     seed: u64,
     report: &mpsc::Sender<FaultEvent>,
-    cues: Arc<StepTriggers>,
+    triggers: Arc<StepTriggers>,
     stop: watch::Receiver<bool>,
 ) {
-    let mut changes = cues.changes();
-    let conductor = Arc::new(NemesisRunner::new(plan, field, seed, report, cues));
-    let mut parts = JoinSet::new();
+    let mut changes = triggers.subscribe_changes();
+    let runner = Arc::new(NemesisRunner::new(plan, context, seed, report, triggers));
+    let mut tasks = JoinSet::new();
     for step in 0..plan.schedule.len() {
-        parts.spawn(Arc::clone(&conductor).step(step, changes.clone(), stop.clone()));
+        tasks.spawn(Arc::clone(&runner).run_step(step, changes.clone(), stop.clone()));
     }
     let mut mix = Arc::new(FaultMix::new(plan.clone(), seed));
     loop {
-        let at_once = match mix.plan.faults.is_empty() {
+        // Spawn as many tasks as there may be concurrent random faults. After a plan change, the
+        // old tasks finish their current fault and exit.
+        let concurrency = match mix.plan.faults.is_empty() {
             true => 0,
             false => mix.plan.overlap,
         };
-        for _ in 0..at_once {
+        for _ in 0..concurrency {
             let mix = Arc::clone(&mix);
-            parts.spawn(Arc::clone(&conductor).draw(mix, changes.clone(), stop.clone()));
+            tasks.spawn(Arc::clone(&runner).run_random_faults(mix, changes.clone(), stop.clone()));
         }
-        if !parts_end(&mut parts, &mut changes).await {
+        if !wait_for_plan_change(&mut tasks, &mut changes).await {
             return;
         }
-        mix = Arc::new(conductor.changed(&mix, changes.borrow_and_update().as_ref()));
+        mix = Arc::new(runner.apply_plan_change(&mix, changes.borrow_and_update().as_ref()));
     }
 }
 
-/// Waits until all parts have ended (`false`), or the plan changes (`true`).
-async fn parts_end(parts: &mut JoinSet<()>, changes: &mut NemesisChanges) -> bool {
+/// Returns `true` once the plan changes, or `false` once all tasks have exited.
+async fn wait_for_plan_change(tasks: &mut JoinSet<()>, changes: &mut NemesisChanges) -> bool {
     loop {
-        let ended = tokio::select! {
+        let joined = tokio::select! {
             biased;
             Ok(()) = changes.changed() => return true,
-            ended = parts.join_next() => ended,
+            joined = tasks.join_next() => joined,
         };
-        match ended {
-            // A panic ends only this part. What it broke is healed when the run settles.
-            Some(Err(e)) => tracing::error!("a part of the schedule failed: {e}"),
+        match joined {
+            // A panic ends only that task. Any fault that it left active is healed at the end of
+            // the run.
+            Some(Err(e)) => tracing::error!("a task of the fault schedule failed: {e}"),
             Some(Ok(())) => {}
             None => return false,
         }
@@ -82,58 +90,58 @@ async fn parts_end(parts: &mut JoinSet<()>, changes: &mut NemesisChanges) -> boo
 type NemesisChanges = watch::Receiver<Option<NemesisChange>>;
 
 enum InjectionSource {
-    /// Recorded earlier.
+    /// A recorded injection.
     Given(Injection),
-    /// The fault chooses, with its own random stream.
+    /// The fault chooses an injection with its own random stream.
     Drawn(InjectionChooser, Pcg64Mcg),
 }
 
 struct NemesisRunner {
     plan: NemesisPlan,
-    field: FaultContext,
+    context: FaultContext,
     seed: u64,
     report: mpsc::Sender<FaultEvent>,
-    cues: Arc<StepTriggers>,
-    book: FaultAdmission,
+    triggers: Arc<StepTriggers>,
+    admission: FaultAdmission,
     recovering: RecoveringNodes,
     next_id: AtomicU64,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl NemesisRunner {
     fn new(
         plan: &NemesisPlan,
-        field: &FaultContext,
+        context: &FaultContext,
         seed: u64,
         report: &mpsc::Sender<FaultEvent>,
-        cues: Arc<StepTriggers>,
+        triggers: Arc<StepTriggers>,
     ) -> Self {
         Self {
-            field: field.clone(),
+            context: context.clone(),
             seed,
             report: report.clone(),
-            cues,
-            book: FaultAdmission::new(plan.budget, field.nodes.len()),
+            triggers,
+            admission: FaultAdmission::new(plan.budget, context.nodes.len()),
             recovering: RecoveringNodes::default(),
             next_id: AtomicU64::new(plan.schedule.len() as u64),
-            began: Instant::now(),
+            started_at: Instant::now(),
             plan: plan.clone(),
         }
     }
 
-    /// The mix to draw from after a change.
-    fn changed(&self, mix: &FaultMix, change: Option<&NemesisChange>) -> FaultMix {
+    /// Applies a plan change, and returns the new mix of random faults.
+    fn apply_plan_change(&self, mix: &FaultMix, change: Option<&NemesisChange>) -> FaultMix {
         let seed = change.map_or(self.seed, |change| change.seed);
         let Some(nemesis) = change.and_then(|change| change.nemesis.clone()) else {
             return FaultMix::new(mix.plan.clone(), seed);
         };
-        self.book.limit(nemesis.budget);
+        self.admission.set_budget(nemesis.budget);
         let own = self.plan.own.clone();
         FaultMix::new(NemesisPlan { own, ..nemesis }, seed)
     }
 
-    /// One step of the schedule, from its moment until it is healed.
-    async fn step(
+    /// Runs one scheduled step: waits for its start, injects its fault and heals it.
+    async fn run_step(
         self: Arc<Self>,
         number: usize,
         mut changes: NemesisChanges,
@@ -144,12 +152,16 @@ impl NemesisRunner {
         };
         let begins = async {
             match &step.start {
-                StepStart::At(time) => sleep_until(self.began + time.0).await,
-                StepStart::When(_) => self.cues.met(number).await,
+                StepStart::At(time) => sleep_until(self.started_at + time.0).await,
+                StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
             }
         };
-        let has_other_faults =
-            |change: &Option<NemesisChange>| change.as_ref().is_some_and(|it| it.nemesis.is_some());
+        // A change that replaces the plan cancels the steps that have not started yet.
+        let has_other_faults = |change: &Option<NemesisChange>| {
+            change
+                .as_ref()
+                .is_some_and(|change| change.nemesis.is_some())
+        };
         tokio::select! {
             biased;
             _ = stop.wait_for(|stopped| *stopped) => return,
@@ -158,37 +170,42 @@ impl NemesisRunner {
         }
         let chosen = match &step.act {
             StepAction::Given { injection } => {
-                let choice = InjectionSource::Given(refreshed(injection, &self.field));
-                let fault = self.plan.known(&injection.fault, "injection.fault");
-                fault.map(|fault| (fault, choice))
+                let source = InjectionSource::Given(refreshed(injection, &self.context));
+                let fault = self.plan.require_fault(&injection.fault, "injection.fault");
+                fault.map(|fault| (fault, source))
             }
-            StepAction::Drawn(wanted) => {
-                let seed = changes.borrow().as_ref().map_or(self.seed, |it| it.seed);
+            StepAction::Drawn(fault_plan) => {
+                let seed = changes
+                    .borrow()
+                    .as_ref()
+                    .map_or(self.seed, |change| change.seed);
                 let rng = stream(seed, &["schedule", &number.to_string()]);
-                let configured = self.plan.configured(wanted);
+                let configured = self.plan.configure_fault(fault_plan);
                 configured.map(|(fault, choose)| (fault, InjectionSource::Drawn(choose, rng)))
             }
         };
         match chosen {
-            Ok((fault, choice)) => {
-                self.perform(fault, choice, step.hold.0, Some(number as u64), &mut stop)
+            Ok((fault, source)) => {
+                self.run_fault(fault, source, step.hold.0, Some(number as u64), &mut stop)
                     .await;
             }
-            Err(e) => tracing::error!("step {number} of the schedule is left out: {e}"),
+            Err(e) => tracing::error!(
+                "step {number} of the schedule is skipped because it is invalid: {e}"
+            ),
         }
     }
 
-    /// Draws and performs one fault after another, until the plan changes.
-    async fn draw(
+    /// Runs random faults one after another, until the plan changes.
+    async fn run_random_faults(
         self: Arc<Self>,
         mix: Arc<FaultMix>,
         mut changes: NemesisChanges,
         mut stop: watch::Receiver<bool>,
     ) {
-        while let Some(turn) = mix.next() {
+        while let Some(turn) = mix.next_turn() {
             let quiet = async {
                 sleep(turn.quiet).await;
-                self.recovering.done(&self.field).await;
+                self.recovering.wait_for_recovery(&self.context).await;
                 mix.wait_for_interval(turn.interval).await;
             };
             tokio::select! {
@@ -198,66 +215,73 @@ impl NemesisRunner {
                 () = quiet => {}
             }
             if !turn.happens {
-                unless_stopped(&mut stop, sleep(turn.hold)).await;
+                // The fault is not injected this time. Still wait for its duration, so that a lower
+                // `probability` lowers the rate of faults.
+                run_unless_stopped(&mut stop, sleep(turn.hold)).await;
                 continue;
             }
-            let choice = InjectionSource::Drawn(Arc::clone(&turn.entry.choose), turn.rng.clone());
-            let effect = self.perform(turn.entry.fault, choice, turn.hold, None, &mut stop);
+            let source = InjectionSource::Drawn(Arc::clone(&turn.entry.choose), turn.rng.clone());
+            let effect = self.run_fault(turn.entry.fault, source, turn.hold, None, &mut stop);
             if effect.await == Some(false)
-                && let Some(again) = turn.again()
+                && let Some(retry) = turn.into_retry()
             {
-                mix.put_back(again);
+                mix.requeue_turn(retry);
             }
         }
     }
 
-    /// Runs one fault from injection to healing, and returns whether it hit anything; `None` if it
-    /// was skipped. Without an `id` it gets the next one.
-    async fn perform(
+    /// Runs one fault from injection to healing. Returns whether it took effect, or `None` if it
+    /// was skipped. Without an `id`, the fault gets the next free one.
+    async fn run_fault(
         &self,
         fault: &'static dyn Fault,
-        choice: InjectionSource,
+        source: InjectionSource,
         hold: Duration,
         id: Option<u64>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<bool> {
-        let (resolved, id, permit) = self.admit(fault, choice, id, stop).await?;
+        let (resolved, id, permit) = self.choose_and_admit(fault, source, id, stop).await?;
         let injection = resolved.as_ref().ok();
-        let event = first_event(fault, id, injection);
-        self.send(event.clone()).await;
+        let event = event_before_inject(fault, id, injection);
+        self.report_event(event.clone()).await;
         let injected = match &resolved {
-            Ok(injection) => inject(fault, injection, &self.field).await,
+            Ok(injection) => inject_with_timeout(fault, injection, &self.context).await,
             Err(reason) => InjectionOutcome::Skipped(reason.clone()),
         };
         let is_skipped = matches!(injected, InjectionOutcome::Skipped(_));
-        self.send(injected_event(&event, injection, injected)).await;
+        self.report_event(event_after_inject(&event, injection, injected))
+            .await;
         if !is_skipped {
+            // Keep the fault active for `hold`. It ends early if a conflicting fault must start, if
+            // faults are suspended, or if the run stops.
             let held = async {
                 tokio::select! {
                     () = sleep(hold) => {}
-                    () = self.book.told_to_end(id) => {}
-                    () = self.cues.suspended() => {}
+                    () = self.admission.wait_for_preemption(id) => {}
+                    () = self.triggers.wait_for_suspension() => {}
                 }
             };
-            unless_stopped(stop, held).await;
+            run_unless_stopped(stop, held).await;
         }
-        self.send(FaultEvent {
+        self.report_event(FaultEvent {
             phase: FaultPhase::Heal,
             ..event.clone()
         })
         .await;
-        // Skipped faults too: they may have been interrupted halfway.
+        // Heal skipped faults too: their injection may have been interrupted halfway.
         let healed = match injection {
-            Some(injection) => heal(fault, injection, &self.field).await,
+            Some(injection) => heal_with_timeout(fault, injection, &self.context).await,
             None => HealOutcome::default(),
         };
         if let Some(injection) = injection.filter(|_| !is_skipped) {
-            let hit = fault.disables(injection, &self.field);
-            self.recovering.add(&hit, &self.field);
+            let disabled = fault.disables(injection, &self.context);
+            self.recovering.track_recovery(&disabled, &self.context);
         }
-        self.book.leave(id);
+        // Release the fault's nodes and links only after healing, so that no other fault starts on
+        // a node that is still affected.
+        self.admission.release_claim(id);
         drop(permit);
-        self.send(FaultEvent {
+        self.report_event(FaultEvent {
             phase: FaultPhase::Healed,
             bit: Some(healed.bit && !is_skipped),
             proof: healed.proof,
@@ -265,62 +289,72 @@ impl NemesisRunner {
         })
         .await;
         if is_skipped {
-            // Wait anyway: a skipped fault must not speed up the others.
-            unless_stopped(stop, sleep(hold)).await;
+            // Wait for the duration of the skipped fault anyway, so that the following faults do
+            // not start earlier.
+            run_unless_stopped(stop, sleep(hold)).await;
             return None;
         }
         Some(healed.bit)
     }
 
-    /// Chooses what the fault hits, and waits for the budget and the end of a suspension; `None` if stopped before.
-    async fn admit(
+    /// Chooses the fault's targets, and waits until the budget allows the fault and faults are not
+    /// suspended. Returns the injection (or the reason why there is none), the fault's id, and a
+    /// guard that counts the fault as active. Returns `None` if the run stops first.
+    async fn choose_and_admit(
         &self,
         fault: &'static dyn Fault,
-        choice: InjectionSource,
+        source: InjectionSource,
         id: Option<u64>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<(Result<Injection, String>, u64, Option<FaultPermit<'_>>)> {
         let id = id.unwrap_or_else(|| self.next_id.fetch_add(1, Ordering::Relaxed));
         loop {
-            let injection = match &choice {
+            // Choose again after each wait, since roles and running nodes may have changed. The RNG
+            // is cloned, so that the number of retries does not affect the choice.
+            let injection = match &source {
                 InjectionSource::Given(injection) => Ok(injection.clone()),
                 InjectionSource::Drawn(choose, rng) => {
-                    resolve(choose, &self.field, rng.clone()).await
+                    choose_with_timeout(choose, &self.context, rng.clone()).await
                 }
             };
             let Ok(injection) = injection else {
                 return Some((injection, id, None));
             };
-            let claim = FaultClaim::of(fault, &injection, &self.field);
-            let mut answer = AdmissionOutcome::Later;
-            let asked = async { answer = self.book.admit(id, claim).await };
-            if !unless_stopped(stop, asked).await {
+            let claim = FaultClaim::new(fault, &injection, &self.context);
+            let mut outcome = AdmissionOutcome::Retry;
+            let admitted = async { outcome = self.admission.admit_or_wait(id, claim).await };
+            if !run_unless_stopped(stop, admitted).await {
                 return None;
             }
-            match answer {
+            match outcome {
                 AdmissionOutcome::Admitted => {
-                    if let Some(permit) = self.cues.permit_fault() {
+                    if let Some(permit) = self.triggers.try_acquire_permit() {
                         return Some((Ok(injection), id, Some(permit)));
                     }
-                    self.book.leave(id);
-                    if !unless_stopped(stop, self.cues.resumed()).await {
+                    // Faults are suspended. Release the reserved nodes and links while waiting, so
+                    // that they do not block other faults.
+                    self.admission.release_claim(id);
+                    if !run_unless_stopped(stop, self.triggers.wait_for_resumption()).await {
                         return None;
                     }
                 }
                 AdmissionOutcome::Refused(reason) => return Some((Err(reason), id, None)),
-                AdmissionOutcome::Later => {}
+                AdmissionOutcome::Retry => {}
             }
         }
     }
 
-    /// Reports an event. Errors are ignored: faults must be healed even if nobody receives events.
-    async fn send(&self, event: FaultEvent) {
+    /// Reports an event. Errors are ignored, because faults must be healed even without a receiver.
+    async fn report_event(&self, event: FaultEvent) {
         let _ = self.report.send(event).await;
     }
 }
 
-/// Runs `work`; returns `false` if stopped before it ends.
-async fn unless_stopped(stop: &mut watch::Receiver<bool>, work: impl Future<Output = ()>) -> bool {
+/// Runs `work` until it completes (returns `true`) or the run is stopped (returns `false`).
+async fn run_unless_stopped(
+    stop: &mut watch::Receiver<bool>,
+    work: impl Future<Output = ()>,
+) -> bool {
     tokio::select! {
         biased;
         // An error means that the sender is gone.
@@ -329,7 +363,7 @@ async fn unless_stopped(stop: &mut watch::Receiver<bool>, work: impl Future<Outp
     }
 }
 
-fn first_event(fault: &dyn Fault, id: u64, injection: Option<&Injection>) -> FaultEvent {
+fn event_before_inject(fault: &dyn Fault, id: u64, injection: Option<&Injection>) -> FaultEvent {
     FaultEvent {
         fault: fault.name().to_owned(),
         id,
@@ -344,7 +378,7 @@ fn first_event(fault: &dyn Fault, id: u64, injection: Option<&Injection>) -> Fau
     }
 }
 
-fn injected_event(
+fn event_after_inject(
     event: &FaultEvent,
     injection: Option<&Injection>,
     injected: InjectionOutcome,
@@ -359,79 +393,79 @@ fn injected_event(
     event
 }
 
-/// Lets a fault choose; the error says why it can hit nothing.
-async fn resolve(
+/// Queries the nodes' current roles and chooses an injection, with a timeout and protection against
+/// panics. The error explains why no injection was chosen.
+async fn choose_with_timeout(
     choose: &InjectionChooser,
-    field: &FaultContext,
+    context: &FaultContext,
     mut rng: Pcg64Mcg,
 ) -> Result<Injection, String> {
-    let (choose, field) = (Arc::clone(choose), field.look().await);
-    let resolved = async move { choose(&field, &mut rng) };
-    guard("choosing what to break", resolved).await?
+    let (choose, context) = (Arc::clone(choose), context.with_current_roles().await);
+    let resolved = async move { choose(&context, &mut rng) };
+    run_with_fault_timeout("choosing the fault's targets", resolved).await?
 }
 
-async fn inject(
+async fn inject_with_timeout(
     fault: &'static dyn Fault,
     injection: &Injection,
-    field: &FaultContext,
+    context: &FaultContext,
 ) -> InjectionOutcome {
-    let (injection, field) = (injection.clone(), field.clone());
-    guard("injecting", async move {
-        fault.inject(&injection, &field).await
+    let (injection, context) = (injection.clone(), context.clone());
+    run_with_fault_timeout("injecting the fault", async move {
+        fault.inject(&injection, &context).await
     })
     .await
     .unwrap_or_else(InjectionOutcome::Skipped)
 }
 
 /// Heals the fault; if that fails, heals everything with [`heal_all`].
-async fn heal(
+async fn heal_with_timeout(
     fault: &'static dyn Fault,
     injection: &Injection,
-    field: &FaultContext,
+    context: &FaultContext,
 ) -> HealOutcome {
-    let (injection, theirs) = (injection.clone(), field.clone());
-    let healed = guard(
-        "healing",
-        async move { fault.heal(&injection, &theirs).await },
-    );
+    let (injection, task_context) = (injection.clone(), context.clone());
+    let healed = run_with_fault_timeout("healing the fault", async move {
+        fault.heal(&injection, &task_context).await
+    });
     match healed.await {
         Ok(healed) => healed,
         Err(problem) => HealOutcome {
             bit: false,
-            proof: json!({ "problem": problem, "left": heal_all(field).await }),
+            proof: json!({ "problem": problem, "left": heal_all(context).await }),
         },
     }
 }
 
-/// How long cancelled work may take to end.
-const LET_GO: Duration = Duration::from_secs(1);
+/// How long to wait for a task to end after it was aborted.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs `work` in its own task, for at most [`LIMIT`], so that a fault that hangs or panics does
-/// not end the run. The error says that `what` panicked or took too long.
-pub(super) async fn guard<T: Send + 'static>(
-    what: &str,
+/// Runs `work` in its own task for at most [`FAULT_TIMEOUT`], so that a fault that hangs or panics
+/// cannot abort the run. `activity` describes the work in the error message.
+pub(super) async fn run_with_fault_timeout<T: Send + 'static>(
+    activity: &str,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, String> {
     let mut task = tokio::spawn(work);
-    match timeout(LIMIT, &mut task).await {
-        Ok(Ok(done)) => Ok(done),
+    match timeout(FAULT_TIMEOUT, &mut task).await {
+        Ok(Ok(value)) => Ok(value),
         Ok(Err(e)) if e.is_panic() => {
-            let words = e.into_panic();
-            let words = words
+            let payload = e.into_panic();
+            let message = payload
                 .downcast_ref::<String>()
                 .map(String::as_str)
-                .or_else(|| words.downcast_ref::<&str>().copied())
-                .unwrap_or("without words");
-            tracing::error!("{what} panicked: {words}");
-            Err(format!("{what} panicked: {words}"))
+                .or_else(|| payload.downcast_ref::<&str>().copied())
+                .unwrap_or("no message");
+            tracing::error!("{activity} panicked: {message}");
+            Err(format!("{activity} panicked: {message}"))
         }
-        Ok(Err(_)) => Err(format!("{what} was cancelled")),
+        Ok(Err(_)) => Err(format!("{activity} was cancelled")),
         Err(_) => {
             task.abort();
             // The caller heals next, whether or not the task has ended.
-            let _ = timeout(LET_GO, task).await;
-            tracing::error!("{what} took longer than {LIMIT:?}");
-            Err(format!("{what} took longer than {LIMIT:?}"))
+            let _ = timeout(ABORT_TIMEOUT, task).await;
+            tracing::error!("{activity} took longer than {FAULT_TIMEOUT:?}");
+            Err(format!("{activity} took longer than {FAULT_TIMEOUT:?}"))
         }
     }
 }

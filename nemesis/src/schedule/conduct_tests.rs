@@ -1,9 +1,9 @@
-//! The schedule with fake processes and paused time.
+//! Tests of the schedule, with fake processes and paused time.
 
 use super::*;
-use crate::field::Processes;
-use crate::field::fake::{FakeProcesses, NOWHERE, field, field_with};
-use crate::schedule::plan::plan;
+use crate::context::Processes;
+use crate::context::fake::{FakeProcesses, NOWHERE, fake_context, fake_context_with};
+use crate::schedule::plan::plan_from_json;
 use crate::schedule::{FaultPlan, OwnFaults};
 use std::sync::Arc;
 use tokio::sync::mpsc::Receiver;
@@ -13,54 +13,55 @@ use tribunal_results::NodeState;
 use tribunal_results::options::{DurationRange, OptionError};
 use tribunal_targets::Pending;
 
-/// Longer than any plan here takes. Paused time jumps ahead, so that a test fails where it would
-/// hang.
-const PATIENCE: Duration = Duration::from_secs(24 * 3600);
+/// Longer than any plan here takes. Paused time skips ahead, so a test fails instead of hanging.
+const TEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let ended = timeout(PATIENCE, work).await;
-    ended.unwrap_or_else(|_| panic!("waits for ever: {what}"))
+pub(super) async fn expect_in_time<T>(description: &str, work: impl Future<Output = T>) -> T {
+    let ended = timeout(TEST_TIMEOUT, work).await;
+    ended.unwrap_or_else(|_| panic!("waits for ever: {description}"))
 }
 
 pub(super) struct Run {
     events: Receiver<FaultEvent>,
     stop: watch::Sender<bool>,
     conducted: JoinHandle<()>,
-    pub(super) cues: Arc<StepTriggers>,
+    pub(super) triggers: Arc<StepTriggers>,
 }
 
 impl Run {
-    pub(super) fn start(plan: &NemesisPlan, field: &FaultContext, seed: u64) -> Self {
+    pub(super) fn start(plan: &NemesisPlan, context: &FaultContext, seed: u64) -> Self {
         let (report, events) = mpsc::channel(16);
         let stop = watch::Sender::new(false);
-        let (plan, field, stopped) = (plan.clone(), field.clone(), stop.subscribe());
-        let cues = Arc::new(StepTriggers::of(&plan));
-        let theirs = Arc::clone(&cues);
+        let (plan, context, stopped) = (plan.clone(), context.clone(), stop.subscribe());
+        let triggers = Arc::new(StepTriggers::of(&plan));
+        let theirs = Arc::clone(&triggers);
         let conducted = tokio::spawn(async move {
-            let cues = theirs;
-            conduct(&plan, &field, seed, &report, cues, stopped).await;
+            let triggers = theirs;
+            conduct(&plan, &context, seed, &report, triggers, stopped).await;
         });
         Self {
             events,
             stop,
             conducted,
-            cues,
+            triggers,
         }
     }
 
-    pub(super) async fn next(&mut self) -> FaultEvent {
-        within("the next event", self.events.recv()).await.unwrap()
+    pub(super) async fn next_event(&mut self) -> FaultEvent {
+        expect_in_time("the next event", self.events.recv())
+            .await
+            .unwrap()
     }
 
     /// Waits until the schedule is over.
-    pub(super) async fn end(self) {
-        within("the end", self.conducted).await.unwrap();
+    pub(super) async fn wait_for_end(self) {
+        expect_in_time("the end", self.conducted).await.unwrap();
     }
 
-    pub(super) async fn first(&mut self, n: usize) -> Vec<FaultEvent> {
+    pub(super) async fn next_events(&mut self, n: usize) -> Vec<FaultEvent> {
         let mut events = Vec::new();
         while events.len() < n {
-            events.push(self.next().await);
+            events.push(self.next_event().await);
         }
         events
     }
@@ -69,10 +70,10 @@ impl Run {
     pub(super) async fn stop(mut self) -> Vec<FaultEvent> {
         self.stop.send_replace(true);
         let mut left = Vec::new();
-        while let Some(event) = within("the last event", self.events.recv()).await {
+        while let Some(event) = expect_in_time("the last event", self.events.recv()).await {
             left.push(event);
         }
-        within("the end", self.conducted).await.unwrap();
+        expect_in_time("the end", self.conducted).await.unwrap();
         left
     }
 }
@@ -84,7 +85,7 @@ const PHASES: [FaultPhase; 4] = [
     FaultPhase::Healed,
 ];
 
-/// Faults that need nothing but pretended processes and a fabric.
+/// Faults that need only fake processes and a fabric.
 const PLAIN: [&str; 8] = [
     "kill",
     "terminate",
@@ -96,19 +97,19 @@ const PLAIN: [&str; 8] = [
     "refuse",
 ];
 
-fn everything() -> Json {
+fn all_plain_faults() -> Json {
     json!(PLAIN.map(|name| json!({ "type": name })))
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_round_meets_every_fault_in_four_phases_and_again_while_it_hits_nothing() {
-    let (field, _) = field(3).await;
-    let mut run = Run::start(&plan(everything()), &field, 7);
+async fn each_round_runs_every_fault_and_retries_ineffective_ones() {
+    let (context, _) = fake_context(3).await;
+    let mut run = Run::start(&plan_from_json(all_plain_faults()), &context, 7);
     let mut id = 0;
     for _ in 0..2 {
         let mut met: Vec<(String, Vec<FaultEvent>)> = Vec::new();
-        while met.len() < PLAIN.len() || !is_over(&met[met.len() - 1].1) {
-            let events = run.first(4).await;
+        while met.len() < PLAIN.len() || !needs_no_retry(&met[met.len() - 1].1) {
+            let events = run.next_events(4).await;
             let phases: Vec<FaultPhase> = events.iter().map(|e| e.phase).collect();
             assert_eq!(phases, PHASES);
             assert!(events.iter().all(|e| e.id == id));
@@ -124,8 +125,11 @@ async fn each_round_meets_every_fault_in_four_phases_and_again_while_it_hits_not
                 None => met.push((events[0].fault.clone(), vec![events[3].clone()])),
             }
         }
-        // Nobody sends anything over the links here.
-        assert!(met.iter().all(|(_, healed)| is_over(healed)), "{met:?}");
+        // There is no traffic on the links here.
+        assert!(
+            met.iter().all(|(_, healed)| needs_no_retry(healed)),
+            "{met:?}"
+        );
         assert!(met.iter().any(|(_, healed)| healed.len() == 3), "{met:?}");
         met.sort_by(|a, b| a.0.cmp(&b.0));
         met.dedup_by(|a, b| a.0 == b.0);
@@ -135,7 +139,7 @@ async fn each_round_meets_every_fault_in_four_phases_and_again_while_it_hits_not
 }
 
 /// Whether a fault with these results, in order, is not injected again.
-fn is_over(healed: &[FaultEvent]) -> bool {
+fn needs_no_retry(healed: &[FaultEvent]) -> bool {
     let had_effect = |event: &FaultEvent| event.bit == Some(true);
     let (last, before) = healed.split_last().unwrap();
     !before.iter().any(had_effect) && (had_effect(last) || healed.len() == 3)
@@ -143,16 +147,16 @@ fn is_over(healed: &[FaultEvent]) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_kill_is_proved_by_pids_and_healed_after_the_hold() {
-    let (field, fake) = field(3).await;
-    let mut plan = plan(json!([{"type": "kill", "nodes": ["n2"]}]));
+    let (context, fake) = fake_context(3).await;
+    let mut plan = plan_from_json(json!([{"type": "kill", "nodes": ["n2"]}]));
     plan.quiet = DurationRange::millis(100, 100);
     plan.hold = DurationRange::millis(500, 500);
     let start = Instant::now();
-    let mut run = Run::start(&plan, &field, 1);
-    let injected = run.first(2).await.pop().unwrap();
+    let mut run = Run::start(&plan, &context, 1);
+    let injected = run.next_events(2).await.pop().unwrap();
     assert!(start.elapsed().as_millis() >= 100);
     assert_eq!(fake.state("n2"), NodeState::Killed);
-    let healed = run.first(2).await.pop().unwrap();
+    let healed = run.next_events(2).await.pop().unwrap();
     assert!(start.elapsed().as_millis() >= 600);
     let old = &injected.proof["n2"]["pid"];
     assert_eq!(&healed.proof["n2"]["old_pid"], old);
@@ -164,11 +168,11 @@ async fn a_kill_is_proved_by_pids_and_healed_after_the_hold() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_in_the_hold_heals_and_reports() {
-    let (field, fake) = field(3).await;
-    let mut plan = plan(json!([{"type": "pause", "nodes": "all"}]));
+    let (context, fake) = fake_context(3).await;
+    let mut plan = plan_from_json(json!([{"type": "pause", "nodes": "all"}]));
     plan.hold = DurationRange::millis(1_000_000, 1_000_000);
-    let mut run = Run::start(&plan, &field, 1);
-    run.first(2).await;
+    let mut run = Run::start(&plan, &context, 1);
+    run.next_events(2).await;
     assert_eq!(fake.state("n3"), NodeState::Paused);
     let start = Instant::now();
     let left = run.stop().await;
@@ -181,53 +185,58 @@ async fn a_stop_in_the_hold_heals_and_reports() {
 
 #[tokio::test(start_paused = true)]
 async fn after_a_change_other_faults_begin_and_what_is_in_force_stays() {
-    let (field, fake) = field(3).await;
+    let (context, fake) = fake_context(3).await;
     let faults = |kind: &str, node: &str, hold| NemesisPlan {
         quiet: DurationRange::millis(100, 100),
         hold: DurationRange::millis(hold, hold),
-        ..plan(json!([{"type": kind, "nodes": [node]}]))
+        ..plan_from_json(json!([{"type": kind, "nodes": [node]}]))
     };
     let mut first = faults("pause", "n1", 5_000);
     let late = json!([{"at": "1s", "hold": "1s", "type": "kill", "nodes": ["n2"]}]);
     first.schedule = serde_json::from_value(late).unwrap();
-    let mut run = Run::start(&first, &field, 1);
-    run.first(2).await;
-    run.cues.change(NemesisChange {
+    let mut run = Run::start(&first, &context, 1);
+    run.next_events(2).await;
+    run.triggers.change(NemesisChange {
         seed: 2,
         nemesis: Some(faults("kill", "n3", 300)),
     });
-    run.first(2).await;
+    run.next_events(2).await;
     let states = ["n1", "n3"].map(|node| fake.state(node));
     assert_eq!(states, [NodeState::Paused, NodeState::Killed]);
     let start = Instant::now();
     let mut healed = Vec::new();
     while start.elapsed().as_secs() < 9 {
-        let event = run.next().await;
+        let event = run.next_event().await;
         healed.extend((event.phase == FaultPhase::Healed).then_some(event.what));
     }
-    let paused = healed.iter().filter(|what| what.contains("n1"));
+    let paused = healed
+        .iter()
+        .filter(|description| description.contains("n1"));
     assert_eq!(paused.count(), 1, "{healed:?}");
-    assert!(!healed.iter().any(|what| what.contains("n2")), "{healed:?}");
+    assert!(
+        !healed.iter().any(|description| description.contains("n2")),
+        "{healed:?}"
+    );
     run.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn another_seed_chooses_anew_at_once() {
-    let (field, _) = field(3).await;
+    let (context, _) = fake_context(3).await;
     let faults = NemesisPlan {
         quiet: DurationRange::millis(1, 1_000_000),
-        ..plan(json!([{"type": "kill", "nodes": "one"}]))
+        ..plan_from_json(json!([{"type": "kill", "nodes": "one"}]))
     };
     let hits = async |seed, other: Option<u64>| {
-        let mut run = Run::start(&faults, &field, seed);
+        let mut run = Run::start(&faults, &context, seed);
         if let Some(seed) = other {
             // It waits for its first fault.
             sleep(Duration::from_millis(1)).await;
             let nemesis = None;
-            run.cues.change(NemesisChange { seed, nemesis });
+            run.triggers.change(NemesisChange { seed, nemesis });
         }
         let start = Instant::now();
-        let mut events = run.first(6).await;
+        let mut events = run.next_events(6).await;
         run.stop().await;
         events.retain(|event| event.phase == FaultPhase::Inject);
         let hit = Vec::from_iter(events.into_iter().map(|event| event.nodes));
@@ -238,22 +247,25 @@ async fn another_seed_chooses_anew_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_heals_even_if_nobody_listens() {
-    let (field, fake) = field(1).await;
-    let mut run = Run::start(&plan(json!([{"type": "kill"}])), &field, 1);
-    run.first(1).await;
+async fn a_fault_heals_without_an_event_receiver() {
+    let (context, fake) = fake_context(1).await;
+    let mut run = Run::start(&plan_from_json(json!([{"type": "kill"}])), &context, 1);
+    run.next_events(1).await;
     run.events.close();
     run.stop.send_replace(true);
-    while within("the last event", run.events.recv()).await.is_some() {}
-    run.end().await;
+    while expect_in_time("the last event", run.events.recv())
+        .await
+        .is_some()
+    {}
+    run.wait_for_end().await;
     assert_eq!(fake.calls(), ["kill n1", "start n1"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fault_that_cannot_happen_is_skipped_with_the_reason() {
-    let unknown = "no eligible node (the leader is unknown; a `command` target names it with \
-                   `leader` or `status`)";
-    let died = "no eligible node (none is running)";
+    let unknown = "no eligible node (the leader is unknown; set `leader` or `status` in \
+                   a `command` target)";
+    let died = "no eligible node (no node is running)";
     let kill = json!({"type": "kill"});
     let leader = json!({"type": "kill", "nodes": "leader"});
     let primaries = json!({"type": "partition", "shape": "primaries"});
@@ -262,13 +274,13 @@ async fn a_fault_that_cannot_happen_is_skipped_with_the_reason() {
         (primaries, NodeState::Ready, unknown),
         // A node that died is a finding.
         (kill.clone(), NodeState::Died, died),
-        (kill, NodeState::Ready, "n1: it does not end"),
+        (kill, NodeState::Ready, "n1: the process does not exit"),
     ] {
         let immortal = |fake: &mut FakeProcesses| fake.immortal.push("n1".into());
-        let (field, fake) = field_with(1, NOWHERE, immortal).await;
-        fake.put("n1", state, Some(9));
-        let mut run = Run::start(&plan(json!([fault])), &field, 1);
-        let events = run.first(4).await;
+        let (context, fake) = fake_context_with(1, NOWHERE, immortal).await;
+        fake.set_state("n1", state, Some(9));
+        let mut run = Run::start(&plan_from_json(json!([fault])), &context, 1);
+        let events = run.next_events(4).await;
         assert_eq!(events[1].skipped.as_deref(), Some(expected));
         assert_eq!(events[3].bit, Some(false));
         run.stop().await;
@@ -276,16 +288,16 @@ async fn a_fault_that_cannot_happen_is_skipped_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_broken_again_before_all_have_served_or_had_their_time() {
+async fn the_next_fault_waits_for_recovery_or_its_deadline() {
     for (takes, waited) in [(7, 7), (100, 10)] {
         let slow = |fake: &mut FakeProcesses| fake.ready_after = Duration::from_secs(takes);
-        let (field, _) = field_with(3, NOWHERE, slow).await;
-        let mut plan = plan(json!([{"type": "kill", "nodes": "one"}]));
+        let (context, _) = fake_context_with(3, NOWHERE, slow).await;
+        let mut plan = plan_from_json(json!([{"type": "kill", "nodes": "one"}]));
         plan.quiet = DurationRange::millis(100, 100);
-        let mut run = Run::start(&plan, &field, 1);
-        run.first(4).await;
+        let mut run = Run::start(&plan, &context, 1);
+        run.next_events(4).await;
         let healed = Instant::now();
-        run.next().await;
+        run.next_event().await;
         assert_eq!(healed.elapsed().as_secs(), waited);
         run.stop().await;
     }
@@ -325,10 +337,10 @@ impl Fault for Clumsy {
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            field.processes.pause("n1").await.unwrap();
+            context.processes.pause("n1").await.unwrap();
             assert_ne!(injection.detail, "inject", "cannot inject");
             if injection.detail == "hang" {
                 std::future::pending::<()>().await;
@@ -340,11 +352,11 @@ impl Fault for Clumsy {
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
             assert_ne!(injection.detail, "heal", "cannot heal");
-            field.processes.resume("n1").await.unwrap();
+            context.processes.resume("n1").await.unwrap();
             HealOutcome {
                 bit: true,
                 proof: Json::Null,
@@ -353,27 +365,27 @@ impl Fault for Clumsy {
     }
 }
 
-/// The events of one clumsy fault, after which the node must run again.
-async fn clumsily(how: &str) -> Vec<FaultEvent> {
-    let (field, fake) = field(1).await;
+/// Runs one failing fault, checks that the node runs again, and returns the events.
+async fn run_clumsy_fault(how: &str) -> Vec<FaultEvent> {
+    let (context, fake) = fake_context(1).await;
     let (report, mut events) = mpsc::channel(16);
     let stop = watch::Sender::new(false);
     let plan = NemesisPlan {
         own: OwnFaults(vec![&Clumsy]),
         ..NemesisPlan::default()
     };
-    let conductor = NemesisRunner::new(&plan, &field, 1, &report, Arc::default());
+    let runner = NemesisRunner::new(&plan, &context, 1, &report, Arc::default());
     let wanted = FaultPlan {
         fault: "clumsy".into(),
         options: json!(how),
     };
-    let (fault, choose) = plan.configured(&wanted).unwrap();
+    let (fault, choose) = plan.configure_fault(&wanted).unwrap();
     let choice = InjectionSource::Drawn(choose, stream(1, &[]));
     let (hold, mut stopped) = (Duration::from_secs(1), stop.subscribe());
-    conductor
-        .perform(fault, choice, hold, None, &mut stopped)
+    runner
+        .run_fault(fault, choice, hold, None, &mut stopped)
         .await;
-    drop(conductor);
+    drop(runner);
     drop(report);
     let mut all = Vec::new();
     while let Some(event) = events.recv().await {
@@ -391,7 +403,7 @@ async fn a_fault_that_panics_or_hangs_is_skipped_and_still_healed() {
         ("inject", "cannot inject"),
         ("hang", "longer than 10s"),
     ] {
-        let events = clumsily(how).await;
+        let events = run_clumsy_fault(how).await;
         assert!(events[1].skipped.as_ref().unwrap().contains(words));
         assert_eq!(events[3].bit, Some(false));
     }
@@ -399,7 +411,7 @@ async fn a_fault_that_panics_or_hangs_is_skipped_and_still_healed() {
 
 #[tokio::test(start_paused = true)]
 async fn if_healing_panics_everything_is_healed_by_other_means() {
-    let events = clumsily("heal").await;
+    let events = run_clumsy_fault("heal").await;
     assert_eq!(events[1].skipped, None);
     let problem = events[3].proof["problem"].as_str().unwrap();
     assert!(problem.contains("cannot heal"), "{problem}");
@@ -407,14 +419,16 @@ async fn if_healing_panics_everything_is_healed_by_other_means() {
 }
 
 #[tokio::test]
-async fn healing_all_mends_what_we_broke_and_only_that_and_only_once() {
-    let (field, fake) = field(4).await;
-    fake.put("n1", NodeState::Killed, None);
-    fake.put("n2", NodeState::Paused, Some(5));
-    fake.put("n3", NodeState::Died, None);
-    field.fabric.set("n1", "n2", crate::fabric::LinkRule::cut());
+async fn heal_all_repairs_only_injected_damage_and_only_once() {
+    let (context, fake) = fake_context(4).await;
+    fake.set_state("n1", NodeState::Killed, None);
+    fake.set_state("n2", NodeState::Paused, Some(5));
+    fake.set_state("n3", NodeState::Died, None);
+    context
+        .fabric
+        .set("n1", "n2", crate::fabric::LinkRule::cut());
     for _ in 0..2 {
-        assert_eq!(heal_all(&field).await, Vec::<String>::new());
+        assert_eq!(heal_all(&context).await, Vec::<String>::new());
     }
     let mut calls = fake.calls();
     calls.sort();

@@ -1,4 +1,5 @@
-//! The seeded mix: which fault comes when, and for how long. Each turn has its own random stream.
+//! Samples the order and timing of random faults from the seed. A *turn* is one occurrence of one
+//! fault, and has its own random stream. A *round* has one turn for each fault of the plan.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -9,62 +10,64 @@ use rand_pcg::Pcg64Mcg;
 use tokio::time::{Instant, sleep_until};
 
 use super::NemesisPlan;
-use crate::chance::stream;
 use crate::fault::{Fault, InjectionChooser};
-use crate::locked;
+use crate::lock_mutex;
+use crate::rng::stream;
 
-/// How often a fault without effect is injected again.
-const AGAIN_MAX: u32 = 2;
+/// Maximum retries of a fault that had no effect.
+const RETRIES_MAX: u32 = 2;
 
-/// A mix in progress. Several tasks may take turns from it.
+/// The random sequence of faults of a running plan. Concurrent tasks take their next fault from it.
 pub(super) struct FaultMix {
     pub(super) plan: NemesisPlan,
     entries: Vec<Arc<MixedFault>>,
     seed: u64,
-    draws: Mutex<FaultMixState>,
+    state: Mutex<FaultMixState>,
 }
 
 #[derive(Default)]
 struct FaultMixState {
     round: u64,
-    left: VecDeque<FaultTurn>,
+    remaining: VecDeque<FaultTurn>,
     last: Option<Instant>,
 }
 
 impl FaultMix {
     pub(super) fn new(plan: NemesisPlan, seed: u64) -> Self {
         Self {
-            entries: entries(&plan),
+            entries: configure_faults(&plan),
             plan,
             seed,
-            draws: Mutex::default(),
+            state: Mutex::default(),
         }
     }
 
-    /// The next turn of the round, or the first of the next; none if there are no faults.
-    pub(super) fn next(&self) -> Option<FaultTurn> {
-        let mut draws = locked(&self.draws);
-        if draws.left.is_empty() {
-            draws.left = turns(&self.plan, &self.entries, self.seed, draws.round).into();
-            draws.round += 1;
+    /// Returns the next random fault with its timing. Starts a new round if every fault has had its
+    /// turn. Returns `None` if the plan has no random faults.
+    pub(super) fn next_turn(&self) -> Option<FaultTurn> {
+        let mut state = lock_mutex(&self.state);
+        if state.remaining.is_empty() {
+            state.remaining = draw_round(&self.plan, &self.entries, self.seed, state.round).into();
+            state.round += 1;
         }
-        draws.left.pop_front()
+        state.remaining.pop_front()
     }
 
-    pub(super) fn put_back(&self, turn: FaultTurn) {
-        locked(&self.draws).left.push_front(turn);
+    pub(super) fn requeue_turn(&self, turn: FaultTurn) {
+        lock_mutex(&self.state).remaining.push_front(turn);
     }
 
-    /// Waits until `interval` has passed since the last drawn fault began.
+    /// Waits until `interval` has passed since the previous random fault began.
     pub(super) async fn wait_for_interval(&self, interval: Duration) {
+        // Recheck after sleeping: another task may have started a fault meanwhile.
         loop {
             let due = {
-                let mut draws = locked(&self.draws);
-                let (now, last) = (Instant::now(), draws.last);
+                let mut state = lock_mutex(&self.state);
+                let (now, last) = (Instant::now(), state.last);
                 match last.map(|last| last + interval).filter(|due| *due > now) {
                     Some(due) => due,
                     None => {
-                        draws.last = Some(now);
+                        state.last = Some(now);
                         return;
                     }
                 }
@@ -74,52 +77,54 @@ impl FaultMix {
     }
 }
 
-/// One fault of the plan, under a label that is unique in it.
+/// A configured fault of the plan, with a label that is unique in the plan.
 pub(super) struct MixedFault {
     pub(super) label: String,
     pub(super) fault: &'static dyn Fault,
     pub(super) choose: InjectionChooser,
 }
 
-/// What one entry does in one round.
+/// One occurrence of a random fault, with its sampled timing. Each round has one for every fault of
+/// the plan.
 #[derive(Clone)]
 pub(super) struct FaultTurn {
     pub(super) entry: Arc<MixedFault>,
-    place: u64,
+    sort_key: u64,
     pub(super) quiet: Duration,
     pub(super) interval: Duration,
     pub(super) hold: Duration,
-    /// Drawn from the plan's `probability`.
+    /// Whether the fault is injected at all, sampled from the plan's `probability`.
     pub(super) happens: bool,
     pub(super) rng: Pcg64Mcg,
-    /// How often it was already injected in this round.
-    before: u32,
+    /// The number of earlier attempts in this round.
+    retries: u32,
 }
 
 impl FaultTurn {
-    /// The same fault with other choices, in place of one that had no effect.
-    pub(super) fn again(mut self) -> Option<Self> {
-        self.before += 1;
+    /// Returns a retry with fresh random choices, or `None` if the retries are used up.
+    pub(super) fn into_retry(mut self) -> Option<Self> {
+        self.retries += 1;
         self.rng = Pcg64Mcg::seed_from_u64(self.rng.random());
-        (self.before <= AGAIN_MAX).then_some(self)
+        (self.retries <= RETRIES_MAX).then_some(self)
     }
 }
 
-/// The plan's valid faults, with numbers for those of one name.
-fn entries(plan: &NemesisPlan) -> Vec<Arc<MixedFault>> {
+/// Parses the options of the plan's faults, and skips invalid ones. Each gets a unique label such
+/// as `kill#0`.
+fn configure_faults(plan: &NemesisPlan) -> Vec<Arc<MixedFault>> {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     let mut entries = Vec::new();
-    for wanted in &plan.faults {
-        let (fault, choose) = match plan.configured(wanted) {
+    for fault_plan in &plan.faults {
+        let (fault, choose) = match plan.configure_fault(fault_plan) {
             Ok(configured) => configured,
             Err(e) => {
-                tracing::error!("the fault {:?} is left out: {e}", wanted.fault);
+                tracing::error!("the fault {:?} is skipped: {e}", fault_plan.fault);
                 continue;
             }
         };
-        let number = seen.entry(&wanted.fault).or_default();
+        let number = seen.entry(&fault_plan.fault).or_default();
         entries.push(Arc::new(MixedFault {
-            label: format!("{}#{number}", wanted.fault),
+            label: format!("{}#{number}", fault_plan.fault),
             fault,
             choose,
         }));
@@ -128,45 +133,53 @@ fn entries(plan: &NemesisPlan) -> Vec<Arc<MixedFault>> {
     entries
 }
 
-fn turns(plan: &NemesisPlan, entries: &[Arc<MixedFault>], seed: u64, round: u64) -> Vec<FaultTurn> {
+/// Samples one round: one occurrence of each fault of the plan, in random order.
+fn draw_round(
+    plan: &NemesisPlan,
+    entries: &[Arc<MixedFault>],
+    seed: u64,
+    round: u64,
+) -> Vec<FaultTurn> {
     let round = round.to_string();
     let mut turns: Vec<FaultTurn> = entries
         .iter()
         .map(|entry| {
             let mut rng = stream(seed, &["nemesis", &round, &entry.label]);
-            // A stream of its own, so that plans without these options draw as in earlier versions.
-            let mut more = stream(seed, &["nemesis", &round, &entry.label, "more"]);
-            let interval = plan.interval.map(|range| range.at(more.random()));
+            // Sample the plan's `interval` and `probability` from a separate random stream, so that
+            // plans without these options make the same choices as in earlier versions of Tribunal.
+            let mut options_rng = stream(seed, &["nemesis", &round, &entry.label, "more"]);
+            let interval = plan.interval.map(|range| range.at(options_rng.random()));
             FaultTurn {
                 entry: Arc::clone(entry),
-                // Sorting by random numbers shuffles, and keeps the order when one is added.
-                place: rng.random(),
+                // Sorting by a random key shuffles the faults. Unlike an ordinary shuffle, it keeps
+                // the relative order of the other faults when one is added to the plan.
+                sort_key: rng.random(),
                 quiet: plan.quiet.at(rng.random()),
                 interval: interval.unwrap_or_default(),
                 hold: plan.hold.at(rng.random()),
-                happens: more.random::<f64>() < plan.probability,
+                happens: options_rng.random::<f64>() < plan.probability,
                 rng,
-                before: 0,
+                retries: 0,
             }
         })
         .collect();
-    turns.sort_by_key(|turn| turn.place);
+    turns.sort_by_key(|turn| turn.sort_key);
     turns
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schedule::plan::plan;
+    use crate::schedule::plan::plan_from_json;
     use serde_json::{Value as Json, json};
     use tribunal_results::options::DurationRange;
 
     /// The choices of the first two rounds.
     fn choices(faults: Json, seed: u64) -> Vec<(String, Duration, Duration, u64)> {
-        let plan = plan(faults);
-        let entries = entries(&plan);
+        let plan = plan_from_json(faults);
+        let entries = configure_faults(&plan);
         (0..2)
-            .flat_map(|round| turns(&plan, &entries, seed, round))
+            .flat_map(|round| draw_round(&plan, &entries, seed, round))
             .map(|mut t| (t.entry.label.clone(), t.quiet, t.hold, t.rng.random()))
             .collect()
     }
@@ -191,11 +204,11 @@ mod tests {
     }
 
     #[test]
-    fn so_many_turns_happen_as_the_probability_says_and_the_rest_is_drawn_as_without_it() {
-        let mut plan = plan(json!([{"type": "kill"}, {"type": "pause"}]));
+    fn probability_skips_turns_without_changing_other_choices() {
+        let mut plan = plan_from_json(json!([{"type": "kill"}, {"type": "pause"}]));
         let happen = |plan: &NemesisPlan| {
-            let entries = entries(plan);
-            let turns = (0..500).flat_map(|round| turns(plan, &entries, 1, round));
+            let entries = configure_faults(plan);
+            let turns = (0..500).flat_map(|round| draw_round(plan, &entries, 1, round));
             turns.map(|t| (t.happens, t.hold)).collect::<Vec<_>>()
         };
         let all = happen(&plan);

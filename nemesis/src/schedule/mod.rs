@@ -1,19 +1,23 @@
-//! When to inject which fault: a seeded mix of quiet → inject → hold → heal, and steps given one by one.
+//! Decides when to inject which fault. A plan has explicit steps, and a seeded random sequence of
+//! faults (the *mix*). Each fault of the mix follows a fault-free pause, stays active for some
+//! time, and is then healed.
 //!
-//! Each round of the mix injects every fault of the plan once, in random order. Every choice of a
-//! fault (its place in the round, its times, the nodes that it hits) is drawn from a stream of its
-//! own, named by seed, round and fault, so that adding a fault to a plan does not change the others.
-//! A step begins at a time, or when something is seen. It may hold a recorded injection: `replay`
-//! uses that.
+//! Each round of the mix injects every fault of the plan once, in random order. A fault's choices
+//! (its position in the round, its timing, its targets) come from a separate random stream, named
+//! by seed, round and fault. Adding a fault to a plan therefore does not change the others.
+//!
+//! A step starts at a given time or on a trigger. It may hold a recorded injection, which `replay`
+//! uses.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `plan` | what to do in one run |
-//! | [`conduct`] | runs mix and steps, and reports them |
-//! | `draw` | what the mix does next |
-//! | `step` | steps, and the events that may trigger them |
+//! | `plan` | the faults of one run, and their validation |
+//! | [`conduct`] | runs the mix and the steps, and reports them |
+//! | `draw` | chooses the next fault of the mix |
+//! | `step` | steps and their triggers, as data |
+//! | `triggers` | fires triggers during a run; suspends faults and changes the plan |
 //! | `admission` | conflicts between faults, and the budget |
-//! | `rehearse` | whether a fault can happen at all, before the run |
+//! | `rehearse` | checks before the run that each fault can happen |
 
 mod admission;
 mod conduct;
@@ -21,13 +25,12 @@ mod draw;
 mod plan;
 mod rehearse;
 mod step;
+mod triggers;
 
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
 pub use conduct::conduct;
-pub use plan::{FaultPlan, NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check, check_step};
+pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check, check_step};
 pub use rehearse::Conditions;
-pub use step::{
-    CUES, NemesisChange, ScheduleStep, StepAction, StepStart, StepTrigger, StepTriggers,
-    TriggerEvent,
-};
+pub use step::{CUES, FaultPlan, ScheduleStep, StepAction, StepStart, StepTrigger, TriggerEvent};
+pub use triggers::{NemesisChange, StepTriggers};

@@ -1,4 +1,4 @@
-//! What the nemesis does in one run. [`NemesisPlan`] declares each field that it has in a suite.
+//! The faults of one run. [`NemesisPlan`] defines the `nemesis` section of a suite.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,72 +11,64 @@ use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, S
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::admission::DisruptionBudget;
-use super::step::{ScheduleStep, StepAction, StepStart};
+use super::step::{FaultPlan, ScheduleStep, StepAction, StepStart};
 use crate::fault::{Fault, FaultRequirement, InjectionChooser};
 use crate::faults::aim::NodeSelector;
 use crate::faults::{ALL, find};
 
-/// The most faults of a mix that may be in force at once.
+/// Maximum number of random faults that may be active at once.
 pub const OVERLAP_MAX: usize = 50;
-/// The most steps that a schedule may have.
+/// Maximum number of steps in a schedule.
 pub const STEPS_MAX: usize = 1000;
 
-/// One kind of fault that a plan asks for.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct FaultPlan {
-    /// The fault's name.
-    #[serde(rename = "type")]
-    pub fault: String,
-    /// Its options, an object.
-    #[serde(flatten)]
-    pub options: Json,
-}
-
-/// What the nemesis does in one run.
+/// The faults of one run, and their timing.
 ///
-/// Each round injects every fault of the mix once, in random order, so that even a short run meets
-/// each.
+/// Each round injects every listed fault once, in random order, so that even a short run covers all
+/// of them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "Nemesis")]
 pub struct NemesisPlan {
-    /// The faults to draw from.
+    /// The faults to inject at random.
     #[schemars(with = "Vec<Json>")]
     pub faults: Vec<FaultPlan>,
-    /// How long nothing is broken between two faults.
+    /// The fault-free time between two faults.
     #[serde(with = "As::<DurationRangeFormat>")]
     pub quiet: DurationRange,
     /// How long a fault lasts.
     #[serde(with = "As::<DurationRangeFormat>")]
     pub hold: DurationRange,
-    /// The time from the beginning of one fault to that of the next.
+    /// The minimum time from the start of one fault to the start of the next.
     #[serde(
         with = "As::<DurationRangeFormat>",
         skip_serializing_if = "Option::is_none"
     )]
     pub interval: Option<DurationRange>,
-    /// How many faults may be in force at once.
+    /// How many faults may be active at once.
     #[serde(
         with = "As::<IntegerFormat<1, { OVERLAP_MAX as u64 }>>",
         skip_serializing_if = "is_one"
     )]
     pub overlap: usize,
-    /// How likely a fault is when one is due.
+    /// The probability that a fault is injected when it is due.
     #[serde(with = "As::<ShareFormat>", skip_serializing_if = "is_one")]
     pub probability: f64,
-    /// How many nodes may be out at once.
+    /// How many nodes may be unavailable at once.
     #[serde(skip_serializing_if = "DisruptionBudget::is_default")]
     pub budget: DisruptionBudget,
-    /// Faults at given times, or when something is seen.
-    #[serde(deserialize_with = "steps", skip_serializing_if = "Vec::is_empty")]
+    /// Faults that start at given times or on triggers.
+    #[serde(
+        deserialize_with = "deserialize_steps",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     #[schemars(with = "Vec<Map<String, Json>>")]
     pub schedule: Vec<ScheduleStep>,
-    /// Faults that it may name besides those of the catalogue.
+    /// User-defined faults that the plan may use in addition to the built-in ones.
     #[serde(skip)]
     pub own: OwnFaults,
 }
 
-fn steps<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ScheduleStep>, D::Error> {
+fn deserialize_steps<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ScheduleStep>, D::Error> {
     let steps = Vec::deserialize(d)?;
     if steps.len() > STEPS_MAX {
         let message = format!("must have at most {STEPS_MAX} steps");
@@ -85,7 +77,7 @@ fn steps<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ScheduleStep>, D::Error>
     Ok(steps)
 }
 
-/// A user's own faults. Each hides a fault of the same name in the catalogue.
+/// User-defined faults. Each overrides a built-in fault of the same name.
 #[derive(Clone, Default)]
 pub struct OwnFaults(pub Vec<&'static dyn Fault>);
 
@@ -108,7 +100,7 @@ fn is_one<T: PartialEq + From<u8>>(value: &T) -> bool {
 }
 
 impl NemesisPlan {
-    /// What must be set up when nodes start, for its faults.
+    /// The setup that the plan's faults need when nodes start.
     pub fn needs(&self) -> Vec<FaultRequirement> {
         let faults = self.kinds().filter_map(|name| self.fault(name));
         let mut needs = Vec::new();
@@ -120,11 +112,14 @@ impl NemesisPlan {
         needs
     }
 
-    /// The part on which the start of nodes depends: all faults with the same [needs](Self::needs).
+    /// Returns a canonical plan that requires the same node setup (clock control, disk layer) as
+    /// this plan. The canonical plan contains only the built-in faults whose setup this plan
+    /// [needs](Self::needs).
     pub fn start(&self) -> Self {
         let needs = self.needs();
-        let is_like = |fault: &&&dyn Fault| fault.needs().is_some_and(|need| needs.contains(&need));
-        let faults = ALL.iter().filter(is_like).map(|fault| FaultPlan {
+        let has_same_need =
+            |fault: &&&dyn Fault| fault.needs().is_some_and(|need| needs.contains(&need));
+        let faults = ALL.iter().filter(has_same_need).map(|fault| FaultPlan {
             fault: fault.name().into(),
             options: Map::new().into(),
         });
@@ -140,29 +135,36 @@ impl NemesisPlan {
         own.or_else(|| find(name))
     }
 
-    /// Finds a fault by its name; an error has the given path.
-    pub(super) fn known(&self, name: &str, path: &str) -> Result<&'static dyn Fault, OptionError> {
+    /// Finds a fault by its name, or fails with an error at `path`.
+    pub(super) fn require_fault(
+        &self,
+        name: &str,
+        path: &str,
+    ) -> Result<&'static dyn Fault, OptionError> {
         self.fault(name).ok_or_else(|| {
             let names: Vec<&str> = ALL.iter().map(|fault| fault.name()).collect();
-            let message = format!("unknown fault {name:?}; there are {}", names.join(", "));
+            let message = format!(
+                "unknown fault {name:?}; expected one of {}",
+                names.join(", ")
+            );
             OptionError::new(path, message)
         })
     }
 
     /// Finds the fault, and parses its options.
-    pub(super) fn configured(
+    pub(super) fn configure_fault(
         &self,
-        wanted: &FaultPlan,
+        fault_plan: &FaultPlan,
     ) -> Result<(&'static dyn Fault, InjectionChooser), OptionError> {
-        let fault = self.known(&wanted.fault, "type")?;
-        if let Some(choose) = fault.configured(&wanted.options) {
+        let fault = self.require_fault(&fault_plan.fault, "type")?;
+        if let Some(choose) = fault.configured(&fault_plan.options) {
             return Ok((fault, choose?));
         }
-        fault.check_options(&wanted.options)?;
-        let options = wanted.options.clone();
-        let choose = move |field: &_, rng: &mut _| {
-            let injection = fault.resolve(&options, field, rng);
-            injection.ok_or_else(|| NodeSelector::Random.no_eligible_node(field))
+        fault.check_options(&fault_plan.options)?;
+        let options = fault_plan.options.clone();
+        let choose = move |context: &_, rng: &mut _| {
+            let injection = fault.resolve(&options, context, rng);
+            injection.ok_or_else(|| NodeSelector::Random.no_eligible_node(context))
         };
         Ok((fault, Arc::new(choose)))
     }
@@ -172,19 +174,19 @@ impl NemesisPlan {
             let message = "must be greater than zero, such as 500ms";
             return Err(OptionError::new("hold", message));
         }
-        if let StepStart::When(cue) = &step.start {
-            let checked = cue.check();
+        if let StepStart::When(trigger) = &step.start {
+            let checked = trigger.check();
             checked.map_err(|message| OptionError::new("when", message))?;
         }
         match &step.act {
-            StepAction::Given { injection } => {
-                self.known(&injection.fault, "injection.fault").map(drop)
-            }
-            StepAction::Drawn(wanted) => self.configured(wanted).map(drop),
+            StepAction::Given { injection } => self
+                .require_fault(&injection.fault, "injection.fault")
+                .map(drop),
+            StepAction::Drawn(fault_plan) => self.configure_fault(fault_plan).map(drop),
         }
     }
 
-    /// The names of its faults, each once, in order.
+    /// The distinct names of the plan's faults, in order.
     pub fn kinds(&self) -> impl Iterator<Item = &str> {
         let mut seen = BTreeSet::new();
         let mixed = self.faults.iter().map(|plan| plan.fault.as_str());
@@ -212,16 +214,16 @@ impl Default for NemesisPlan {
 /// Checks a plan before anything starts.
 ///
 /// # Errors
-/// The path within the plan (`faults[1].nodes`) and nature of what is wrong first. An unknown
-/// fault has a path that ends in `.type`.
+/// Returns the first problem and its path in the plan, such as `faults[1].nodes`. For an unknown
+/// fault, the path ends in `.type`.
 pub fn check(plan: &NemesisPlan) -> Result<(), OptionError> {
-    for (i, wanted) in plan.faults.iter().enumerate() {
-        let read = plan.configured(wanted);
-        read.map_err(|e| under(&format!("faults[{i}]"), e))?;
+    for (i, fault_plan) in plan.faults.iter().enumerate() {
+        let configured = plan.configure_fault(fault_plan);
+        configured.map_err(|e| prefix_path(&format!("faults[{i}]"), e))?;
     }
     for (i, step) in plan.schedule.iter().enumerate() {
         let checked = plan.check_step(step);
-        checked.map_err(|e| under(&format!("schedule[{i}]"), e))?;
+        checked.map_err(|e| prefix_path(&format!("schedule[{i}]"), e))?;
     }
     if !plan.faults.is_empty() && plan.hold.to.0.is_zero() {
         return Err(OptionError::new(
@@ -235,18 +237,18 @@ pub fn check(plan: &NemesisPlan) -> Result<(), OptionError> {
 /// Checks one step of a schedule before anything starts.
 ///
 /// # Errors
-/// The path within the step and nature of what is wrong first.
+/// Returns the first problem and its path in the step.
 pub fn check_step(step: &ScheduleStep) -> Result<(), OptionError> {
     NemesisPlan::default().check_step(step)
 }
 
-fn under(path: &str, error: OptionError) -> OptionError {
+fn prefix_path(path: &str, error: OptionError) -> OptionError {
     let dot = if error.path.is_empty() { "" } else { "." };
     OptionError::new(format!("{path}{dot}{}", error.path), error.message)
 }
 
 #[cfg(test)]
-pub(super) fn plan(faults: serde_json::Value) -> NemesisPlan {
+pub(super) fn plan_from_json(faults: serde_json::Value) -> NemesisPlan {
     NemesisPlan {
         faults: serde_json::from_value(faults).unwrap(),
         ..NemesisPlan::default()
@@ -259,7 +261,7 @@ mod tests {
     use serde_json::json;
 
     fn error(faults: Json) -> (String, String) {
-        let e = check(&plan(faults)).unwrap_err();
+        let e = check(&plan_from_json(faults)).unwrap_err();
         (e.path, e.message)
     }
 
@@ -267,7 +269,7 @@ mod tests {
     fn every_fault_but_commands_is_fine_without_options() {
         let all = ALL.iter().filter(|fault| fault.name() != "command");
         let all: Vec<Json> = all.map(|f| json!({ "type": f.name() })).collect();
-        assert_eq!(check(&plan(json!(all))), Ok(()));
+        assert_eq!(check(&plan_from_json(json!(all))), Ok(()));
         assert_eq!(check(&NemesisPlan::default()), Ok(()));
     }
 
@@ -292,8 +294,8 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_of_nothing_is_refused() {
-        let mut plan = plan(json!([{"type": "kill"}]));
+    fn a_zero_hold_is_refused() {
+        let mut plan = plan_from_json(json!([{"type": "kill"}]));
         plan.hold = DurationRange::millis(0, 0);
         assert_eq!(check(&plan).unwrap_err().path, "hold");
     }

@@ -1,4 +1,4 @@
-//! Checks before a run that each fault can happen, by letting it choose on imaginary nodes.
+//! Checks before a run that each fault can happen, by choosing its targets on fake nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,38 +6,39 @@ use std::time::Duration;
 use tribunal_results::NodeId;
 
 use super::admission::DisruptionBudget;
-use super::plan::{FaultPlan, NemesisPlan};
-use crate::chance::stream;
+use super::plan::NemesisPlan;
+use super::step::FaultPlan;
+use crate::context::fake::{FakeClients, FakeProcesses};
+use crate::context::{ClusterRoles, FaultContext, FaultTasks};
 use crate::fabric::{Fabric, FabricOptions};
 use crate::fault::{Fault, Requirement};
-use crate::field::fake::{FakeClients, FakeProcesses};
-use crate::field::{ClusterRoles, FaultContext, FaultTasks};
+use crate::rng::stream;
 
-/// Attempts to choose before a fault counts as impossible.
+/// Number of random choices to try before a fault counts as impossible.
 const ATTEMPTS: u64 = 16;
-/// Limit of the search for a sufficient number of nodes.
-const ENOUGH_MAX: usize = 9;
+/// The largest cluster size to try when searching for a size at which a fault becomes possible.
+const CLUSTER_SIZE_MAX: usize = 9;
 
-/// What faults can expect of a run.
+/// The properties of a run that determine which faults are possible.
 #[derive(Clone, Debug)]
 pub struct Conditions {
-    /// Its nodes.
+    /// The run's nodes.
     pub nodes: Vec<NodeId>,
-    /// What it does not have.
+    /// The capabilities that the run lacks.
     pub lacks: Vec<Requirement>,
 }
 
 impl NemesisPlan {
-    /// Checks that a fault of this plan can happen. Users' own faults are not tried.
+    /// Checks that a fault of this plan can happen. User-defined faults are not checked.
     ///
     /// # Errors
-    /// The reason why it never can.
-    pub fn rehearse(&self, wanted: &FaultPlan, conditions: &Conditions) -> Result<(), String> {
-        let name = &wanted.fault;
+    /// Explains why the fault can never happen.
+    pub fn rehearse(&self, fault_plan: &FaultPlan, conditions: &Conditions) -> Result<(), String> {
+        let name = &fault_plan.fault;
         if self.own.0.iter().any(|own| own.name() == name) {
             return Ok(());
         }
-        let impossible = |why: &str| Err(format!("`{name}` cannot happen: {why}"));
+        let impossible = |reason: &str| Err(format!("`{name}` cannot happen: {reason}"));
         let fault = self.fault(name);
         let is_elsewhere = conditions.lacks.contains(&Requirement::OwnNodes);
         if is_elsewhere && fault.is_some_and(|fault| !fault.works_elsewhere()) {
@@ -47,13 +48,19 @@ impl NemesisPlan {
         if let Some(missing) = required.filter(|needed| conditions.lacks.contains(needed)) {
             return impossible(missing.lack());
         }
-        let Err(why) = self.try_on(wanted, &conditions.nodes, conditions) else {
+        let Err(reason) = self.try_choose_injection(fault_plan, &conditions.nodes, conditions)
+        else {
             return Ok(());
         };
+        // The fault is impossible. To explain why, look for one change that would allow it: first a
+        // missing capability, then a larger cluster.
         for missing in &conditions.lacks {
-            let mut with = conditions.clone();
-            with.lacks.retain(|lack| lack != missing);
-            if self.try_on(wanted, &with.nodes, &with).is_ok() {
+            let mut relaxed = conditions.clone();
+            relaxed.lacks.retain(|lack| lack != missing);
+            if self
+                .try_choose_injection(fault_plan, &relaxed.nodes, &relaxed)
+                .is_ok()
+            {
                 return impossible(missing.lack());
             }
         }
@@ -61,57 +68,63 @@ impl NemesisPlan {
             budget: DisruptionBudget::Any,
             ..self.clone()
         };
-        let unlimited = unlimited.try_on(wanted, &conditions.nodes, conditions);
+        let unlimited = unlimited.try_choose_injection(fault_plan, &conditions.nodes, conditions);
         let needs = match unlimited.is_ok() {
             true => "with this `budget` it needs",
             false => "it needs",
         };
-        let mut more = conditions.nodes.clone();
-        while more.len() < ENOUGH_MAX {
-            more.push(format!("n{}", more.len() + 1).into());
-            if self.try_on(wanted, &more, conditions).is_ok() {
-                let (least, count) = (more.len(), conditions.nodes.len());
+        let mut larger = conditions.nodes.clone();
+        while larger.len() < CLUSTER_SIZE_MAX {
+            larger.push(format!("n{}", larger.len() + 1).into());
+            if self
+                .try_choose_injection(fault_plan, &larger, conditions)
+                .is_ok()
+            {
+                let (least, count) = (larger.len(), conditions.nodes.len());
                 return impossible(&format!("{needs} {least} nodes, and the run has {count}"));
             }
         }
-        impossible(&why)
+        impossible(&reason)
     }
 
-    fn try_on(
+    /// Checks that the fault can be injected into `nodes` within the budget, by choosing its
+    /// targets with several seeds. If no seed succeeds, returns the error of the last attempt.
+    fn try_choose_injection(
         &self,
-        wanted: &FaultPlan,
+        fault_plan: &FaultPlan,
         nodes: &[NodeId],
         conditions: &Conditions,
     ) -> Result<(), String> {
-        // Wrong options and a machine without threads are reported elsewhere.
-        let Ok((fault, choose)) = self.configured(wanted) else {
+        // Invalid options, and a failure to start a thread, are reported elsewhere.
+        let Ok((fault, choose)) = self.configure_fault(fault_plan) else {
             return Ok(());
         };
-        let Ok(field) = on_paper(nodes, conditions) else {
+        let Ok(context) = simulated_context(nodes, conditions) else {
             return Ok(());
         };
-        let allowed = self.budget.nodes(nodes.len());
-        let mut last = Ok(());
+        let allowed = self.budget.max_unavailable(nodes.len());
+        let mut result = Ok(());
         for attempt in 0..ATTEMPTS {
             let mut rng = stream(attempt, &["rehearsal"]);
-            last = choose(&field, &mut rng).and_then(|injection| {
-                match fault.disables(&injection, &field).len() > allowed {
+            result = choose(&context, &mut rng).and_then(|injection| {
+                match fault.disables(&injection, &context).len() > allowed {
                     true => Err(format!(
-                        "the budget allows {allowed} nodes to be out at once"
+                        "the budget allows only {allowed} node(s) to be unavailable at the same time"
                     )),
                     false => Ok(()),
                 }
             });
-            if last.is_ok() {
+            if result.is_ok() {
                 break;
             }
         }
-        last
+        result
     }
 }
 
-/// A context in which all nodes run, and the first, if possible, leads and holds a lock.
-fn on_paper(nodes: &[NodeId], conditions: &Conditions) -> std::io::Result<FaultContext> {
+/// Builds a fake context in which all nodes are running. The first node is the leader and holds a
+/// lock, unless the run lacks these capabilities.
+fn simulated_context(nodes: &[NodeId], conditions: &Conditions) -> std::io::Result<FaultContext> {
     let first = |needed: Requirement| {
         let has = !conditions.lacks.contains(&needed);
         nodes.iter().take(usize::from(has)).cloned().collect()
@@ -137,13 +150,13 @@ mod tests {
     use serde_json::{Value as Json, json};
 
     use super::*;
+    use crate::context::fake::node_names;
     use crate::faults::ALL;
-    use crate::field::fake::names;
 
     fn rehearse(nemesis: Json, count: usize, lacks: &[Requirement]) -> Result<(), String> {
         let plan: NemesisPlan = serde_json::from_value(nemesis).unwrap();
         let conditions = Conditions {
-            nodes: names(count),
+            nodes: node_names(count),
             lacks: lacks.to_vec(),
         };
         plan.rehearse(&plan.faults[0], &conditions)
@@ -178,33 +191,33 @@ mod tests {
     }
 
     #[test]
-    fn why_a_fault_cannot_happen_is_said() {
+    fn an_impossible_fault_is_explained() {
         let only = |fault: &Json| json!({ "faults": [fault] });
         for (fault, count, needed) in [
             (json!({ "type": "partition", "shape": "bridge" }), 2, 3),
             (json!({ "type": "kill", "nodes": "followers" }), 1, 2),
             (json!({ "type": "kill", "nodes": ["n4"] }), 3, 4),
         ] {
-            let said = rehearse(only(&fault), count, &[]).unwrap_err();
-            let why = format!("it needs {needed} nodes, and the run has {count}");
-            assert!(said.contains(&why), "{fault}: {said}");
+            let error = rehearse(only(&fault), count, &[]).unwrap_err();
+            let reason = format!("it needs {needed} nodes, and the run has {count}");
+            assert!(error.contains(&reason), "{fault}: {error}");
         }
         let minority = json!({ "faults": [{ "type": "kill" }], "budget": "minority" });
-        let said = rehearse(minority, 2, &[]).unwrap_err();
-        let why = "with this `budget` it needs 3 nodes, and the run has 2";
-        assert!(said.contains(why), "{said}");
+        let error = rehearse(minority, 2, &[]).unwrap_err();
+        let reason = "with this `budget` it needs 3 nodes, and the run has 2";
+        assert!(error.contains(reason), "{error}");
         let at = |nodes: &str| json!({ "type": "kill", "nodes": nodes });
         let one = |fault: &str| json!({ "type": fault });
-        for (fault, lacking, why) in [
+        for (fault, lacking, reason) in [
             (at("leader"), Requirement::Leader, "leader is unknown"),
             (at("holder"), Requirement::Locks, "take no locks"),
             (one("hold"), Requirement::Locks, "take no locks"),
             (one("omission"), Requirement::Messages, "wire format"),
             (one("add-node"), Requirement::Members, "members"),
-            (one("upgrade"), Requirement::Versions, "no `versions"),
+            (one("upgrade"), Requirement::Versions, "set `versions"),
         ] {
-            let said = rehearse(only(&fault), 3, &[lacking]).unwrap_err();
-            assert!(said.contains(why), "{fault}: {said}");
+            let error = rehearse(only(&fault), 3, &[lacking]).unwrap_err();
+            assert!(error.contains(reason), "{fault}: {error}");
         }
     }
 

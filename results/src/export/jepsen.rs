@@ -1,42 +1,42 @@
-//! Jepsen's history, as EDN and as JSON for elle-cli.
+//! Exports Jepsen histories, as EDN and as JSON for elle-cli.
 //!
-//! First, each operation is translated and parsed again. If the importer would read another
-//! operation, the export is refused. So an exported history is imported without changes, except for the
-//! nodes of clients, which these formats do not have.
+//! Before anything is written, each operation is translated and parsed back. If the importer would
+//! read a different operation, the export fails. An exported history therefore imports unchanged,
+//! except for the clients' nodes, which these formats cannot store.
 
 use std::io::Write;
 
-use super::words::{self, JepsenDialect, KeywordStyle};
+use super::translate::{self, JepsenDialect, KeywordStyle};
 use super::{ExportError, ExportEvent, ExportEvents, ExportFormat};
 use crate::history::event::EventType;
 use crate::import::edn::EdnValue;
-use crate::import::entry::NEW_CLIENTS;
+use crate::import::event::FIRST_PROVISIONAL_CLIENT;
 use crate::import::objects::ObjectKinds;
-use crate::import::{value, words as reader};
+use crate::import::{translate as importer, value};
 use crate::{Answer, Call, History, Outcome};
 
 pub(super) static EDN: ExportFormat = ExportFormat {
     name: "jepsen-edn",
-    about: "Jepsen's history.edn, for Elle and Knossos: a map an event, one a line",
+    about: "Jepsen's history.edn, for Elle and Knossos: one map per event and line",
     one_object: false,
-    write: |output, exported| write(output, exported.history, KeywordStyle::Edn),
+    write: |output, exported| write_history(output, exported.history, KeywordStyle::Edn),
 };
 
 pub(super) static JSON: ExportFormat = ExportFormat {
     name: "elle-json",
-    about: "the same as JSON, for elle-cli: a list of objects",
+    about: "Jepsen's history as JSON, for elle-cli: a list of objects",
     one_object: true,
-    write: |output, exported| write(output, exported.history, KeywordStyle::Json),
+    write: |output, exported| write_history(output, exported.history, KeywordStyle::Json),
 };
 
-const fn name_of(style: KeywordStyle) -> &'static str {
+const fn format_name(style: KeywordStyle) -> &'static str {
     match style {
         KeywordStyle::Edn => "jepsen-edn",
         KeywordStyle::Json => "elle-json",
     }
 }
 
-fn write(
+fn write_history(
     output: &mut dyn Write,
     history: &History,
     style: KeywordStyle,
@@ -45,7 +45,7 @@ fn write(
         style,
         one_object: history.keys().len() < 2,
     };
-    prove(history, dialect)?;
+    check_round_trip(history, dialect)?;
     if style == KeywordStyle::Json {
         output.write_all(b"[")?;
     }
@@ -53,7 +53,7 @@ fn write(
         if style == KeywordStyle::Json {
             output.write_all(if index == 0 { b"\n" } else { b",\n" })?;
         }
-        line(output, dialect, index, event)?;
+        write_event(output, dialect, index, event)?;
         if style == KeywordStyle::Edn {
             output.write_all(b"\n")?;
         }
@@ -73,175 +73,193 @@ struct JepsenEvent {
     error: Option<EdnValue>,
 }
 
-fn line(
+fn write_event(
     output: &mut dyn Write,
     dialect: JepsenDialect,
     index: usize,
     event: ExportEvent<'_>,
 ) -> Result<(), ExportError> {
     let style = dialect.style;
-    let said = match event {
-        ExportEvent::Invoke(call) => client(dialect, call, EventType::Invoke),
-        ExportEvent::Complete(call) => client(dialect, call, call.outcome.event_type()),
+    let jepsen_event = match event {
+        ExportEvent::Invoke(call) => build_client_event(dialect, call, EventType::Invoke),
+        ExportEvent::Complete(call) => build_client_event(dialect, call, call.outcome.event_type()),
         ExportEvent::Fault(_, fault) => {
-            let what = format!("{} {}", fault.phase, fault.what);
-            nemesis(style, &fault.fault, &what)
+            let description = format!("{} {}", fault.phase, fault.what);
+            build_nemesis_event(style, &fault.fault, &description)
         }
         ExportEvent::Node(_, node) => {
-            nemesis(style, "node", &format!("{} {}", node.node, node.state))
+            build_nemesis_event(style, "node", &format!("{} {}", node.node, node.state))
         }
         ExportEvent::Leader(_, leader) => {
             let leads = if leader.leads { "leads" } else { "follows" };
-            nemesis(style, "leader", &format!("{} {leads}", leader.node))
+            build_nemesis_event(style, "leader", &format!("{} {leads}", leader.node))
         }
     };
     let time = EdnValue::Int(i64::try_from(event.time()).unwrap_or(i64::MAX));
     let index = EdnValue::Int(i64::try_from(index).unwrap_or(i64::MAX));
     let fields = [
         ("index", Some(index)),
-        ("type", Some(style.word(said.kind.name()))),
-        ("process", Some(said.process)),
-        ("f", Some(said.f)),
-        ("key", said.key),
-        ("value", Some(said.value)),
+        ("type", Some(style.encode_keyword(jepsen_event.kind.name()))),
+        ("process", Some(jepsen_event.process)),
+        ("f", Some(jepsen_event.f)),
+        ("key", jepsen_event.key),
+        ("value", Some(jepsen_event.value)),
         ("time", Some(time)),
-        ("error", said.error),
+        ("error", jepsen_event.error),
     ];
     output.write_all(b"{")?;
-    for (at, (name, value)) in fields.iter().enumerate() {
+    for (position, (name, value)) in fields.iter().enumerate() {
         let Some(value) = value else { continue };
-        let comma = if at == 0 { "" } else { ", " };
+        let comma = if position == 0 { "" } else { ", " };
         match style {
             KeywordStyle::Edn => write!(output, "{comma}:{name} ")?,
             KeywordStyle::Json => write!(output, "{comma}\"{name}\": ")?,
         }
-        style.write(output, value)?;
+        style.write_value(output, value)?;
     }
     Ok(output.write_all(b"}")?)
 }
 
-fn client(dialect: JepsenDialect, call: &Call, kind: EventType) -> JepsenEvent {
+fn build_client_event(dialect: JepsenDialect, call: &Call, kind: EventType) -> JepsenEvent {
     let style = dialect.style;
-    let f = words::name(&call.operation).map_or("", |(f, _)| f);
+    let f = translate::name_and_default_key(&call.operation).map_or("", |(f, _)| f);
     let outcome = (kind != EventType::Invoke).then_some(&call.outcome);
     let value = match outcome {
-        Some(Outcome::Ok(answer)) => words::answered(dialect, &call.operation, answer),
-        _ => words::asked(dialect, &call.operation),
+        Some(Outcome::Ok(answer)) => translate::completion_value(dialect, &call.operation, answer),
+        _ => translate::invocation_value(dialect, &call.operation),
     };
     let reason = outcome.and_then(Outcome::reason);
     JepsenEvent {
         kind,
-        key: dialect.key(&call.operation),
+        key: dialect.separate_key_field(&call.operation),
         process: EdnValue::Int(i64::try_from(call.process).unwrap_or(i64::MAX)),
-        f: style.word(f),
+        f: style.encode_keyword(f),
         value,
-        error: reason.map(|reason| style.reason(reason)),
+        error: reason.map(|reason| style.encode_reason(reason)),
     }
 }
 
-fn nemesis(style: KeywordStyle, f: &str, what: &str) -> JepsenEvent {
+fn build_nemesis_event(style: KeywordStyle, f: &str, description: &str) -> JepsenEvent {
     JepsenEvent {
         kind: EventType::Info,
         key: None,
-        process: style.word("nemesis"),
-        f: style.word(f),
-        value: EdnValue::Text(what.trim_end().to_owned()),
+        process: style.encode_keyword("nemesis"),
+        f: style.encode_keyword(f),
+        value: EdnValue::Text(description.trim_end().to_owned()),
         error: None,
     }
 }
 
-/// Checks that the importer reads every call as it is.
-fn prove(history: &History, dialect: JepsenDialect) -> Result<(), ExportError> {
-    let format = name_of(dialect.style);
+/// Checks that the importer would read every call back unchanged.
+fn check_round_trip(history: &History, dialect: JepsenDialect) -> Result<(), ExportError> {
+    let format = format_name(dialect.style);
     let mut objects = ObjectKinds::new(None);
+    // First pass: infer the data type of each key, as the importer does.
     for call in history.calls() {
-        let refuse = |reason: String| ExportError::of(call, format, reason);
-        let (again, sign) = read_again(dialect, call, &objects).map_err(refuse)?;
-        objects.note_written(&again.operation);
-        if let Some((key, sign)) = reader::sign_of(&again.operation) {
-            objects.see(key, sign).map_err(refuse)?;
+        let inexpressible = |reason: String| ExportError::inexpressible(call, format, reason);
+        let (reimported, constraint) =
+            export_and_reimport(dialect, call, &objects).map_err(inexpressible)?;
+        objects.record_document_write(&reimported.operation);
+        if let Some((key, constraint)) = importer::kind_constraint(&reimported.operation) {
+            objects
+                .constrain_kind(key, constraint)
+                .map_err(inexpressible)?;
         }
-        if let (Some(key), Some(sign)) = (again.operation.key(), sign) {
-            objects.see(key, sign).map_err(refuse)?;
+        if let (Some(key), Some(constraint)) = (reimported.operation.key(), constraint) {
+            objects
+                .constrain_kind(key, constraint)
+                .map_err(inexpressible)?;
         }
     }
-    let common = objects.common();
+    // Second pass: with the data types known, compare each call with its reimported form.
+    let common = objects.common_kinds();
     for call in history.calls() {
-        let refuse = |reason: String| ExportError::of(call, format, reason);
-        let (mut again, _) = read_again(dialect, call, &objects).map_err(refuse)?;
-        reader::settle(&mut again, |key| objects.of(key, common));
-        if again.operation != call.operation {
-            return Err(refuse(format!(
-                "with what else is asked of its object it would be read as {}; Jepsen's reads and \
-                 adds do not say of what they are",
-                again.operation
+        let inexpressible = |reason: String| ExportError::inexpressible(call, format, reason);
+        let (mut reimported, _) =
+            export_and_reimport(dialect, call, &objects).map_err(inexpressible)?;
+        importer::resolve_call_kind(&mut reimported, |key| objects.resolve_kind(key, common));
+        if reimported.operation != call.operation {
+            return Err(inexpressible(format!(
+                "the operation would be imported as {}, because Jepsen's reads and adds do not \
+                 specify a data type, and other operations on the key imply a different one",
+                reimported.operation
             )));
         }
-        if !is_same(&again.outcome, &call.outcome) {
-            return Err(refuse(format!(
-                "its outcome {:?} would be read as {:?}",
-                call.outcome, again.outcome
+        if !is_same_outcome(&reimported.outcome, &call.outcome) {
+            return Err(inexpressible(format!(
+                "the outcome {:?} would change to {:?} when the exported file is imported again",
+                call.outcome, reimported.outcome
             )));
         }
     }
     Ok(())
 }
 
-/// Translates a call and parses it again. Also returns which kinds can give the answer.
-fn read_again(
+/// Exports a call and imports it again. Returns the imported call, and the data types that its
+/// result is consistent with.
+fn export_and_reimport(
     dialect: JepsenDialect,
     call: &Call,
     objects: &ObjectKinds,
 ) -> Result<(Call, Option<crate::import::objects::ObjectKindConstraint>), String> {
-    let Some((f, _)) = words::name(&call.operation) else {
+    let Some((f, _)) = translate::name_and_default_key(&call.operation) else {
         return Err(
-            "Jepsen's workloads have no such operation; `trace` and `jsonl` have it".into(),
+            "Jepsen's workloads have no such operation; export as `trace` or `jsonl` instead"
+                .into(),
         );
     };
-    if call.process >= NEW_CLIENTS {
-        return Err(format!("process {} is too high a number", call.process));
+    // The importer reserves process numbers this large for the clients that it renumbers.
+    if call.process >= FIRST_PROVISIONAL_CLIENT {
+        return Err(format!("process number {} is too large", call.process));
     }
     let last = call.completed.unwrap_or(call.invoked).time;
+    // The importer accepts only times that fit into an `i64`.
     if i64::try_from(last).is_err() {
-        return Err(format!("its time, {last} ns, takes more than 63 bits"));
+        return Err(format!("the timestamp {last} ns does not fit into 63 bits"));
     }
     let style = dialect.style;
-    let with_key = |said| match dialect.key(&call.operation) {
-        Some(key) => value::with_key(key, said),
-        None => said,
+    let with_key = |value| match dialect.separate_key_field(&call.operation) {
+        Some(key) => value::keyed_tuple(key, value),
+        None => value,
     };
-    let asked = with_key(words::asked(dialect, &call.operation));
-    let operation = reader::operation(f, &asked)?;
-    let operation = operation.ok_or_else(|| format!("there is no operation {f}"))?;
-    let (outcome, sign) = match &call.outcome {
+    let argument = with_key(translate::invocation_value(dialect, &call.operation));
+    let operation = importer::parse_operation(f, &argument)?;
+    let operation = operation.ok_or_else(|| format!("unknown Jepsen operation {f}"))?;
+    let (outcome, constraint) = match &call.outcome {
+        // An outstanding call exports no completion, so there is nothing to parse back.
         _ if call.completed.is_none() => (call.outcome.clone(), None),
         Outcome::Ok(answer) => {
-            let said = with_key(words::answered(dialect, &call.operation, answer));
-            let (answer, sign) = reader::answer(f, &operation, &said, objects)?;
-            (Outcome::Ok(answer), sign)
+            let value = with_key(translate::completion_value(
+                dialect,
+                &call.operation,
+                answer,
+            ));
+            let (answer, constraint) = importer::parse_answer(f, &operation, &value, objects)?;
+            (Outcome::Ok(answer), constraint)
         }
         Outcome::Fail(reason) => {
-            let reason = value::reason(&style.reason(reason), &asked, "failed");
+            let reason = value::parse_reason(&style.encode_reason(reason), &argument, "failed");
             (Outcome::Fail(reason), None)
         }
         Outcome::Info(reason) => {
-            let reason = value::reason(&style.reason(reason), &asked, "unknown");
+            let reason = value::parse_reason(&style.encode_reason(reason), &argument, "unknown");
             (Outcome::Info(reason), None)
         }
     };
-    let again = Call {
+    let reimported = Call {
         operation,
         outcome,
         ..call.clone()
     };
-    Ok((again, sign))
+    Ok((reimported, constraint))
 }
 
-/// Whether two outcomes are the same, but for the order of accounts and a refusal's reason.
-fn is_same(a: &Outcome, b: &Outcome) -> bool {
+/// Whether an outcome is equal to its reimported form. Ignores the order of bank accounts, and that
+/// the importer replaces the failure code `precondition-failed` with `failed`.
+fn is_same_outcome(a: &Outcome, b: &Outcome) -> bool {
     match (a, b) {
         (Outcome::Fail(a), Outcome::Fail(b)) => {
-            value::without_observation(a.clone()) == value::without_observation(b.clone())
+            value::with_neutral_code(a.clone()) == value::with_neutral_code(b.clone())
         }
         (Outcome::Ok(Answer::Balances(a)), Outcome::Ok(Answer::Balances(b))) => {
             let sorted = |accounts: &[_]| {

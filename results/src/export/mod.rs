@@ -1,19 +1,19 @@
 //! Writes histories in the formats of other tools.
 //!
 //! To add a format, write a file with an [`ExportFormat`] and add a row to [`FORMATS`]. Events are
-//! written one by one, so besides the history only outstanding operations take memory. If a format
+//! streamed, so only outstanding operations need memory in addition to the history. If a format
 //! cannot express an operation, nothing is written, and the error names the operation.
 //!
 //! | format | for |
 //! |---|---|
 //! | `trace` | Perfetto, `chrome://tracing`: operations, faults, states of nodes |
 //! | `jepsen-edn` | Jepsen, Elle, Knossos |
-//! | `elle-json` | elle-cli, and whatever reads the same as JSON |
+//! | `elle-json` | elle-cli, and other tools that read Jepsen histories as JSON |
 //! | `jsonl` | Tribunal itself: also imported histories |
 
 mod jepsen;
 mod trace;
-mod words;
+mod translate;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -30,14 +30,15 @@ earlier_names!(export);
 pub struct ExportFormat {
     /// The name on the command line.
     pub name: &'static str,
-    /// A description in one line.
+    /// A one-line description.
     pub about: &'static str,
-    /// Whether other tools ignore keys in this format, and so take all operations to be on one object.
+    /// Whether the tools that read this format ignore keys, and so treat all operations as acting
+    /// on a single object.
     pub one_object: bool,
     write: fn(&mut dyn Write, &ExportedHistory<'_>) -> Result<(), ExportError>,
 }
 
-/// Every format.
+/// All export formats.
 pub static FORMATS: [&ExportFormat; 4] = [&trace::FORMAT, &jepsen::EDN, &jepsen::JSON, &JSONL];
 
 /// Finds a format by its name.
@@ -45,21 +46,25 @@ pub fn find(name: &str) -> Option<&'static ExportFormat> {
     FORMATS.into_iter().find(|format| format.name == name)
 }
 
-/// A history with what the formats need besides.
+/// A history with the metadata that export formats need.
 #[derive(Clone, Copy, Debug)]
 pub struct ExportedHistory<'a> {
     /// The header of the history file.
     pub header: &'a JournalHeader,
     /// The events to write.
     pub history: &'a History,
-    /// The number of clients, if known. After an unknown outcome, *n* continues as *n* plus it.
+    /// The number of concurrent clients, if known. As in Jepsen, the client with process number *n*
+    /// continues as process *n* + `clients` after an indeterminate outcome.
     pub clients: Option<u64>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say what happened")]
+#[expect(
+    missing_docs,
+    reason = "variants need no docs: their error messages describe them"
+)]
 pub enum ExportError {
-    #[error("cannot write: {0}")]
+    #[error("cannot write the history: {0}")]
     Io(#[from] io::Error),
     #[error("the operation of event {index} ({operation}) cannot be written as {format}: {reason}")]
     Inexpressible {
@@ -71,7 +76,7 @@ pub enum ExportError {
 }
 
 impl ExportError {
-    fn of(call: &Call, format: &'static str, reason: impl Into<String>) -> Self {
+    fn inexpressible(call: &Call, format: &'static str, reason: impl Into<String>) -> Self {
         Self::Inexpressible {
             index: call.invoked.index,
             operation: call.operation.to_string(),
@@ -99,11 +104,11 @@ pub fn write(
     (format.write)(output, exported)
 }
 
-const PENDING_MAX: usize = 1 << 18;
+const FLUSH_THRESHOLD_BYTES: usize = 1 << 18;
 
 static JSONL: ExportFormat = ExportFormat {
     name: "jsonl",
-    about: "Tribunal's own, one JSON object a line: also of a history from elsewhere",
+    about: "Tribunal's own format, one JSON object per line; also converts imported histories",
     one_object: false,
     write: write_jsonl,
 };
@@ -111,15 +116,15 @@ static JSONL: ExportFormat = ExportFormat {
 fn write_jsonl(output: &mut dyn Write, exported: &ExportedHistory<'_>) -> Result<(), ExportError> {
     let mut journal = JournalWriter::new(exported.header)?;
     for event in ExportEvents::of(exported.history) {
-        journal.append(&history_event(journal.next_index(), event))?;
-        if journal.pending_bytes() > PENDING_MAX {
+        journal.append(&to_history_event(journal.next_index(), event))?;
+        if journal.pending_bytes() > FLUSH_THRESHOLD_BYTES {
             output.write_all(&journal.take())?;
         }
     }
     Ok(output.write_all(&journal.take())?)
 }
 
-fn history_event(index: u64, event: ExportEvent<'_>) -> HistoryEvent {
+fn to_history_event(index: u64, event: ExportEvent<'_>) -> HistoryEvent {
     let (call, body) = match event {
         ExportEvent::Invoke(call) => (Some(call), EventBody::Invoke(call.operation.clone())),
         ExportEvent::Complete(call) => {
@@ -141,7 +146,10 @@ fn history_event(index: u64, event: ExportEvent<'_>) -> HistoryEvent {
 
 /// An event of a history.
 #[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the types say what happens")]
+#[expect(
+    missing_docs,
+    reason = "variants need no docs: their payload types are documented"
+)]
 pub enum ExportEvent<'a> {
     Invoke(&'a Call),
     Complete(&'a Call),
@@ -164,9 +172,11 @@ impl ExportEvent<'_> {
 #[derive(Debug)]
 pub struct ExportEvents<'a> {
     calls: &'a [Call],
-    /// The completions of outstanding calls: the index of the event and the place of the call.
+    /// A min-heap of pending completions: the event index, and the position of the call in `calls`.
     outstanding: BinaryHeap<Reverse<(u64, usize)>>,
+    /// The number of calls whose invocation was already returned.
     invoked: usize,
+    /// The remaining fault events with their times, latest first, so that `pop` returns the earliest.
     faults: Vec<(Nanos, &'a FaultEvent)>,
     nodes: &'a [(Nanos, NodeEvent)],
     leaders: &'a [(Nanos, LeaderEvent)],
@@ -174,7 +184,7 @@ pub struct ExportEvents<'a> {
 }
 
 impl<'a> ExportEvents<'a> {
-    /// Begins with the first event.
+    /// Creates an iterator that starts at the first event of `history`.
     pub fn of(history: &'a History) -> Self {
         let mut faults: Vec<_> = history.fault_events().collect();
         faults.reverse();
@@ -189,13 +199,18 @@ impl<'a> ExportEvents<'a> {
         }
     }
 
-    /// The next event of a client, with its index.
-    fn next_of_client(&self) -> Option<(u64, ExportEvent<'a>)> {
+    /// Returns the next client event and its index, without consuming it.
+    fn peek_client_event(&self) -> Option<(u64, ExportEvent<'a>)> {
         let invoke = self.calls.get(self.invoked);
         let invoke = invoke.map(|call| (call.invoked.index, ExportEvent::Invoke(call)));
-        let complete = self.outstanding.peek().and_then(|Reverse((index, at))| {
-            Some((*index, ExportEvent::Complete(self.calls.get(*at)?)))
-        });
+        let complete = self
+            .outstanding
+            .peek()
+            .and_then(|Reverse((index, position))| {
+                Some((*index, ExportEvent::Complete(self.calls.get(*position)?)))
+            });
+        // Calls are sorted by invocation, and the heap by completion: this merges two sorted
+        // streams.
         match (invoke, complete) {
             (Some(invoke), Some(complete)) if complete.0 < invoke.0 => Some(complete),
             (Some(invoke), _) => Some(invoke),
@@ -203,8 +218,8 @@ impl<'a> ExportEvents<'a> {
         }
     }
 
-    /// The times of the next fault, change of a node, and change of a leader.
-    fn nemesis_times(&self) -> [Option<Nanos>; 3] {
+    /// The times of the next fault event, node event and leader event.
+    fn next_nemesis_times(&self) -> [Option<Nanos>; 3] {
         [
             self.faults.last().map(|(time, _)| *time),
             self.nodes.first().map(|(time, _)| *time),
@@ -212,9 +227,10 @@ impl<'a> ExportEvents<'a> {
         ]
     }
 
-    /// The next event of the nemesis. At the same time, faults come first.
-    fn next_of_nemesis(&mut self) -> Option<ExportEvent<'a>> {
-        let times = self.nemesis_times();
+    /// Removes and returns the earliest remaining nemesis event. If times are equal, fault events
+    /// come first, then node events, then leader events.
+    fn pop_nemesis_event(&mut self) -> Option<ExportEvent<'a>> {
+        let times = self.next_nemesis_times();
         let [fault, node, _] = times;
         let first = times.into_iter().flatten().min()?;
         if fault == Some(first) {
@@ -231,7 +247,8 @@ impl<'a> ExportEvents<'a> {
         Some(ExportEvent::Leader(*time, leader))
     }
 
-    fn take(&mut self, event: ExportEvent<'a>) -> ExportEvent<'a> {
+    /// Advances past `event`, which must come from `peek_client_event`, and returns it.
+    fn consume_client_event(&mut self, event: ExportEvent<'a>) -> ExportEvent<'a> {
         match event {
             ExportEvent::Invoke(call) => {
                 if let Some(completed) = call.completed {
@@ -253,21 +270,23 @@ impl<'a> Iterator for ExportEvents<'a> {
     type Item = ExportEvent<'a>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let client = self.next_of_client();
-        let due = self.nemesis_times().into_iter().flatten().min();
-        // At the same time, the index of the client's event decides.
-        let is_client = |(index, event): &(u64, ExportEvent<'_>)| match due {
-            Some(due) => (event.time(), *index) <= (due, self.index),
+        let client = self.peek_client_event();
+        let nemesis_time = self.next_nemesis_times().into_iter().flatten().min();
+        // Merge client events and nemesis events by time. Nemesis events have no stored index, so
+        // break a tie with the client event's index: if it is greater than the index of the next
+        // output event, a nemesis event must have come first.
+        let is_client_first = |(index, event): &(u64, ExportEvent<'_>)| match nemesis_time {
+            Some(nemesis_time) => (event.time(), *index) <= (nemesis_time, self.index),
             None => true,
         };
-        let nemesis = match client.as_ref().is_some_and(is_client) {
+        let nemesis = match client.as_ref().is_some_and(is_client_first) {
             true => None,
-            false => self.next_of_nemesis(),
+            false => self.pop_nemesis_event(),
         };
         self.index += 1;
         match (nemesis, client) {
             (Some(event), _) => Some(event),
-            (None, Some((_, event))) => Some(self.take(event)),
+            (None, Some((_, event))) => Some(self.consume_client_event(event)),
             (None, None) => None,
         }
     }

@@ -1,4 +1,4 @@
-//! What a history does not tell and a checker has to be told.
+//! Facts about the system under test that checkers need but cannot infer from a history.
 
 use std::collections::BTreeMap;
 
@@ -9,93 +9,94 @@ use crate::Scalar;
 
 earlier_names!(history::assumptions);
 
-/// What is taken for granted of the objects and of the clocks. Part of a history's header, so
-/// that a history is judged the same wherever it is read.
+/// What checkers assume about objects and clocks. It is stored in the history's header, so that a
+/// history gets the same verdict wherever it is checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Assumptions {
     /// How many permits each semaphore has; a mutex has one.
     pub permits: u32,
-    /// Whether permits are given back only by the client that holds them.
+    /// Whether only the client that holds permits may release them.
     pub owned: bool,
-    /// How often one owner may enter a lock that it holds; any number if absent.
+    /// How many times the owner may hold a reentrant lock at once. Default: unlimited.
     pub entries: Option<u32>,
-    /// By how much, in parts per million, a clock may run faster or slower than another.
+    /// The maximum drift between any two clocks, in parts per million.
     pub clock_drift_ppm: u32,
-    /// What the accounts of a bank are worth together; that of the first read if absent.
+    /// The total balance of all accounts of a bank. Default: the total of the first read.
     pub bank_total: Option<i64>,
     /// Whether an account may be overdrawn.
     pub overdraft: bool,
-    /// How old, in milliseconds, what a read returns may be; any age if absent.
+    /// The maximum staleness of a read, in milliseconds. Default: unbounded.
     pub staleness_ms: Option<u64>,
-    /// How long, in milliseconds, replicas may take to agree once every fault is healed and every
-    /// update has ended.
+    /// How long replicas may take to converge, in milliseconds, once all faults are healed and all
+    /// updates have completed.
     pub settle_ms: u64,
-    /// How old, in milliseconds, acknowledged updates may be that a system loses when a fault
-    /// begins, as a leader does that crashes. What it acknowledged during a fault may be lost, too.
+    /// The system may lose updates that it acknowledged up to this many milliseconds before a fault
+    /// began, as when a leader crashes. It may also lose updates acknowledged during a fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub may_lose_ms: Option<u64>,
-    /// Whether a node goes on to show what it has shown of a set or counter that only grows, as one
-    /// does that answers out of a state of its own, and keeps it.
+    /// Whether each node's reads of a grow-only set or counter are monotonic. This holds if a node
+    /// answers from its own state and never loses it.
     pub monotone: bool,
-    /// Whether logical clocks tick by one at every recorded event: Lamport's by his rule, maximum
-    /// plus one, and a vector clock at the node's own entry.
+    /// Whether logical clocks tick by exactly one at every recorded event: a Lamport clock to the
+    /// maximum plus one, and a vector clock at the node's own entry.
     pub clocks_exact: bool,
-    /// How long, in milliseconds, a request for permits waits in a first-in-first-out queue before
-    /// it is refused as `temporarily-unavailable`; such a refusal tells nothing if absent.
+    /// How long a request for permits waits in a FIFO queue, in milliseconds, before it fails as
+    /// `temporarily-unavailable`. If absent, checkers infer nothing from such a failure.
     pub wait_ms: Option<u64>,
-    /// By how much, in milliseconds, a hybrid clock may be ahead of the physical clock of its node;
-    /// by any time if absent.
+    /// How far a hybrid clock may be ahead of its node's physical clock, in milliseconds. Default:
+    /// unbounded.
     pub hybrid_drift_ms: Option<u64>,
-    /// The isolation level by which transactions are judged, such as `snapshot-isolation`: what it
-    /// permits is no anomaly. Strict serializability if absent.
+    /// The isolation level that transactions must satisfy, such as `snapshot-isolation`. Phenomena
+    /// that it permits are not anomalies. Default: strict serializability.
     pub isolation: Option<String>,
-    /// What objects hold before the history begins; nothing, and counters 0, if absent.
+    /// The initial state of the objects. Default: objects are empty, and counters are 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initial: Option<InitialState>,
-    /// Texts that mean a crash where a node logs them, besides those that are always looked for.
+    /// Texts that indicate a crash in a node's log, in addition to the built-in patterns.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crash_patterns: Vec<String>,
-    /// Texts that mean none: a line with one of them is passed over.
+    /// Log lines that contain one of these texts are never treated as a crash.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub harmless_patterns: Vec<String>,
-    /// What it means if a node breaks the protocol that it speaks with the controller; absent if
-    /// it speaks none.
+    /// How to treat a node that violates its protocol with the controller. Absent if there is no
+    /// such protocol.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocol: Option<ProtocolErrorPolicy>,
 }
 
-/// What objects hold before the history begins.
+/// The state of the objects before the history begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(
     untagged,
     expecting = "must be a value, a list of elements, or one of these for each key"
 )]
 pub enum InitialState {
-    /// All objects that can hold it hold the same.
+    /// The same content for every object whose data type can hold it.
     All(InitialContent),
-    /// Each key holds something of its own, and those that are not named nothing.
+    /// The content of each key. Keys that are not listed are empty.
     Each(BTreeMap<String, InitialContent>),
 }
 
-/// What one object holds.
+/// The initial content of one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(untagged)]
 pub enum InitialContent {
-    /// The value of a register, or the number that a counter shows.
-    #[serde(deserialize_with = "plain_value")]
+    /// The value of a register or a counter.
+    #[serde(deserialize_with = "deserialize_plain_value")]
     Value(Scalar),
     /// The elements of a list, set, queue or stack, the oldest first.
     Elements(Vec<Scalar>),
 }
 
-/// Refuses lists and objects, which stand for elements and for keys here.
-fn plain_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::Error> {
+/// Deserializes the initial value of a register or counter. Rejects null, and also JSON arrays and
+/// objects: an array is a list of elements, and an object gives the content of each key.
+fn deserialize_plain_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::Error> {
     let value = Scalar::deserialize(deserializer)?;
     if value.is_null()
         || value
             .document()
-            .is_some_and(|it| it.starts_with(['[', '{']))
+            .is_some_and(|json| json.starts_with(['[', '{']))
     {
         return Err(D::Error::custom("expected a number or a text"));
     }
@@ -103,30 +104,29 @@ fn plain_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::
 }
 
 impl InitialState {
-    /// What the object of that key holds, if it holds anything.
+    /// The initial content of `key`; `None` if it starts empty.
     pub fn of(&self, key: &Scalar) -> Option<&InitialContent> {
         match self {
-            Self::All(held) => Some(held),
+            Self::All(content) => Some(content),
             Self::Each(keys) => keys.get(&key.to_string()),
         }
     }
 }
 
-/// What it means if a node breaks the protocol that it speaks with the controller.
+/// How to treat a node that violates its protocol with the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProtocolErrorPolicy {
-    /// It is told.
+    /// Report protocol errors, but do not fail the run.
     Told,
-    /// It is a violation.
+    /// Treat protocol errors as violations.
     Strict,
 }
 
 impl Default for Assumptions {
-    /// One permit, given back by its holder, entered as often as liked; clocks within 200 parts
-    /// per million of each other; no account overdrawn; no bound on staleness; replicas agree
-    /// within a second, lose nothing and do not go back; logical clocks may tick as they like, and hybrid ones
-    /// run ahead; a refusal of permits tells nothing.
+    /// Locks are reentrant mutexes that only the holder may release. Clocks drift by at most 200
+    /// ppm. Overdrafts are forbidden. Replicas converge within a second, lose nothing and are
+    /// monotonic. Staleness, wait times and logical clocks are unconstrained.
     fn default() -> Self {
         Self {
             permits: 1,
@@ -152,7 +152,7 @@ impl Default for Assumptions {
 }
 
 impl Assumptions {
-    /// The names of the fields, also of those that are only written where they say something.
+    /// The names of all fields, including those that are not serialized when empty.
     pub fn fields() -> Vec<String> {
         let schema = schemars::schema_for!(Self);
         let fields = schema
@@ -161,7 +161,7 @@ impl Assumptions {
         fields.map_or_else(Vec::new, |fields| fields.keys().cloned().collect())
     }
 
-    /// Whether nothing is assumed but what always is.
+    /// Whether all assumptions have their default values.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -8,23 +8,27 @@ use crate::history::long::{CompactCalls, LongHistory};
 use crate::history::{Call, EventStamp, History, HistoryError};
 use crate::operation::{Operation, OperationKind, Outcome, Reason};
 
-/// How many calls are put into the compact form at once, after the first.
-const COMPACTED_AT_ONCE: usize = 1 << 17;
-/// Clients with smaller numbers are kept in a vector, others in a map.
-const PLACES: u64 = 1 << 14;
+/// The number of calls that are converted to the compact form of a [`LongHistory`] at a time, after
+/// the first conversion.
+const COMPACTION_BATCH: usize = 1 << 17;
+/// The states of clients with process numbers below this limit are kept in a vector. All others are
+/// kept in a map.
+const DENSE_CLIENTS: u64 = 1 << 14;
 
 /// Builds a [`History`] event by event.
 #[derive(Debug, Default)]
 pub struct HistoryBuilder {
     history: History,
-    /// The least index of the next event, after ignored ones.
+    /// The smallest index that the next event may have. It is raised when events of the input are
+    /// skipped.
     next_index_min: u64,
     clients: ClientStates,
-    /// Calls before those of `history`, in a long one.
-    earlier: CompactCalls,
-    /// Whether there is an operation on anything but a register, as far as that was looked for.
+    /// The earlier calls of a long history, in compact form. They precede the calls in `history`.
+    compacted: CompactCalls,
+    /// Whether a call on something other than a register was found, which disables compaction.
     has_other_objects: bool,
-    /// The outcomes `open` of completed calls, which new calls use again.
+    /// A pool of placeholder outcomes, which saves allocations. A call holds such a placeholder
+    /// (with the code `open`) until it completes, and then returns it to this pool.
     open_outcomes: Vec<Outcome>,
 }
 
@@ -38,63 +42,71 @@ impl HistoryBuilder {
     }
 
     pub(crate) fn outstanding_call(&self, process: u64) -> Option<&Call> {
-        match self.clients.of(process) {
-            ClientState::Waits(at) => match at.checked_sub(self.earlier.len()) {
-                Some(at) => self.history.calls.get(at),
-                None => self.earlier.pending(at),
-            },
-            ClientState::Free | ClientState::Retired => None,
+        match self.clients.get(process) {
+            ClientState::Outstanding(position) => {
+                match position.checked_sub(self.compacted.len()) {
+                    Some(position) => self.history.calls.get(position),
+                    None => self.compacted.uncompacted_at(position),
+                }
+            }
+            ClientState::Idle | ClientState::Retired => None,
         }
     }
 
-    /// Replaces the outstanding operation of a client, if only its completion tells the arguments.
+    /// Replaces a client's outstanding operation. This is for import formats in which an
+    /// operation's arguments are known only from its completion.
     pub(crate) fn amend_outstanding(&mut self, process: u64, operation: Operation) {
-        if let ClientState::Waits(at) = self.clients.of(process)
-            && let Some(at) = at.checked_sub(self.earlier.len())
-            && let Some(call) = self.history.calls.get_mut(at)
+        if let ClientState::Outstanding(position) = self.clients.get(process)
+            && let Some(position) = position.checked_sub(self.compacted.len())
+            && let Some(call) = self.history.calls.get_mut(position)
         {
             call.operation = operation;
         }
     }
 
-    /// Puts the calls so far into a compact form, if they are as many as make a `long` history, and all on
-    /// registers. Then [`finish_long`](Self::finish_long) returns the history.
-    pub(crate) fn compact(&mut self, long: usize) {
+    /// Converts the calls so far to a compact form that needs less memory. This happens only once
+    /// there are `long_threshold` calls, and only if all are on registers. Afterwards, the history
+    /// must be retrieved with [`finish_long`](Self::finish_long).
+    pub(crate) fn compact_if_long(&mut self, long_threshold: usize) {
         let calls = &mut self.history.calls;
-        let is_begun = self.earlier.len() > 0;
-        let enough = if is_begun {
-            long.min(COMPACTED_AT_ONCE)
+        let is_compacting = self.compacted.len() > 0;
+        let threshold = if is_compacting {
+            long_threshold.min(COMPACTION_BATCH)
         } else {
-            long
+            long_threshold
         };
-        if calls.len() < enough || self.has_other_objects {
+        if calls.len() < threshold || self.has_other_objects {
             return;
         }
-        self.has_other_objects = !is_begun && !calls.iter().all(is_on_register);
+        // Only the first batch is checked for operations on objects other than registers. In later
+        // batches such calls are stored uncompacted, and `finish_long` detects them.
+        self.has_other_objects = !is_compacting && !calls.iter().all(is_on_register);
         if self.has_other_objects {
             return;
         }
-        let next = Vec::with_capacity(COMPACTED_AT_ONCE + COMPACTED_AT_ONCE / 4);
+        // Compaction runs only after each chunk of input, so the list may grow beyond the batch
+        // size. Reserve extra capacity for that.
+        let next = Vec::with_capacity(COMPACTION_BATCH + COMPACTION_BATCH / 4);
         for call in std::mem::replace(calls, next) {
-            self.earlier.push(call);
+            self.compacted.push(call);
         }
     }
 
-    /// The finished history. If it was put into a compact form and only has registers, it is the second
-    /// one, and the first is empty.
+    /// Finishes the history. Normally returns the history and `None`. If its calls were compacted
+    /// and are all on registers, returns an empty `History` and the calls as a `LongHistory`.
     pub(crate) fn finish_long(mut self) -> (History, Option<LongHistory>) {
-        if self.earlier.len() == 0 {
+        if self.compacted.len() == 0 {
             return (self.history, None);
         }
         for call in std::mem::take(&mut self.history.calls) {
-            self.earlier.push(call);
+            self.compacted.push(call);
         }
-        let has_others = !self.earlier.whole().all(is_on_register);
+        let has_other_objects = !self.compacted.uncompacted_calls().all(is_on_register);
         let long = LongHistory {
-            calls: self.earlier,
+            calls: self.compacted,
             rest: self.history,
         };
-        match has_others {
+        match has_other_objects {
             true => (long.whole(), None),
             false => (History::default(), Some(long)),
         }
@@ -103,17 +115,17 @@ impl HistoryBuilder {
     /// Adds the next event.
     ///
     /// # Errors
-    /// If the event breaks a rule. The builder does not change then.
+    /// If the event breaks a rule. The builder is then unchanged.
     pub fn push(&mut self, event: HistoryEvent) -> Result<(), HistoryError> {
         let index = event.index;
         let time = event.time;
         let stamp = EventStamp { index, time };
         match (event.process, event.body) {
             (Process::Client(process), EventBody::Invoke(operation)) => {
-                self.invoke(process, event.node, operation, stamp)
+                self.add_invocation(process, event.node, operation, stamp)
             }
             (Process::Client(process), EventBody::Complete(operation, outcome)) => {
-                self.complete(process, Some(&operation), outcome, stamp)
+                self.add_completion(process, Some(&operation), outcome, stamp)
             }
             (process, body) => self.add_nemesis_event(process, body, stamp),
         }
@@ -126,7 +138,7 @@ impl HistoryBuilder {
         body: EventBody,
         stamp: EventStamp,
     ) -> Result<(), String> {
-        self.check_order(stamp)?;
+        self.check_event_order(stamp)?;
         let history = &mut self.history;
         match (process, body) {
             (Process::Nemesis, EventBody::Fault(fault)) => {
@@ -134,77 +146,88 @@ impl HistoryBuilder {
                 history.faults.push(fault);
             }
             (Process::Nemesis, EventBody::Node(node)) => history.nodes.push((stamp.time, node)),
-            (Process::Nemesis, EventBody::Machine(standstill)) => {
-                history.standstills.push((stamp.time, standstill));
+            (Process::Nemesis, EventBody::Machine(stall)) => {
+                history.standstills.push((stamp.time, stall));
             }
             (Process::Nemesis, EventBody::Leader(leader)) => {
                 history.leaders.push((stamp.time, leader));
             }
-            (process, _) => return Err(format!("not an event that {process} can have")),
+            (process, _) => {
+                return Err(format!(
+                    "process {process} cannot have this kind of event: only clients have operations, \
+                     and only the nemesis has other events"
+                ));
+            }
         }
         history.end = Some(stamp);
         Ok(())
     }
 
-    /// Lets the next event have at least this index, and returns it, after ignored events.
-    pub(crate) fn skip_to(&mut self, index: u64) -> u64 {
+    /// Raises the index of the next event to at least `index`, to account for events that were
+    /// skipped. Returns the index that the next event must have.
+    pub(crate) fn skip_to_index(&mut self, index: u64) -> u64 {
         self.next_index_min = self.next_index_min.max(index);
         self.next_index()
     }
 
     fn next_index(&self) -> u64 {
-        let due = self.history.end.map_or(0, |end| end.index + 1);
-        due.max(self.next_index_min)
+        let after_last = self.history.end.map_or(0, |end| end.index + 1);
+        after_last.max(self.next_index_min)
     }
 
-    /// Checks the index and the time of the next event.
-    fn check_order(&self, stamp: EventStamp) -> Result<(), String> {
+    /// Fails unless `stamp` has the next index, and its time is not before that of the previous
+    /// event.
+    fn check_event_order(&self, stamp: EventStamp) -> Result<(), String> {
         let expected = self.next_index();
         if stamp.index != expected {
-            return Err(format!("index {} where {expected} was due", stamp.index));
+            return Err(format!("expected index {expected}, found {}", stamp.index));
         }
         match self.history.end.filter(|end| end.time > stamp.time) {
             None => Ok(()),
             Some(end) => {
-                let (was, is) = (end.time, stamp.time);
-                Err(format!("time runs backwards, from {was} ns to {is} ns"))
+                let (previous, current) = (end.time, stamp.time);
+                Err(format!(
+                    "time runs backwards, from {previous} ns to {current} ns"
+                ))
             }
         }
     }
 
-    /// The history so far. Outstanding operations have the outcome `open`.
+    /// Returns the history so far. Operations that have not completed are indeterminate, with the
+    /// reason code `open`.
     pub const fn history(&self) -> &History {
         &self.history
     }
 
-    /// The finished history. Outstanding operations keep the outcome `open`.
+    /// Returns the finished history. Operations that never completed stay indeterminate, with the
+    /// reason code `open`.
     pub fn finish(self) -> History {
         self.history
     }
 
-    pub(crate) fn invoke(
+    pub(crate) fn add_invocation(
         &mut self,
         process: u64,
         node: Option<NodeId>,
         operation: Operation,
         invoked: EventStamp,
     ) -> Result<(), String> {
-        self.check_order(invoked)?;
-        match self.clients.of(process) {
-            ClientState::Free => {}
-            ClientState::Waits(_) => {
+        self.check_event_order(invoked)?;
+        match self.clients.get(process) {
+            ClientState::Idle => {}
+            ClientState::Outstanding(_) => {
                 return Err(format!(
-                    "p{process} invokes while its last operation is outstanding"
+                    "p{process} invokes an operation while its previous one is still outstanding"
                 ));
             }
             ClientState::Retired => {
                 return Err(format!(
-                    "p{process} goes on after an operation whose end is unknown"
+                    "p{process} continues after an indeterminate operation; use a new process number"
                 ));
             }
         }
-        let asks = ClientState::Waits(self.earlier.len() + self.history.calls.len());
-        self.clients.set(process, asks);
+        let state = ClientState::Outstanding(self.compacted.len() + self.history.calls.len());
+        self.clients.set(process, state);
         let open = || Reason::new("open", "the record ends before its completion");
         let outcome = self.open_outcomes.pop();
         let outcome = outcome.unwrap_or_else(|| Outcome::Info(open()));
@@ -222,36 +245,42 @@ impl HistoryBuilder {
         Ok(())
     }
 
-    /// Completes a client's operation. If the event repeats the operation, it must be the same.
-    pub(crate) fn complete(
+    /// Completes a client's outstanding operation. `operation`, if given, must equal the invoked one.
+    pub(crate) fn add_completion(
         &mut self,
         process: u64,
         operation: Option<&Operation>,
         outcome: Outcome,
         completed: EventStamp,
     ) -> Result<(), String> {
-        self.check_order(completed)?;
-        let call = match self.clients.of(process) {
-            ClientState::Waits(at) => match at.checked_sub(self.earlier.len()) {
-                Some(at) => self.history.calls.get_mut(at),
-                None => self.earlier.pending_mut(at),
-            },
-            ClientState::Free | ClientState::Retired => None,
+        self.check_event_order(completed)?;
+        let call = match self.clients.get(process) {
+            ClientState::Outstanding(position) => {
+                match position.checked_sub(self.compacted.len()) {
+                    Some(position) => self.history.calls.get_mut(position),
+                    None => self.compacted.uncompacted_at_mut(position),
+                }
+            }
+            ClientState::Idle | ClientState::Retired => None,
         };
-        let call = call.ok_or_else(|| format!("p{process} completes what it did not invoke"))?;
+        let call =
+            call.ok_or_else(|| format!("p{process} has a completion without an invocation"))?;
         if let Some(operation) = operation
             && call.operation != *operation
         {
+            let invoked = &call.operation;
             return Err(format!(
-                "p{process} invoked {}, but {operation} completes",
-                call.operation
+                "p{process} invoked {invoked}, but the completion is for {operation}"
             ));
         }
+        // An indeterminate operation may take effect at any later time, so it stays concurrent with
+        // all later operations. A process runs one operation at a time, so this process must not
+        // invoke another.
         self.clients.set(
             process,
             match outcome {
                 Outcome::Info(_) => ClientState::Retired,
-                Outcome::Ok(_) | Outcome::Fail(_) => ClientState::Free,
+                Outcome::Ok(_) | Outcome::Fail(_) => ClientState::Idle,
             },
         );
         call.completed = Some(completed);
@@ -273,44 +302,44 @@ fn is_on_register(call: &Call) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ClientState {
     #[default]
-    Free,
-    /// It has an outstanding operation, at this place among the calls.
-    Waits(usize),
-    /// Its last operation has an unknown outcome.
+    Idle,
+    /// The client has an outstanding operation, at this position in the list of calls.
+    Outstanding(usize),
+    /// The client's last operation is indeterminate, so its process number must not be used again.
     Retired,
 }
 
 #[derive(Debug, Default)]
 struct ClientStates {
-    few: Vec<ClientState>,
-    others: FxHashMap<u64, ClientState>,
+    dense: Vec<ClientState>,
+    sparse: FxHashMap<u64, ClientState>,
 }
 
 impl ClientStates {
     #[inline]
-    fn of(&self, process: u64) -> ClientState {
-        let known = match process {
-            ..PLACES => self.few.get(process as usize),
-            _ => self.others.get(&process),
+    fn get(&self, process: u64) -> ClientState {
+        let state = match process {
+            ..DENSE_CLIENTS => self.dense.get(process as usize),
+            _ => self.sparse.get(&process),
         };
-        known.copied().unwrap_or_default()
+        state.copied().unwrap_or_default()
     }
 
     #[inline]
     fn set(&mut self, process: u64, client: ClientState) {
-        if process >= PLACES {
+        if process >= DENSE_CLIENTS {
             match client {
-                ClientState::Free => drop(self.others.remove(&process)),
-                _ => drop(self.others.insert(process, client)),
+                ClientState::Idle => drop(self.sparse.remove(&process)),
+                _ => drop(self.sparse.insert(process, client)),
             }
             return;
         }
-        let at = process as usize;
-        if self.few.len() <= at {
-            self.few.resize(at + 1, ClientState::Free);
+        let position = process as usize;
+        if self.dense.len() <= position {
+            self.dense.resize(position + 1, ClientState::Idle);
         }
-        if let Some(known) = self.few.get_mut(at) {
-            *known = client;
+        if let Some(state) = self.dense.get_mut(position) {
+            *state = client;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The events of a history, and their JSON form, a line each, which `FORMAT.md` documents.
+//! The events of a history and their JSON form, one per line. `FORMAT.md` documents it.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ earlier_names!(history::event);
 /// The process that an event belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Process {
-    /// One logical client. After an unknown outcome its number is never used again.
+    /// One logical client. Its number is never reused after an indeterminate outcome.
     Client(u64),
     /// The part of the controller that injects faults, heals them and watches the nodes.
     Nemesis,
@@ -31,7 +31,10 @@ impl fmt::Display for Process {
 
 /// The content of an event.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "the types say what happened")]
+#[expect(
+    missing_docs,
+    reason = "variants need no docs: their payload types are documented"
+)]
 pub enum EventBody {
     Invoke(Operation),
     Complete(Operation, Outcome),
@@ -87,7 +90,7 @@ pub struct EventLine {
         skip_serializing_if = "Option::is_none"
     )]
     pub value: Option<Json>,
-    /// Why it failed, or why nobody knows.
+    /// Why the operation failed or is indeterminate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<ErrorForm>")]
     pub error: Option<Reason>,
@@ -99,18 +102,21 @@ impl EventLine {
     ];
 }
 
-/// Deserializes an optional field, for `deserialize_with`. It is `Some` even if it is null.
+/// Deserializes an optional field, for `deserialize_with`. An explicit null becomes `Some(Null)`.
 pub fn given<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Json>, D::Error> {
     Json::deserialize(value).map(Some)
 }
 
-/// Why an operation failed, or why nobody knows.
+/// Why an operation failed or is indeterminate.
 #[derive(schemars::JsonSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
+#[expect(
+    dead_code,
+    reason = "fields are never read: the type only generates a JSON schema"
+)]
 struct ErrorForm {
-    /// A short, stable word to group by.
+    /// A short, stable code by which errors are grouped.
     code: String,
-    /// The same in a sentence.
+    /// A human-readable description.
     text: Option<String>,
 }
 
@@ -126,13 +132,13 @@ fn scalar_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EventType {
-    /// A client asks, or the nemesis begins.
+    /// A client invokes an operation, or the nemesis starts an action.
     Invoke,
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It definitely had no effect.
+    /// The operation definitely had no effect.
     Fail,
-    /// Nobody knows; or, of the nemesis, a report.
+    /// The outcome is indeterminate. For the nemesis: an informational event.
     Info,
 }
 
@@ -147,7 +153,8 @@ impl EventType {
         }
     }
 
-    /// The number of an outcome in timelines.
+    /// Encodes this event type as a number for the timeline in the HTML report: 0 for ok, 1 for
+    /// fail and 2 for info.
     pub const fn outcome_number(self) -> u8 {
         match self {
             Self::Ok => 0,
@@ -158,13 +165,13 @@ impl EventType {
 
     /// Finds a type by its name.
     pub fn from_name(name: &str) -> Option<Self> {
-        let mut all = [Self::Invoke, Self::Ok, Self::Fail, Self::Info].into_iter();
-        all.find(|kind| kind.name() == name)
+        let mut types = [Self::Invoke, Self::Ok, Self::Fail, Self::Info].into_iter();
+        types.find(|kind| kind.name() == name)
     }
 }
 
 impl Outcome {
-    /// The type of the event that records it.
+    /// The type of the event that records this outcome.
     pub const fn event_type(&self) -> EventType {
         match self {
             Self::Ok(_) => EventType::Ok,
@@ -175,7 +182,7 @@ impl Outcome {
 }
 
 impl FaultPhase {
-    const fn line_type(self) -> EventType {
+    const fn event_type(self) -> EventType {
         match self {
             Self::Inject | Self::Heal => EventType::Invoke,
             Self::Injected | Self::Healed => EventType::Info,
@@ -183,18 +190,18 @@ impl FaultPhase {
     }
 }
 
-// The `f` of events of the nemesis that are not about faults.
+// The values of the field `f` for nemesis events that are not faults.
 const NODE: &str = "node";
 const MACHINE: &str = "machine";
 const LEADER: &str = "leader";
 
 impl HistoryEvent {
-    /// The event as one JSON object, without a line end.
+    /// Serializes the event as one JSON object, without a newline.
     pub fn to_json(&self) -> serde_json::Result<String> {
         serde_json::to_string(&self.to_line())
     }
 
-    /// The event as the fields of its JSON object.
+    /// Converts the event to the fields of its JSON object.
     pub fn to_line(&self) -> EventLine {
         let mut line = EventLine {
             index: self.index,
@@ -228,7 +235,7 @@ impl HistoryEvent {
                 line.error = outcome.reason().cloned();
             }
             EventBody::Fault(fault) => {
-                line.kind = fault.phase.line_type();
+                line.kind = fault.phase.event_type();
                 line.f.clone_from(&fault.fault);
                 line.value = serde_json::to_value(fault).ok();
             }
@@ -237,9 +244,9 @@ impl HistoryEvent {
                 line.f = NODE.into();
                 line.value = serde_json::to_value(node).ok();
             }
-            EventBody::Machine(standstill) => {
+            EventBody::Machine(stall) => {
                 line.f = MACHINE.into();
-                line.value = serde_json::to_value(standstill).ok();
+                line.value = serde_json::to_value(stall).ok();
             }
             EventBody::Leader(leader) => {
                 line.node = Some(leader.node.to_string());
@@ -256,8 +263,8 @@ impl HistoryEvent {
         let node = line.node.as_deref().map(NodeId::from);
         let (index, time) = (line.index, line.time);
         let (node, body) = match process {
-            Process::Nemesis => nemesis_body(line, node)?,
-            Process::Client(_) => (node, client_body(line, invoked)?),
+            Process::Nemesis => parse_nemesis_body(line, node)?,
+            Process::Client(_) => (node, parse_client_body(line, invoked)?),
         };
         Ok(Self {
             index,
@@ -269,7 +276,7 @@ impl HistoryEvent {
     }
 }
 
-/// Parses the field `process`.
+/// Parses the field `process` of an event: a client number or `"nemesis"`.
 pub fn process_of(field: &Json) -> Result<Process, String> {
     match field {
         Json::String(s) if s == "nemesis" => Ok(Process::Nemesis),
@@ -280,72 +287,88 @@ pub fn process_of(field: &Json) -> Result<Process, String> {
     }
 }
 
-fn nemesis_body(
+fn parse_nemesis_body(
     line: EventLine,
     node: Option<NodeId>,
 ) -> Result<(Option<NodeId>, EventBody), String> {
     let value = line.value.unwrap_or(Json::Null);
-    let form = |e: serde_json::Error| format!("value of nemesis event {:?}: {e}", line.f);
+    let invalid_value =
+        |e: serde_json::Error| format!("invalid `value` in the nemesis event {:?}: {e}", line.f);
     if line.f == NODE {
-        let mut event = NodeEvent::deserialize(&value).map_err(form)?;
-        event.node = node.ok_or("a node event needs a node")?;
+        let mut event = NodeEvent::deserialize(&value).map_err(invalid_value)?;
+        event.node = node.ok_or("a node event needs the field `node`")?;
         return Ok((None, EventBody::Node(event)));
     }
     if line.f == MACHINE {
-        let standstill = MachineStall::deserialize(&value).map_err(form)?;
-        return Ok((None, EventBody::Machine(standstill)));
+        let stall = MachineStall::deserialize(&value).map_err(invalid_value)?;
+        return Ok((None, EventBody::Machine(stall)));
     }
     if line.f == LEADER {
-        let mut event = LeaderEvent::deserialize(&value).map_err(form)?;
-        event.node = node.ok_or("a leader event needs a node")?;
+        let mut event = LeaderEvent::deserialize(&value).map_err(invalid_value)?;
+        event.node = node.ok_or("a leader event needs the field `node`")?;
         return Ok((None, EventBody::Leader(event)));
     }
-    let mut event = FaultEvent::deserialize(&value).map_err(form)?;
+    let mut event = FaultEvent::deserialize(&value).map_err(invalid_value)?;
     event.fault = line.f;
-    if event.phase.line_type() != line.kind {
-        return Err("inject and heal are of type invoke, injected and healed of type info".into());
+    if event.phase.event_type() != line.kind {
+        return Err(
+            "`type` must be invoke for a fault event in the phase `inject` or `heal`, and info in \
+             all other phases"
+                .into(),
+        );
     }
     Ok((node, EventBody::Fault(event)))
 }
 
-fn client_body(mut line: EventLine, invoked: Option<&Operation>) -> Result<EventBody, String> {
+fn parse_client_body(
+    mut line: EventLine,
+    invoked: Option<&Operation>,
+) -> Result<EventBody, String> {
     if line.kind != EventType::Ok && line.f != OperationKind::Write.name() {
-        // Null has a meaning only in an answer or a write: the object is absent or empty.
+        // A null `value` is meaningful only in an answer or a write, where it means that the object
+        // is absent or empty. Here, treat it like a missing field.
         line.value = line.value.filter(|value| !value.is_null());
     }
     let kind = OperationKind::from_name(&line.f)
         .ok_or_else(|| format!("unknown operation {:?}", line.f))?;
     if line.error.is_some() && matches!(line.kind, EventType::Invoke | EventType::Ok) {
-        return Err("only a fail or an info has an error".into());
+        return Err("`error` is allowed only in events of type fail or info".into());
     }
     if line.kind == EventType::Invoke {
-        let given = line.value.is_some();
+        let has_value = line.value.is_some();
         let operation = Operation::parse(kind, line.key, line.value)?;
-        if given && operation.value().is_none() {
-            return Err(format!("the invocation of a {kind} has no value"));
+        if has_value && operation.value().is_none() {
+            return Err(format!("the invocation of a {kind} must not have a value"));
         }
         return Ok(EventBody::Invoke(operation));
     }
-    let operation = invoked.ok_or("a completion without an invocation")?.clone();
+    // A completion takes its operation from the invocation. The completion's own `f`, `key` and
+    // `value` are only checked against that operation.
+    let operation = invoked
+        .ok_or("found a completion without an invocation")?
+        .clone();
     if operation.kind() != kind {
+        let invoked_kind = operation.kind();
         return Err(format!(
-            "a {} was invoked, but a {kind} completes",
-            operation.kind()
+            "a {invoked_kind} was invoked, but the completion is for a {kind}"
         ));
     }
     if operation.key() != line.key.as_ref() {
-        return Err("the completion names another key than its invocation".into());
+        return Err("the completion has a different key than its invocation".into());
     }
     let reason = || line.error.clone().unwrap_or_else(Reason::unspecified);
+    // A completion without an answer may omit the invocation's argument, but must not change it.
     let is_none = line.value.as_ref().is_none_or(Json::is_null);
-    let repeats = is_none || line.value == operation.value();
-    let other = || "the completion repeats another value than was invoked".to_owned();
+    let repeats_argument = is_none || line.value == operation.value();
+    let mismatch = || "the completion has a different value than its invocation".to_owned();
     let outcome = match line.kind {
-        EventType::Ok => match operation.answer(line.value.as_ref().map(EventValue::Tree))? {
-            Answer::Done if !repeats => return Err(other()),
-            answer => Outcome::Ok(answer),
-        },
-        _ if !repeats => return Err(other()),
+        EventType::Ok => {
+            match operation.parse_event_answer(line.value.as_ref().map(EventValue::Tree))? {
+                Answer::Done if !repeats_argument => return Err(mismatch()),
+                answer => Outcome::Ok(answer),
+            }
+        }
+        _ if !repeats_argument => return Err(mismatch()),
         EventType::Fail => Outcome::Fail(reason()),
         EventType::Info | EventType::Invoke => Outcome::Info(reason()),
     };

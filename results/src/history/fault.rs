@@ -9,18 +9,19 @@ use crate::{Nanos, NodeId};
 
 earlier_names!(history::fault);
 
-/// The four events of a fault.
+/// The phases of a fault, in order. The history has one event for each phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultPhase {
-    /// The nemesis begins to inject it.
+    /// The nemesis starts to inject the fault.
     #[default]
     Inject,
-    /// It is active, or was skipped for a reason.
+    /// The fault is active, or was skipped.
     Injected,
-    /// The nemesis begins to heal it.
+    /// The nemesis starts to heal the fault.
     Heal,
-    /// It is healed; the proof says what effect it had.
+    /// The fault is healed. The event's `proof` field holds the evidence of the effect that the
+    /// fault had, such as counters.
     Healed,
 }
 
@@ -30,67 +31,75 @@ impl fmt::Display for FaultPhase {
     }
 }
 
-/// An event of a fault. Its process is `nemesis`, and its `f` is the fault's name.
+/// An event that records one phase of a fault. In the history file, its `process` is `nemesis`, and
+/// its field `f` holds the fault's name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FaultEvent {
     /// The fault's name, as in suites.
     #[serde(skip)]
     pub fault: String,
-    /// Numbers the faults of a run from 0; the events of one fault share it.
+    /// The fault's sequence number in the run, from 0. All events of one fault share it.
     pub id: u64,
-    /// Which of the four events this is.
+    /// The phase of the fault that this event records.
     pub phase: FaultPhase,
-    /// The nodes it was aimed at.
+    /// The nodes that the fault targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
-    /// The directed links that it hit, by their ends. `clients` stands for all clients.
+    /// The affected directed links, as pairs of endpoints. `clients` stands for all clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<(NodeId, NodeId)>,
-    /// What is done, in a short phrase: `partition {n1} | {n2,n3}`.
+    /// A short description, such as `partition {n1} | {n2,n3}`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub what: String,
-    /// With [`FaultPhase::Injected`]: why the fault was skipped, if it was.
+    /// The reason why the fault was skipped, if it was. Set only in the phase
+    /// [`FaultPhase::Injected`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<String>,
-    /// Evidence that the fault took effect, or is [healed](FaultPhase::Healed): ids, bytes, counts.
+    /// Evidence that the fault took effect, or that it was [healed](FaultPhase::Healed), such as
+    /// process ids, byte counts or other counters.
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub proof: Json,
-    /// With [`FaultPhase::Healed`]: whether the proof shows an effect.
+    /// Whether the fault took effect, according to the evidence in the field `proof`. Set only in
+    /// the phase [`FaultPhase::Healed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bit: Option<bool>,
-    /// All choices of the injection, which `replay` repeats.
+    /// The choices that the nemesis made when it injected the fault. `tribunal replay` repeats them.
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub injection: Json,
 }
 
 impl FaultEvent {
-    /// What is done, or else the fault's name.
+    /// The description, or the fault's name if there is none.
     pub fn description(&self) -> &str {
-        described(&self.what, &self.fault)
+        description_or_name(&self.what, &self.fault)
     }
 }
 
-fn described<'a>(what: &'a str, fault: &'a str) -> &'a str {
-    if what.is_empty() { fault } else { what }
+fn description_or_name<'a>(description: &'a str, fault: &'a str) -> &'a str {
+    if description.is_empty() {
+        fault
+    } else {
+        description
+    }
 }
 
 /// The state of a node, as the controller sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// Its process was started, but does not answer yet.
+    /// The node's process was started, but does not respond yet.
     Starting,
-    /// It answered the readiness probe.
+    /// The node passed the readiness probe.
     Ready,
-    /// A signal stopped it; it can continue.
+    /// A signal stopped the process; it can be resumed.
     Paused,
-    /// The controller killed it.
+    /// The controller killed the node.
     Killed,
-    /// It ended by itself, which is a violation.
+    /// The process exited by itself, which is a violation.
     Died,
-    /// It did not become ready after everything was healed, which is a violation.
+    /// The node did not become ready after all faults were healed, which is a violation.
     Unresponsive,
-    /// The controller stopped it at the end of the run.
+    /// The controller stopped the node at the end of the run.
     Stopped,
 }
 
@@ -100,9 +109,12 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// A node changed its state: an event of the process `nemesis` with the `f` `node`.
+/// A state change of a node, recorded with process `nemesis` and `f` = `node`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct NodeEvent {
     #[serde(skip)]
     pub node: NodeId,
@@ -112,26 +124,26 @@ pub struct NodeEvent {
     /// The exit status or the last output, if there is any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
-    /// With [`NodeState::Unresponsive`]: how long the controller waited for the node, in nanoseconds,
-    /// without the time in which the machine stalled.
+    /// How long the controller waited for the node to become ready, in nanoseconds, excluding
+    /// machine stalls. Set only for [`NodeState::Unresponsive`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub had: Option<Nanos>,
 }
 
-/// The machine stalled, or was too busy to run the nodes: an event of the process `nemesis` with the `f`
-/// `machine`, recorded at the end of the stall. The system under test is not to blame for delays
-/// meanwhile.
+/// A period in which the machine stalled or was too busy to run the nodes. The system under test is
+/// not to blame for delays in it. Recorded at the end of the stall, with process `nemesis` and `f`
+/// = `machine`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineStall {
-    /// `disk`, `processor` or [`MachineStall::NODES`].
+    /// The resource that stalled: `disk`, `processor` or [`MachineStall::NODES`].
     pub what: String,
-    /// The duration until this event, in nanoseconds.
+    /// The duration of the stall, in nanoseconds.
     pub lasted: Nanos,
 }
 
 impl MachineStall {
-    /// Nodes waited for a processor that other processes used. `lasted` is an upper bound of the sum
-    /// over all nodes. The machine itself did not stall.
+    /// The value of `what` if the machine kept running, but other processes starved the nodes of
+    /// CPU. `lasted` is then an upper bound on the total time that all nodes waited.
     pub const NODES: &str = "nodes";
 
     /// Whether the machine itself stalled, and not only the nodes.
@@ -140,58 +152,65 @@ impl MachineStall {
     }
 }
 
-/// How much of the time between `from` and `to` the spans cover together.
+/// Returns how many nanoseconds between `from` and `to` are covered by at least one of `spans`.
+/// Each span is a start time and an end time.
 pub fn covered(mut spans: Vec<(Nanos, Nanos)>, from: Nanos, to: Nanos) -> Nanos {
     spans.sort_unstable();
-    let (mut sum, mut counted) = (0, from);
+    // Visit the spans in order of their start. Skip any time before `covered_until`, because it was
+    // already counted or lies before `from`.
+    let (mut sum, mut covered_until) = (0, from);
     for (start, end) in spans {
         let end = end.min(to);
-        sum += end.saturating_sub(start.max(counted));
-        counted = counted.max(end);
+        sum += end.saturating_sub(start.max(covered_until));
+        covered_until = covered_until.max(end);
     }
     sum
 }
 
-/// A node became leader or stopped being one, by its own status: an event of the process `nemesis` with
-/// the `f` `leader`. Several nodes may claim to be leader at the same time.
+/// A node gained or lost leadership, according to its own status. Several nodes may claim it at the
+/// same time. Recorded with process `nemesis` and `f` = `leader`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LeaderEvent {
     /// The name of the node.
     #[serde(skip)]
     pub node: NodeId,
-    /// Whether it is leader from now on.
+    /// Whether the node is leader from now on.
     pub leads: bool,
-    /// The status that it reported, if any.
+    /// The status that the node reported; empty if it reported none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }
 
-/// A fault from its injection to its healing, built from its events.
+/// The period from a fault's injection to its healing, assembled from the fault's events.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct FaultSpan {
     pub fault: String,
     pub id: u64,
-    /// When the nemesis began to inject it.
+    /// When the nemesis started to inject the fault.
     pub from: Nanos,
-    /// When it was healed; `None` if the record ends before.
+    /// When the fault was healed; `None` if it was still active at the end of the history.
     pub to: Option<Nanos>,
     pub nodes: Vec<NodeId>,
     pub links: Vec<(NodeId, NodeId)>,
-    /// What was done, in a short phrase.
+    /// A short description, such as `partition {n1} | {n2,n3}`.
     pub what: String,
     /// Why the fault was skipped, if it was.
     pub skipped: Option<String>,
-    /// Whether the proof shows an effect; `None` if the record ends before it was known.
+    /// Whether the evidence in `proof` shows that the fault took effect; `None` if the history ends
+    /// before that is known.
     pub bit: Option<bool>,
-    /// The proofs of the injection and the healing.
+    /// The evidence that was recorded when the fault was injected and when it was healed.
     pub proof: Vec<Json>,
 }
 
 impl FaultSpan {
-    /// What was done, or else the fault's name.
+    /// The description, or the fault's name if there is none.
     pub fn description(&self) -> &str {
-        described(&self.what, &self.fault)
+        description_or_name(&self.what, &self.fault)
     }
 }
 
@@ -200,7 +219,7 @@ mod tests {
     use super::covered;
 
     #[test]
-    fn what_several_spans_cover_counts_once_and_within_the_moments_only() {
+    fn covered_counts_overlaps_once_and_clips_to_the_interval() {
         let spans = || vec![(40, 60), (0, 10), (5, 20), (45, 50), (90, 200)];
         assert_eq!(covered(spans(), 0, 100), 20 + 20 + 10);
         assert_eq!(covered(spans(), 15, 55), 5 + 15);

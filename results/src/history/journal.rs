@@ -1,11 +1,12 @@
 //! The history file: JSON Lines, append-only, readable after any crash.
 //!
-//! The first line is a [`JournalHeader`], each further line an event. [`JournalWriter`] turns events
-//! into bytes, and its caller decides when to write them. [`read`] accepts a file that ends within a
-//! line, as after a kill. An [`index`] finds the operations of a long history in its file.
+//! The first line is a [`JournalHeader`], and each further line is an event. [`JournalWriter`]
+//! serializes events, and its caller decides when to write the bytes. [`read`] accepts a truncated
+//! last line, which a kill may leave. An [`index`] locates the operations of a long history in its
+//! file.
 
+mod fast_path;
 pub mod index;
-mod plain;
 
 use std::io::{BufRead, Read};
 
@@ -17,19 +18,20 @@ use crate::history::event::{EventLine, HistoryEvent, process_of};
 use crate::history::ignored::IgnoredFields;
 use crate::history::long::LongHistory;
 use crate::history::{History, HistoryBuilder};
-use plain::FastLineReader;
+use fast_path::FastLineReader;
 
 earlier_names!(history::journal);
 
-/// The `format` in the first line.
+/// The value of the field `format` in the header line of a history file.
 pub const FORMAT: &str = "tribunal-history";
 /// The version of the format that this crate writes. It also reads all earlier versions.
 pub const VERSION: u32 = 2;
 /// The longest line that is accepted, in bytes.
 pub const LINE_BYTES_MAX: usize = 16 << 20;
 
-/// A history with more calls than this is kept in compact form, if it can be.
-pub(crate) const LONG: usize = 1 << 20;
+/// A history with more calls than this is stored as a compact [`LongHistory`], if all of its calls
+/// are on registers.
+pub(crate) const LONG_HISTORY_CALLS: usize = 1 << 20;
 
 /// The first line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -45,7 +47,7 @@ pub struct JournalHeader {
     /// The nodes, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// What the checkers have to be told; the usual if absent.
+    /// What the checkers assume. If absent, the defaults apply.
     #[serde(default, skip_serializing_if = "Assumptions::is_default")]
     pub assume: Assumptions,
 }
@@ -63,7 +65,7 @@ impl JournalHeader {
     }
 }
 
-/// Turns events into the bytes of a history file.
+/// Serializes events into a buffer for a history file.
 #[derive(Debug)]
 pub struct JournalWriter {
     pending: Vec<u8>,
@@ -71,10 +73,10 @@ pub struct JournalWriter {
 }
 
 impl JournalWriter {
-    /// Begins a file with its header.
+    /// Creates a writer whose buffer starts with the header.
     pub fn new(header: &JournalHeader) -> serde_json::Result<Self> {
         let mut pending = Vec::new();
-        append_line(&mut pending, header)?;
+        append_json_line(&mut pending, header)?;
         Ok(Self { pending, next: 0 })
     }
 
@@ -86,9 +88,9 @@ impl JournalWriter {
     /// Adds an event, whose index must be [`next_index`](Self::next_index).
     ///
     /// # Errors
-    /// If the event has no JSON form (it always has one). Then nothing is added.
+    /// If serialization fails, which should never happen. Nothing is added then.
     pub fn append(&mut self, event: &HistoryEvent) -> serde_json::Result<()> {
-        append_line(&mut self.pending, &event.to_line())?;
+        append_json_line(&mut self.pending, &event.to_line())?;
         self.next = event.index.saturating_add(1);
         Ok(())
     }
@@ -98,26 +100,32 @@ impl JournalWriter {
         self.pending.len()
     }
 
-    /// Returns the complete lines that were not returned before.
+    /// Removes and returns the buffered lines, which are always complete.
     pub fn take(&mut self) -> Vec<u8> {
-        let room = Vec::with_capacity(self.pending.capacity().min(1 << 20));
-        std::mem::replace(&mut self.pending, room)
+        let buffer = Vec::with_capacity(self.pending.capacity().min(1 << 20));
+        std::mem::replace(&mut self.pending, buffer)
     }
 }
 
-/// Appends a JSON object as a line. After an error, nothing is appended.
-pub(crate) fn append_line(text: &mut Vec<u8>, line: &impl Serialize) -> serde_json::Result<()> {
+/// Appends `line` as JSON, with a newline. On error, the buffer is unchanged.
+pub(crate) fn append_json_line(
+    text: &mut Vec<u8>,
+    line: &impl Serialize,
+) -> serde_json::Result<()> {
     let length = text.len();
-    let written = serde_json::to_writer(&mut *text, line);
-    match written {
+    let result = serde_json::to_writer(&mut *text, line);
+    match result {
         Ok(()) => text.push(b'\n'),
         Err(_) => text.truncate(length),
     }
-    written
+    result
 }
 
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say what happened")]
+#[expect(
+    missing_docs,
+    reason = "variants need no docs: their error messages describe them"
+)]
 pub enum ReadError {
     #[error("cannot read the history: {0}")]
     Io(#[from] std::io::Error),
@@ -127,7 +135,10 @@ pub enum ReadError {
 
 /// The content of a history file.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the types say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields need no docs where their types are documented"
+)]
 pub struct Journal {
     pub header: JournalHeader,
     pub history: History,
@@ -138,9 +149,10 @@ pub struct Journal {
 /// Reads a history file.
 ///
 /// # Errors
-/// The first line that does not fit the format. An incomplete last line is ignored instead.
+/// If a line does not fit the format; the error names the first such line. An incomplete last line
+/// is not an error, and is ignored.
 pub fn read(input: impl BufRead) -> Result<Journal, ReadError> {
-    read_longer(input, usize::MAX).map(|read| read.journal)
+    read_with_compaction(input, usize::MAX).map(|read| read.journal)
 }
 
 /// Reads a history file. If it has more than a million calls, all on registers, they are returned in
@@ -149,108 +161,118 @@ pub fn read(input: impl BufRead) -> Result<Journal, ReadError> {
 /// # Errors
 /// As [`read`].
 pub fn read_long(input: impl BufRead) -> Result<(Journal, Option<LongHistory>), ReadError> {
-    read_longer(input, LONG).map(|read| (read.journal, read.long))
+    read_with_compaction(input, LONG_HISTORY_CALLS).map(|read| (read.journal, read.long))
 }
 
-/// What [`read_longer`] returns.
+/// A parsed history file. It includes the calls in compact form if the history is long, and counts
+/// of the unknown fields that were ignored.
 pub(crate) struct ReadJournal {
     pub(crate) journal: Journal,
     pub(crate) long: Option<LongHistory>,
     pub(crate) ignored_fields: IgnoredFields,
 }
 
-/// The same for a history with more than `long` calls.
-pub(crate) fn read_longer(input: impl BufRead, long: usize) -> Result<ReadJournal, ReadError> {
+/// Like [`read_long`], but compacts any history with at least `long_threshold` calls.
+pub(crate) fn read_with_compaction(
+    input: impl BufRead,
+    long_threshold: usize,
+) -> Result<ReadJournal, ReadError> {
     let mut reader = JournalReader::default();
-    reader.take_all(input, |builder| builder.compact(long))?;
-    reader.finish_long()
+    reader.read_to_end_with(input, |builder| builder.compact_if_long(long_threshold))?;
+    reader.finish_with_compact()
 }
 
-/// Reads a history file piece by piece, while it may still be written.
+/// Reads a history file incrementally, even while it is still being written.
 #[derive(Debug, Default)]
 pub struct JournalReader {
     header: Option<JournalHeader>,
     builder: HistoryBuilder,
-    plain: FastLineReader,
-    /// The beginning of a line whose end was not read yet.
-    begun: Vec<u8>,
+    fast_reader: FastLineReader,
+    /// The start of a line whose newline has not been read yet.
+    partial_line: Vec<u8>,
     /// The number of complete lines so far.
     lines: u64,
     ignored_fields: IgnoredFields,
 }
 
 impl JournalReader {
-    /// Reads a whole file, with something to do now and then.
-    fn take_all(
+    /// Reads `input` to its end, and calls `after_chunk` each time a chunk of it has been parsed.
+    fn read_to_end_with(
         &mut self,
         mut input: impl BufRead,
-        meanwhile: impl Fn(&mut HistoryBuilder),
+        after_chunk: impl Fn(&mut HistoryBuilder),
     ) -> Result<(), ReadError> {
         loop {
             let bytes = input.fill_buf()?;
             if bytes.is_empty() {
                 return Ok(());
             }
-            let taken = bytes.len();
+            let length = bytes.len();
             self.take(bytes)?;
-            input.consume(taken);
-            meanwhile(&mut self.builder);
+            input.consume(length);
+            after_chunk(&mut self.builder);
         }
     }
 
     /// Reads the next bytes of the file, which may end within a line.
     ///
     /// # Errors
-    /// The first line that does not fit the format.
+    /// If a line does not fit the format. The error names the first such line.
     pub fn take(&mut self, bytes: &[u8]) -> Result<(), ReadError> {
         let Some(last) = memchr::memrchr(b'\n', bytes) else {
-            return self.begin(bytes);
+            return self.buffer_partial_line(bytes);
         };
-        let (mut lines, begun) = bytes.split_at(last + 1);
-        if !self.begun.is_empty() {
+        let (mut lines, partial_line) = bytes.split_at(last + 1);
+        // Only a line that spans chunks is copied. All others are parsed in place.
+        if !self.partial_line.is_empty() {
             let length = memchr::memchr(b'\n', lines).unwrap_or(last);
-            let mut line = std::mem::take(&mut self.begun);
+            let mut line = std::mem::take(&mut self.partial_line);
             line.extend_from_slice(lines.get(..length).unwrap_or_default());
-            self.lines(&line)?;
+            self.parse_lines(&line)?;
             line.clear();
-            self.begun = line;
+            self.partial_line = line;
             lines = lines.get(length + 1..).unwrap_or_default();
         }
-        self.lines(lines)?;
-        self.begin(begun)
+        self.parse_lines(lines)?;
+        self.buffer_partial_line(partial_line)
     }
 
-    /// Keeps the beginning of a line until the rest of it is read.
-    fn begin(&mut self, bytes: &[u8]) -> Result<(), ReadError> {
-        self.begun.extend_from_slice(bytes);
+    /// Buffers the start of a line until the rest of it arrives.
+    fn buffer_partial_line(&mut self, bytes: &[u8]) -> Result<(), ReadError> {
+        self.partial_line.extend_from_slice(bytes);
+        // Count the incomplete line temporarily, so that an error about its length reports the
+        // right line number.
         self.lines += 1;
-        bounded(self.begun.len()).map_err(|reason| self.wrong(reason))?;
+        check_line_length(self.partial_line.len()).map_err(|reason| self.error_at_line(reason))?;
         self.lines -= 1;
         Ok(())
     }
 
-    /// Reads complete lines. The last may lack its line end.
-    fn lines(&mut self, lines: &[u8]) -> Result<(), ReadError> {
-        let text = text(lines);
-        let mut at = 0;
-        while let Some(rest @ [_, ..]) = lines.get(at..) {
+    /// Parses complete lines. The last may lack its newline.
+    fn parse_lines(&mut self, lines: &[u8]) -> Result<(), ReadError> {
+        let text = valid_utf8_lines(lines);
+        let mut offset = 0;
+        while let Some(rest @ [_, ..]) = lines.get(offset..) {
             self.lines += 1;
-            let length = self.first(rest, text.get(at..).unwrap_or_default());
-            at += 1 + length.map_err(|reason| self.wrong(reason))?;
+            let length = self.parse_first_line(rest, text.get(offset..).unwrap_or_default());
+            offset += 1 + length.map_err(|reason| self.error_at_line(reason))?;
         }
         Ok(())
     }
 
-    /// Reads the first line and returns its length. `text` has the lines that are UTF-8.
+    /// Parses the first line of `lines`, and returns that line's length in bytes. `text` is the
+    /// prefix of `lines` that is valid UTF-8.
     #[inline(always)]
-    fn first(&mut self, lines: &[u8], text: &str) -> Result<usize, String> {
+    fn parse_first_line(&mut self, lines: &[u8], text: &str) -> Result<usize, String> {
+        // Try the fast parser first. It changes nothing if it fails, so the general parser can
+        // retry.
         if self.header.is_some()
-            && let Some(length) = self.plain.take(text, &mut self.builder)
+            && let Some(length) = self.fast_reader.try_add_line(text, &mut self.builder)
         {
-            return bounded(length);
+            return check_line_length(length);
         }
-        let length = bounded(memchr::memchr(b'\n', lines).unwrap_or(lines.len()))?;
-        self.line(lines.get(..length).unwrap_or_default())?;
+        let length = check_line_length(memchr::memchr(b'\n', lines).unwrap_or(lines.len()))?;
+        self.parse_line_slowly(lines.get(..length).unwrap_or_default())?;
         Ok(length)
     }
 
@@ -264,27 +286,29 @@ impl JournalReader {
         self.builder.history()
     }
 
-    /// Ends the reading. A last line without an end is read if it is complete JSON.
+    /// Finishes reading. A last line without a newline is parsed if it is complete JSON.
     ///
     /// # Errors
     /// If there is no header, or a complete last line does not fit the format.
     pub fn finish(self) -> Result<Journal, ReadError> {
-        self.finish_long().map(|read| read.journal)
+        self.finish_with_compact().map(|read| read.journal)
     }
 
-    fn finish_long(mut self) -> Result<ReadJournal, ReadError> {
-        let begun = std::mem::take(&mut self.begun);
+    fn finish_with_compact(mut self) -> Result<ReadJournal, ReadError> {
+        let partial_line = std::mem::take(&mut self.partial_line);
         self.lines += 1;
-        let truncated = !begun.is_empty() && !is_whole(&begun);
-        if !truncated && !begun.is_empty() || self.header.is_none() {
-            let read = match begun.is_empty() {
-                true => Err("empty; a history begins with its header".into()),
-                false => self.line(&begun),
+        // If the writer was killed, the last line may be truncated at any byte. Drop the line
+        // unless it is complete JSON.
+        let truncated = !partial_line.is_empty() && !is_complete_json(&partial_line);
+        if !truncated && !partial_line.is_empty() || self.header.is_none() {
+            let read = match partial_line.is_empty() {
+                true => Err("the file is empty; a history must start with a header line".into()),
+                false => self.parse_line_slowly(&partial_line),
             };
-            read.map_err(|reason| self.wrong(reason))?;
+            read.map_err(|reason| self.error_at_line(reason))?;
         }
         let Some(header) = self.header.take() else {
-            return Err(self.wrong("no header".into()));
+            return Err(self.error_at_line("the header line is missing".into()));
         };
         let (history, long) = self.builder.finish_long();
         let journal = Journal {
@@ -299,45 +323,50 @@ impl JournalReader {
         })
     }
 
-    /// Reads a line by the complete parser.
-    fn line(&mut self, line: &[u8]) -> Result<(), String> {
+    /// Parses the header, or else one event, with the general parser. Blank lines are skipped.
+    fn parse_line_slowly(&mut self, line: &[u8]) -> Result<(), String> {
         if self.header.is_none() {
-            self.header = Some(header(line)?);
+            self.header = Some(parse_header(line)?);
             return Ok(());
         }
         if line.iter().all(u8::is_ascii_whitespace) {
             return Ok(());
         }
-        let line: EventLine =
-            parse(line).or_else(|reason| self.without_other_fields(line).unwrap_or(Err(reason)))?;
+        // Try to deserialize the line directly, which is fast but rejects unknown fields. If that
+        // fails, parse it into a JSON tree, from which unknown fields can be removed.
+        let line: EventLine = parse_json_line(line).or_else(|reason| {
+            self.parse_ignoring_unknown_fields(line)
+                .unwrap_or(Err(reason))
+        })?;
         let process = process_of(&line.process)?;
         let event = HistoryEvent::from_line(line, self.builder.outstanding(process))?;
         self.builder.push(event).map_err(|e| e.reason)
     }
 
-    /// Parses a line without the fields that the format does not have; `None` if there are none.
-    fn without_other_fields(&mut self, line: &[u8]) -> Option<Result<EventLine, String>> {
+    /// Parses a line after removing its unknown fields. Returns `None` if it has none.
+    fn parse_ignoring_unknown_fields(&mut self, line: &[u8]) -> Option<Result<EventLine, String>> {
         let fields: Map<String, Json> = serde_json::from_slice(line).ok()?;
         let is_known = |(name, _): &(String, Json)| EventLine::FIELDS.contains(&name.as_str());
-        let (known, other): (Map<String, Json>, Map<String, Json>) =
+        let (known, unknown): (Map<String, Json>, Map<String, Json>) =
             fields.into_iter().partition(is_known);
-        for name in other.keys() {
-            // Without a misspelled `value`, a read would seem to have found nothing.
-            let is_meant =
+        for name in unknown.keys() {
+            // Reject likely typos: if a misspelled `value` were ignored, a read would seem to have
+            // returned nothing.
+            let is_intended =
                 |field: &&&str| !known.contains_key(**field) && is_misspelling(name, field);
-            if let Some(field) = EventLine::FIELDS.iter().find(is_meant) {
+            if let Some(field) = EventLine::FIELDS.iter().find(is_intended) {
                 return Some(Err(format!(
                     "unknown field `{name}`; did you mean `{field}`?"
                 )));
             }
             self.ignored_fields
-                .add(name, format_args!("line {}", self.lines));
+                .count_field(name, format_args!("line {}", self.lines));
         }
-        (!other.is_empty())
+        (!unknown.is_empty())
             .then(|| EventLine::deserialize(Json::Object(known)).map_err(|e| e.to_string()))
     }
 
-    const fn wrong(&self, reason: String) -> ReadError {
+    const fn error_at_line(&self, reason: String) -> ReadError {
         ReadError::Line {
             line: self.lines,
             reason,
@@ -348,10 +377,10 @@ impl JournalReader {
 #[derive(PartialEq, Eq)]
 pub(crate) enum LineTermination {
     Newline,
-    /// The file ended within the line, as after a kill.
-    Cut,
-    /// There was no further line.
-    Nothing,
+    /// The file ended in the middle of the line, as after a kill.
+    Truncated,
+    /// There are no more lines.
+    EndOfFile,
 }
 
 pub(crate) struct BoundedLineReader<'a, R: ?Sized> {
@@ -364,12 +393,12 @@ impl<'a, R: BufRead + ?Sized> BoundedLineReader<'a, R> {
         Self { input, number: 0 }
     }
 
-    pub(crate) const fn number(&self) -> u64 {
+    pub(crate) const fn line_number(&self) -> u64 {
         self.number
     }
 
-    /// Reads the next line without its line end.
-    pub(crate) fn next(&mut self, line: &mut Vec<u8>) -> Result<LineTermination, ReadError> {
+    /// Reads the next line into `line`, without its newline. Returns how the line was terminated.
+    pub(crate) fn read_line(&mut self, line: &mut Vec<u8>) -> Result<LineTermination, ReadError> {
         line.clear();
         self.number += 1;
         let limit = LINE_BYTES_MAX as u64 + 1;
@@ -379,17 +408,19 @@ impl<'a, R: BufRead + ?Sized> BoundedLineReader<'a, R> {
             return Ok(LineTermination::Newline);
         }
         if read > LINE_BYTES_MAX {
-            return Err(self.wrong(format!("longer than {LINE_BYTES_MAX} bytes")));
+            return Err(
+                self.error_at_line(format!("the line is longer than {LINE_BYTES_MAX} bytes"))
+            );
         }
         Ok(if read == 0 {
-            LineTermination::Nothing
+            LineTermination::EndOfFile
         } else {
-            LineTermination::Cut
+            LineTermination::Truncated
         })
     }
 
-    /// An error in the line that was read last.
-    pub(crate) fn wrong(&self, reason: String) -> ReadError {
+    /// Creates an error that refers to the line just read.
+    pub(crate) fn error_at_line(&self, reason: String) -> ReadError {
         ReadError::Line {
             line: self.number,
             reason,
@@ -397,58 +428,64 @@ impl<'a, R: BufRead + ?Sized> BoundedLineReader<'a, R> {
     }
 }
 
-/// The lines before the first that is not UTF-8.
-fn text(lines: &[u8]) -> &str {
-    // It is faster to check all lines at once.
+/// Returns the lines before the first one that is not valid UTF-8.
+fn valid_utf8_lines(lines: &[u8]) -> &str {
+    // Validating all lines in one call is faster than validating each line separately.
     str::from_utf8(lines).unwrap_or_else(|error| {
         let valid = lines.get(..error.valid_up_to()).unwrap_or_default();
-        let whole = memchr::memrchr(b'\n', valid).map_or(0, |last| last + 1);
-        str::from_utf8(&valid[..whole]).unwrap_or_default()
+        let end = memchr::memrchr(b'\n', valid).map_or(0, |last| last + 1);
+        str::from_utf8(&valid[..end]).unwrap_or_default()
     })
 }
 
 fn is_misspelling(name: &str, field: &str) -> bool {
+    // Skip very short field names: every one-letter name, for example, would count as a misspelling
+    // of `f`.
     field.len() > 2 && strsim::damerau_levenshtein(&name.to_lowercase(), field) <= 1
 }
 
-fn bounded(length: usize) -> Result<usize, String> {
+fn check_line_length(length: usize) -> Result<usize, String> {
     match length {
         ..=LINE_BYTES_MAX => Ok(length),
-        _ => Err(format!("longer than {LINE_BYTES_MAX} bytes")),
+        _ => Err(format!("the line is longer than {LINE_BYTES_MAX} bytes")),
     }
 }
 
-fn header(line: &[u8]) -> Result<JournalHeader, String> {
-    let header: JournalHeader = parse(line)
-        .map_err(|reason| format!("{reason}; the first line must be the header of a {FORMAT}"))?;
+fn parse_header(line: &[u8]) -> Result<JournalHeader, String> {
+    let header: JournalHeader = parse_json_line(line).map_err(|reason| {
+        format!("{reason}; the first line must be the header of a {FORMAT} file")
+    })?;
     if header.format != FORMAT {
+        let found = &header.format;
         return Err(format!(
-            "format is {:?}; the first line must say \"format\":\"{FORMAT}\"",
-            header.format
+            "format is {found:?}; the first line must contain \"format\":\"{FORMAT}\""
         ));
     }
     if header.version > VERSION || header.version == 0 {
         let version = header.version;
         return Err(format!(
-            "version {version}; this program reads up to {VERSION}"
+            "unsupported format version {version}; this release of Tribunal reads versions \
+             1 to {VERSION}"
         ));
     }
     Ok(header)
 }
 
-/// Whether a line without a line end is complete: part of a JSON object is not valid JSON.
-pub(crate) fn is_whole(line: &[u8]) -> bool {
+/// Whether a line that lacks its newline is nevertheless complete. It is enough to check that the
+/// line is valid JSON, since a truncated JSON object never is.
+pub(crate) fn is_complete_json(line: &[u8]) -> bool {
     let blank = line.iter().all(u8::is_ascii_whitespace);
     blank || serde_json::from_slice::<serde::de::IgnoredAny>(line).is_ok()
 }
 
-/// Parses the JSON of one line. Errors name the column only, since serde_json always names line 1.
-pub(crate) fn parse<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+/// Parses one line as JSON. Error messages give only the column, because serde_json sees a single
+/// line and would always report line 1.
+pub(crate) fn parse_json_line<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     serde_json::from_slice(bytes).map_err(|e| {
         let text = e.to_string();
-        let place = format!(" at line {} column {}", e.line(), e.column());
-        match text.strip_suffix(&place) {
-            Some(what) => format!("{what}, at column {}", e.column()),
+        let suffix = format!(" at line {} column {}", e.line(), e.column());
+        match text.strip_suffix(&suffix) {
+            Some(message) => format!("{message}, at column {}", e.column()),
             None => text,
         }
     })

@@ -1,7 +1,7 @@
-//! Long histories of registers, in a third of the space.
+//! A compact representation of long register histories, in a third of the memory.
 //!
-//! A [`Call`] has room for every operation. Millions of reads and writes need less: a
-//! [`LongHistory`] keeps them as numbers, and returns them for some keys at a time.
+//! A [`Call`] is large enough for any operation. Reads and writes need less, so a [`LongHistory`]
+//! stores them as integers, and expands them a few keys at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,38 +12,46 @@ use crate::history::{Call, EventStamp, History};
 use crate::operation::{Answer, Operation, Outcome, Reason};
 use crate::{NodeId, Scalar};
 
-/// Calls that are kept in one piece of memory.
-const CHUNK: usize = 1 << 16;
+/// Compact calls are stored in separately allocated chunks of this many calls.
+const CHUNK_CALLS: usize = 1 << 16;
 
-/// A history that only has operations on registers, and too many for a [`History`].
+/// A history of register operations that is too long to keep as a [`History`].
 #[derive(Debug, Default)]
 pub struct LongHistory {
     pub(super) calls: CompactCalls,
-    /// Everything else.
+    /// Everything in the history except its calls, such as the events of the nemesis.
     pub(super) rest: History,
 }
 
 impl LongHistory {
-    /// The history as a whole, which takes three times the space.
+    /// Converts all calls to an ordinary [`History`], which needs three times as much memory as the
+    /// compact form.
     pub fn whole(self) -> History {
-        let places = 0..self.calls.count as u32;
-        let calls = places.filter_map(|place| self.calls.get(place)).collect();
-        self.rest.with_calls(calls)
+        let positions = 0..self.calls.count as u32;
+        let calls = positions
+            .filter_map(|position| self.calls.expand_call(position))
+            .collect();
+        self.rest.clone_with_calls(calls)
     }
 
-    /// Histories of some keys each, so that every key is in one of them. A history has at most so many
-    /// calls, unless they are all on one key.
+    /// Splits the history by key into parts of at most `calls_max` calls. The calls of one key are
+    /// never split, so a part that contains a single key may exceed the limit.
     pub fn parts(&self, calls_max: usize) -> impl Iterator<Item = History> {
-        let by_key = self.calls.by_key();
+        let by_key = self.calls.positions_by_key();
         let mut keys = by_key.into_iter().peekable();
         std::iter::from_fn(move || {
-            let mut places = keys.next()?;
-            while let Some(more) = keys.next_if(|more| places.len() + more.len() <= calls_max) {
-                places.extend(more);
+            let mut positions = keys.next()?;
+            while let Some(next_key) =
+                keys.next_if(|next_key| positions.len() + next_key.len() <= calls_max)
+            {
+                positions.extend(next_key);
             }
-            places.sort_unstable();
-            let calls = places.iter().filter_map(|place| self.calls.get(*place));
-            Some(self.rest.with_calls(calls.collect()))
+            // A part may contain several keys, so sort its calls back into the order of invocation.
+            positions.sort_unstable();
+            let calls = positions
+                .iter()
+                .filter_map(|position| self.calls.expand_call(*position));
+            Some(self.rest.clone_with_calls(calls.collect()))
         })
     }
 }
@@ -58,32 +66,33 @@ impl From<History> for LongHistory {
     }
 }
 
-/// Calls on registers, by their places in the history.
+/// Calls on registers, indexed by their position in the history.
 #[derive(Debug, Default)]
 pub(super) struct CompactCalls {
     chunks: Vec<Vec<CompactCall>>,
     count: usize,
-    /// The few that have no compact form, or have not ended yet.
-    whole: BTreeMap<u32, Call>,
-    keys: NumberedValues<Scalar>,
-    texts: NumberedValues<Arc<str>>,
-    clients: NumberedValues<(u64, Option<NodeId>)>,
-    reasons: NumberedValues<Reason>,
+    /// The few calls that have no compact form or were still outstanding.
+    uncompacted: BTreeMap<u32, Call>,
+    keys: Interner<Scalar>,
+    texts: Interner<Arc<str>>,
+    clients: Interner<(u64, Option<NodeId>)>,
+    reasons: Interner<Reason>,
 }
 
-/// A call as numbers. Times and indexes of its end are relative to its beginning.
+/// A call encoded as integers. The completion's index and time are relative to the invocation's.
 #[derive(Clone, Copy, Debug)]
 struct CompactCall {
     invoked: EventStamp,
-    /// What is written, what a compare-and-set writes, or what a read returned.
+    /// The value that a write or a compare-and-set wrote, or that a read returned.
     value: i64,
-    /// What a compare-and-set expects.
+    /// The value that a compare-and-set expects to find in the register.
     expected: i64,
-    ended: u32,
-    lasted: u32,
+    index_delta: u32,
+    duration: u32,
     client: u32,
     key: u32,
-    /// Why it failed or is unknown.
+    /// If the call failed or is indeterminate, the index of its reason in the table of interned
+    /// reasons.
     reason: u32,
     kind: RegisterOperation,
     forms: [ValueForm; 2],
@@ -95,8 +104,8 @@ enum RegisterOperation {
     Read,
     Write,
     Cas,
-    /// It is one of those that are kept whole.
-    Whole,
+    /// A placeholder for a call in `uncompacted`.
+    Uncompacted,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,29 +129,33 @@ impl CompactCalls {
     }
 
     /// The calls without a compact form.
-    pub(super) fn whole(&self) -> impl Iterator<Item = &Call> {
-        self.whole.values()
+    pub(super) fn uncompacted_calls(&self) -> impl Iterator<Item = &Call> {
+        self.uncompacted.values()
     }
 
-    pub(super) fn pending(&self, place: usize) -> Option<&Call> {
-        self.whole.get(&u32::try_from(place).ok()?)
+    pub(super) fn uncompacted_at(&self, position: usize) -> Option<&Call> {
+        self.uncompacted.get(&u32::try_from(position).ok()?)
     }
 
-    pub(super) fn pending_mut(&mut self, place: usize) -> Option<&mut Call> {
-        self.whole.get_mut(&u32::try_from(place).ok()?)
+    pub(super) fn uncompacted_at_mut(&mut self, position: usize) -> Option<&mut Call> {
+        self.uncompacted.get_mut(&u32::try_from(position).ok()?)
     }
 
-    /// Adds the next call.
+    /// Appends a call, in compact form if it has one.
     pub(super) fn push(&mut self, call: Call) {
-        let compact = self.compacted(&call).unwrap_or_else(|| {
-            let compact = self.placeholder(&call);
-            self.whole.insert(self.count as u32, call);
+        let compact = self.try_compact_call(&call).unwrap_or_else(|| {
+            let compact = self.new_placeholder(&call);
+            self.uncompacted.insert(self.count as u32, call);
             compact
         });
-        match self.chunks.last_mut().filter(|chunk| chunk.len() < CHUNK) {
+        match self
+            .chunks
+            .last_mut()
+            .filter(|chunk| chunk.len() < CHUNK_CALLS)
+        {
             Some(chunk) => chunk.push(compact),
             None => {
-                let mut chunk = Vec::with_capacity(CHUNK);
+                let mut chunk = Vec::with_capacity(CHUNK_CALLS);
                 chunk.push(compact);
                 self.chunks.push(chunk);
             }
@@ -150,28 +163,30 @@ impl CompactCalls {
         self.count += 1;
     }
 
-    /// Stands in the place of a call that is kept whole, and has its key.
-    fn placeholder(&mut self, call: &Call) -> CompactCall {
-        let key = call.operation.key().map(|key| self.keys.number(key));
+    /// Creates the placeholder for an uncompacted call. It has the call's key, for grouping by key.
+    fn new_placeholder(&mut self, call: &Call) -> CompactCall {
+        let key = call.operation.key().map(|key| self.keys.intern(key));
         CompactCall {
             invoked: call.invoked,
             value: 0,
             expected: 0,
-            ended: 0,
-            lasted: 0,
+            index_delta: 0,
+            duration: 0,
             client: 0,
             key: key.unwrap_or_default(),
             reason: 0,
-            kind: RegisterOperation::Whole,
+            kind: RegisterOperation::Uncompacted,
             forms: [ValueForm::Absent; 2],
             outcome: CompactOutcome::Done,
         }
     }
 
-    /// `None` if the call has no compact form.
-    fn compacted(&mut self, call: &Call) -> Option<CompactCall> {
+    /// Encodes a call. Returns `None` if it has no compact form.
+    fn try_compact_call(&mut self, call: &Call) -> Option<CompactCall> {
         let completed = call.completed?;
-        let (ended, lasted) = (
+        // The compact form stores the duration in 32 bits. A call that took more than 2^32 ns (4.3
+        // s) therefore stays uncompacted.
+        let (index_delta, duration) = (
             u32::try_from(completed.index - call.invoked.index).ok()?,
             u32::try_from(completed.time.checked_sub(call.invoked.time)?).ok()?,
         );
@@ -195,11 +210,11 @@ impl CompactCalls {
             invoked: call.invoked,
             value: value.1,
             expected: expected.1,
-            ended,
-            lasted,
-            client: self.clients.number(&(call.process, call.node.clone())),
-            key: self.keys.number(call.operation.key()?),
-            reason: reason.map_or(0, |reason| self.reasons.number(reason)),
+            index_delta,
+            duration,
+            client: self.clients.intern(&(call.process, call.node.clone())),
+            key: self.keys.intern(call.operation.key()?),
+            reason: reason.map_or(0, |reason| self.reasons.intern(reason)),
             kind,
             forms: [value.0, expected.0],
             outcome,
@@ -210,11 +225,11 @@ impl CompactCalls {
         match value {
             None => (ValueForm::Absent, 0),
             Some(Scalar::Int(n)) => (ValueForm::Int, *n),
-            Some(Scalar::Text(text)) => (ValueForm::Text, self.texts.number(text).into()),
+            Some(Scalar::Text(text)) => (ValueForm::Text, self.texts.intern(text).into()),
         }
     }
 
-    fn value(&self, form: ValueForm, value: i64) -> Option<Scalar> {
+    fn expand_value(&self, form: ValueForm, value: i64) -> Option<Scalar> {
         match form {
             ValueForm::Absent => None,
             ValueForm::Int => Some(Scalar::Int(value)),
@@ -222,20 +237,22 @@ impl CompactCalls {
         }
     }
 
-    fn row(&self, place: u32) -> Option<&CompactCall> {
-        let place = place as usize;
-        self.chunks.get(place / CHUNK)?.get(place % CHUNK)
+    fn compact_call_at(&self, position: u32) -> Option<&CompactCall> {
+        let position = position as usize;
+        self.chunks
+            .get(position / CHUNK_CALLS)?
+            .get(position % CHUNK_CALLS)
     }
 
-    /// The call at a place.
-    fn get(&self, place: u32) -> Option<Call> {
-        let compact = self.row(place)?;
-        if matches!(compact.kind, RegisterOperation::Whole) {
-            return self.whole.get(&place).cloned();
+    /// Rebuilds the full call at `position`; `None` if that is out of range.
+    fn expand_call(&self, position: u32) -> Option<Call> {
+        let compact = self.compact_call_at(position)?;
+        if matches!(compact.kind, RegisterOperation::Uncompacted) {
+            return self.uncompacted.get(&position).cloned();
         }
         let key = self.keys.get(compact.key)?;
         let [value, expected] = compact.forms;
-        let value = self.value(value, compact.value);
+        let value = self.expand_value(value, compact.value);
         let reason = || self.reasons.get(compact.reason);
         let outcome = match compact.outcome {
             CompactOutcome::Done => Outcome::Ok(Answer::Done),
@@ -244,11 +261,11 @@ impl CompactCalls {
             CompactOutcome::Info => Outcome::Info(reason()?),
         };
         let operation = match compact.kind {
-            RegisterOperation::Read | RegisterOperation::Whole => Operation::Read { key },
+            RegisterOperation::Read | RegisterOperation::Uncompacted => Operation::Read { key },
             RegisterOperation::Write => Operation::Write { key, value: value? },
             RegisterOperation::Cas => Operation::Cas {
                 key,
-                from: self.value(expected, compact.expected)?,
+                from: self.expand_value(expected, compact.expected)?,
                 to: value?,
             },
         };
@@ -259,62 +276,63 @@ impl CompactCalls {
             operation,
             invoked: compact.invoked,
             completed: Some(EventStamp {
-                index: compact.invoked.index + u64::from(compact.ended),
-                time: compact.invoked.time + u64::from(compact.lasted),
+                index: compact.invoked.index + u64::from(compact.index_delta),
+                time: compact.invoked.time + u64::from(compact.duration),
             }),
             outcome,
             moved: 0,
         })
     }
 
-    /// The places of the calls of each key.
-    fn by_key(&self) -> Vec<Vec<u32>> {
+    /// The positions of the calls of each key.
+    fn positions_by_key(&self) -> Vec<Vec<u32>> {
         let rows = || self.chunks.iter().flatten();
-        let mut counts = vec![0; self.keys.all.len()];
+        // Count first, so that each vector is allocated at its exact size.
+        let mut counts = vec![0; self.keys.values.len()];
         for row in rows() {
             if let Some(count) = counts.get_mut(row.key as usize) {
                 *count += 1;
             }
         }
-        let mut places: Vec<Vec<u32>> = counts.into_iter().map(Vec::with_capacity).collect();
-        for (place, row) in (0..).zip(rows()) {
-            if let Some(of_key) = places.get_mut(row.key as usize) {
-                of_key.push(place);
+        let mut positions: Vec<Vec<u32>> = counts.into_iter().map(Vec::with_capacity).collect();
+        for (position, row) in (0..).zip(rows()) {
+            if let Some(key_positions) = positions.get_mut(row.key as usize) {
+                key_positions.push(position);
             }
         }
-        places
+        positions
     }
 }
 
-/// Values that many calls share, each with a number.
+/// Assigns a number to each distinct value.
 #[derive(Debug)]
-struct NumberedValues<T> {
-    all: Vec<T>,
+struct Interner<T> {
+    values: Vec<T>,
     numbers: FxHashMap<T, u32>,
 }
 
-impl<T> Default for NumberedValues<T> {
+impl<T> Default for Interner<T> {
     fn default() -> Self {
         Self {
-            all: Vec::new(),
+            values: Vec::new(),
             numbers: FxHashMap::default(),
         }
     }
 }
 
-impl<T: Clone + Eq + std::hash::Hash> NumberedValues<T> {
-    fn number(&mut self, value: &T) -> u32 {
-        if let Some(known) = self.numbers.get(value) {
-            return *known;
+impl<T: Clone + Eq + std::hash::Hash> Interner<T> {
+    fn intern(&mut self, value: &T) -> u32 {
+        if let Some(number) = self.numbers.get(value) {
+            return *number;
         }
-        let number = self.all.len() as u32;
-        self.all.push(value.clone());
+        let number = self.values.len() as u32;
+        self.values.push(value.clone());
         self.numbers.insert(value.clone(), number);
         number
     }
 
     fn get(&self, number: u32) -> Option<T> {
-        self.all.get(number as usize).cloned()
+        self.values.get(number as usize).cloned()
     }
 }
 
@@ -380,12 +398,14 @@ mod tests {
             text += &format!(
                 r#"{{"index":{index},"time":{index},"process":0,"type":"invoke",{last}}}"#
             );
-            let same = journal::read(text.as_bytes()).unwrap().history;
-            let journal::ReadJournal { journal, long, .. } =
-                journal::read_longer(BufReader::with_capacity(5_000, text.as_bytes()), 1_000)
-                    .unwrap();
+            let expected = journal::read(text.as_bytes()).unwrap().history;
+            let journal::ReadJournal { journal, long, .. } = journal::read_with_compaction(
+                BufReader::with_capacity(5_000, text.as_bytes()),
+                1_000,
+            )
+            .unwrap();
             let is_long = long.is_some();
-            assert_eq!(long.map_or(journal.history, LongHistory::whole), same);
+            assert_eq!(long.map_or(journal.history, LongHistory::whole), expected);
             is_long
         };
         let (register, list) = (r#""f":"read","key":1"#, r#""f":"append","key":1,"value":2"#);

@@ -1,8 +1,9 @@
 //! The message journal: the messages between nodes, and the logical clocks of the nodes.
 //!
-//! It consists of JSON Lines, which `FORMAT.md` documents. Each event belongs to a node, and `step`
-//! orders the events of that node. The lines may be in any order, so nodes can write the journal, or a
-//! proxy that reads the timestamps in their messages. [`read`] accepts an incomplete last line.
+//! The format is JSON Lines, documented in `FORMAT.md`. Each event belongs to a node, and `step`
+//! orders the events of that node. Lines may be in any order, so either the nodes or a proxy that
+//! reads the timestamps in their messages can write the journal. [`read`] accepts a truncated last
+//! line.
 
 use std::collections::HashMap;
 use std::io::BufRead;
@@ -12,31 +13,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::journal::index::NameInterner;
 use crate::history::journal::{
-    BoundedLineReader, LineTermination, ReadError, append_line, is_whole, parse,
+    BoundedLineReader, LineTermination, ReadError, append_json_line, is_complete_json,
+    parse_json_line,
 };
 use crate::{Nanos, NodeId};
 
 earlier_names!(history::message);
 
-/// The `format` in the first line.
+/// The value of the field `format` in the header line of a message journal.
 pub const FORMAT: &str = "tribunal-messages";
 /// The version of the format that this crate writes and reads.
 pub const VERSION: u32 = 1;
-/// The highest number of nodes in a journal.
+/// The maximum number of nodes in a journal.
 pub const NODES_MAX: usize = 1024;
-/// The highest number of lines in a journal.
+/// The maximum number of lines in a journal.
 pub const LINES_MAX: u64 = 1 << 25;
 
-/// A hybrid logical clock (Kulkarni et al. 2014). Ordered as such clocks are: by `wall` first.
+/// A timestamp of a hybrid logical clock (Kulkarni et al. 2014). Ordered by `wall`, then `logical`.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
 )]
 #[serde(into = "(u64, u64)", from = "(u64, u64)")]
 #[schemars(with = "(u64, u64)")]
 pub struct HybridTimestamp {
-    /// The largest physical time known, in nanoseconds.
+    /// The largest physical clock reading that the node has seen, in nanoseconds.
     pub wall: Nanos,
-    /// Counts events within it.
+    /// Orders events that have the same `wall`.
     pub logical: u64,
 }
 
@@ -69,16 +71,16 @@ pub struct ClockReadings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(
     missing_docs,
-    reason = "`message` is the number of the message, unique in the journal"
+    reason = "the field `message` needs no docs: it is always the message's unique number"
 )]
 pub enum MessageAction {
     /// The node sends a message.
     Send {
         message: u64,
-        /// The receiver's place in [`MessageJournal::nodes`]; `None` for a broadcast.
+        /// The receiver's index in [`MessageJournal::nodes`]; `None` for a broadcast.
         to: Option<u32>,
     },
-    /// A message arrives, more than once if it was duplicated.
+    /// The node receives a message. A message that the network duplicated is received more than once.
     Receive { message: u64 },
     /// The node delivers a message to its application, perhaps after a delay.
     Deliver { message: u64 },
@@ -89,9 +91,10 @@ pub enum MessageAction {
 /// An event of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageEvent {
-    /// The node's place in [`MessageJournal::nodes`].
+    /// The node's index in [`MessageJournal::nodes`].
     pub node: u32,
-    /// Orders the events of this node. Gaps are allowed.
+    /// The event's sequence number among the events of its node. The numbers increase, but need not
+    /// be consecutive.
     pub step: u64,
     /// When it was recorded.
     pub time: Nanos,
@@ -101,25 +104,32 @@ pub struct MessageEvent {
     pub clocks: ClockReadings,
 }
 
-/// The loss of a message, or of a copy of it.
+/// A record that the network lost a message, or one copy of a duplicated or broadcast message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct MessageLoss {
     pub message: u64,
     pub time: Nanos,
     pub why: String,
 }
 
-/// A change to a message that still arrived, or to a copy of it.
+/// A record that the network duplicated, changed or delayed a message, or a copy of one, without
+/// losing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct MessageAlteration {
     pub message: u64,
     pub time: Nanos,
     pub how: String,
 }
 
-/// The content of a message journal. Only the form of each line was checked; checkers do the rest.
+/// The content of a message journal. Only its syntax is validated; checkers verify the rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageJournal {
     /// The nodes, in the order in which vector clocks list them.
@@ -130,41 +140,48 @@ pub struct MessageJournal {
     pub losses: Vec<MessageLoss>,
     /// Messages that were duplicated, changed or delayed, in the order in which they were recorded.
     pub alterations: Vec<MessageAlteration>,
-    /// The kinds of messages, for people.
+    /// Human-readable descriptions of the messages.
     pub kinds: MessageKinds,
 }
 
-/// The number of distinct texts about messages that are kept.
+/// The maximum number of distinct message descriptions.
 const TEXTS_MAX: usize = 1 << 20;
 
-/// Descriptions of messages for people: their kinds and their objects, if the journal has them.
+/// Human-readable descriptions of messages: their kinds and subjects, if the journal has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageKinds {
     texts: NameInterner,
-    /// The number of each message's text.
-    of: FxHashMap<u64, u32>,
+    /// Maps each message to its description in `texts`.
+    text_numbers: FxHashMap<u64, u32>,
 }
 
 impl MessageKinds {
     /// The kind of a message; `None` if the journal does not have it.
     pub fn of(&self, message: u64) -> Option<&str> {
-        let text = self.text(message)?;
+        let text = self.description(message)?;
         Some(text.split_once(' ').map_or(text, |(kind, _)| kind))
     }
 
-    /// The object of a message and its value, such as `k3 = 5`; empty if the journal does not have it.
+    /// The key and value that a message concerns, such as `k3 = 5`; empty if the journal does not
+    /// record them.
     pub fn about(&self, message: u64) -> &str {
-        let about = self.text(message).and_then(|text| text.split_once(' '));
+        let about = self
+            .description(message)
+            .and_then(|text| text.split_once(' '));
         about.map_or("", |(_, about)| about)
     }
 
-    fn text(&self, message: u64) -> Option<&str> {
-        self.of.get(&message).map(|text| self.texts.name(*text))
+    fn description(&self, message: u64) -> Option<&str> {
+        self.text_numbers
+            .get(&message)
+            .map(|text| self.texts.name(*text))
     }
 
-    fn note(&mut self, message: u64, text: &str) {
+    fn insert_description(&mut self, message: u64, text: &str) {
+        // Once the table of descriptions is full, no new text is added. A message then gets a
+        // description only if the same text is already in the table.
         if self.texts.len() <= TEXTS_MAX || self.texts.find(text).is_some() {
-            self.of.insert(message, self.texts.number(text));
+            self.text_numbers.insert(message, self.texts.number(text));
         }
     }
 }
@@ -191,14 +208,14 @@ pub enum MessageType {
     Send,
     /// A message arrived.
     Receive,
-    /// A message was handed on to the application.
+    /// A message was delivered to the application.
     Deliver,
-    /// Something that concerns no message.
+    /// A local event, which involves no message.
     #[default]
     Local,
-    /// A message was lost on its way; no event of a node.
+    /// The network lost a message. This event belongs to no node.
     Drop,
-    /// A message was doubled, changed or held back on its way; no event of a node.
+    /// The network duplicated, changed or delayed a message. This event belongs to no node.
     Alter,
 }
 
@@ -212,19 +229,19 @@ pub struct MessageLine {
     /// What happened.
     #[serde(rename = "type")]
     pub kind: MessageType,
-    /// The node that did it; absent of `drop` and `alter`.
+    /// The node at which the event occurred; absent for `drop` and `alter`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Its position in the node's own order; absent of `drop` and `alter`.
+    /// The event's position in that node's own order; absent for `drop` and `alter`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<u64>,
-    /// The message's number; absent of `local`.
+    /// The message's number; absent for `local`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<u64>,
-    /// With `send`: the receiver; absent if all are meant.
+    /// With `send`: the receiver; absent for a broadcast.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// With `send`: the kind of message, for people; after a blank, what it is about.
+    /// With `send`: the kind of message, optionally followed by a space and its subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     /// The node's Lamport clock after the event.
@@ -244,7 +261,7 @@ pub struct MessageLine {
     pub why: Option<String>,
 }
 
-/// Turns events into the bytes of a message journal.
+/// Serializes events into a buffer for a message journal.
 #[derive(Debug)]
 pub struct MessageJournalWriter {
     nodes: Vec<String>,
@@ -252,7 +269,7 @@ pub struct MessageJournalWriter {
 }
 
 impl MessageJournalWriter {
-    /// Begins a file with its header.
+    /// Creates a writer whose buffer starts with the header.
     pub fn new(nodes: Vec<String>) -> serde_json::Result<Self> {
         let header = MessageJournalHeader {
             format: FORMAT.into(),
@@ -260,7 +277,7 @@ impl MessageJournalWriter {
             nodes,
         };
         let mut pending = Vec::new();
-        append_line(&mut pending, &header)?;
+        append_json_line(&mut pending, &header)?;
         Ok(Self {
             nodes: header.nodes,
             pending,
@@ -270,18 +287,30 @@ impl MessageJournalWriter {
     /// Adds an event.
     ///
     /// # Errors
-    /// If the event has no JSON form (it always has one). Then nothing is added.
+    /// If serialization fails, which should never happen. Nothing is added then.
     pub fn append(&mut self, event: &MessageEvent) -> serde_json::Result<()> {
-        self.add(event, None)
+        self.append_event(event, None)
     }
 
-    /// Adds the sending of a message: its kind, and perhaps its object, as in `write k3 = 5`.
-    pub fn append_named(&mut self, event: &MessageEvent, what: &str) -> serde_json::Result<()> {
-        self.add(event, (!what.is_empty()).then(|| what.to_owned()))
+    /// Adds a send event with a description: the message's kind and optional subject, as in `write
+    /// k3 = 5`.
+    pub fn append_named(
+        &mut self,
+        event: &MessageEvent,
+        description: &str,
+    ) -> serde_json::Result<()> {
+        self.append_event(
+            event,
+            (!description.is_empty()).then(|| description.to_owned()),
+        )
     }
 
-    fn add(&mut self, event: &MessageEvent, what: Option<String>) -> serde_json::Result<()> {
-        let name = |at: u32| self.nodes.get(at as usize).cloned();
+    fn append_event(
+        &mut self,
+        event: &MessageEvent,
+        description: Option<String>,
+    ) -> serde_json::Result<()> {
+        let name = |index: u32| self.nodes.get(index as usize).cloned();
         let (kind, message, to) = match event.act {
             MessageAction::Send { message, to } => {
                 (MessageType::Send, Some(message), to.and_then(name))
@@ -297,42 +326,42 @@ impl MessageJournalWriter {
             step: Some(event.step),
             message,
             to,
-            what,
+            what: description,
             lamport: event.clocks.lamport,
             vector: event.clocks.vector.clone(),
             hybrid: event.clocks.hybrid,
             physical: event.clocks.physical,
             why: None,
         };
-        append_line(&mut self.pending, &line)
+        append_json_line(&mut self.pending, &line)
     }
 
-    /// Adds the loss of a message.
+    /// Buffers a `drop` event, which records that the network lost a message.
     pub fn lost(&mut self, loss: &MessageLoss) -> serde_json::Result<()> {
-        self.on_its_way(MessageType::Drop, loss.message, loss.time, &loss.why)
+        self.append_network_event(MessageType::Drop, loss.message, loss.time, &loss.why)
     }
 
-    /// Adds the change of a message.
+    /// Buffers an `alter` event, which records that the network changed a message.
     pub fn altered(&mut self, alteration: &MessageAlteration) -> serde_json::Result<()> {
         let MessageAlteration { message, time, how } = alteration;
-        self.on_its_way(MessageType::Alter, *message, *time, how)
+        self.append_network_event(MessageType::Alter, *message, *time, how)
     }
 
-    fn on_its_way(
+    fn append_network_event(
         &mut self,
         kind: MessageType,
         message: u64,
         time: Nanos,
-        why: &str,
+        reason: &str,
     ) -> serde_json::Result<()> {
         let line = MessageLine {
             time,
             kind,
             message: Some(message),
-            why: Some(why.to_owned()),
+            why: Some(reason.to_owned()),
             ..MessageLine::default()
         };
-        append_line(&mut self.pending, &line)
+        append_json_line(&mut self.pending, &line)
     }
 
     /// The number of bytes that [`take`](Self::take) would return.
@@ -340,7 +369,7 @@ impl MessageJournalWriter {
         self.pending.len()
     }
 
-    /// Returns the complete lines that were not returned before.
+    /// Removes and returns the buffered lines, which are always complete.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.pending)
     }
@@ -349,30 +378,37 @@ impl MessageJournalWriter {
 /// Reads a message journal. An incomplete last line is ignored.
 ///
 /// # Errors
-/// The first line that does not fit the format or exceeds [`LINES_MAX`].
+/// If a line does not fit the format, or the journal has more than [`LINES_MAX`] lines.
 pub fn read(mut input: impl BufRead) -> Result<MessageJournal, ReadError> {
     let mut lines = BoundedLineReader::new(&mut input);
     let mut buffer = Vec::new();
-    let first = lines.next(&mut buffer)?;
-    if first == LineTermination::Nothing {
-        return Err(lines.wrong("empty; a message journal begins with its header".into()));
+    let first = lines.read_line(&mut buffer)?;
+    if first == LineTermination::EndOfFile {
+        return Err(lines.error_at_line(
+            "the file is empty; a message journal must start with a header line".into(),
+        ));
     }
-    let header = parse(&buffer).and_then(check_header);
-    let header = header.map_err(|reason| lines.wrong(reason))?;
-    let mut builder = MessageJournalBuilder::new(header).map_err(|reason| lines.wrong(reason))?;
-    let mut cut = first == LineTermination::Cut;
-    while !cut {
-        match lines.next(&mut buffer)? {
-            LineTermination::Nothing => break,
-            LineTermination::Cut if !is_whole(&buffer) => cut = true,
-            LineTermination::Newline | LineTermination::Cut
+    let header = parse_json_line(&buffer).and_then(check_header);
+    let header = header.map_err(|reason| lines.error_at_line(reason))?;
+    let mut builder =
+        MessageJournalBuilder::new(header).map_err(|reason| lines.error_at_line(reason))?;
+    let mut is_truncated = first == LineTermination::Truncated;
+    while !is_truncated {
+        match lines.read_line(&mut buffer)? {
+            LineTermination::EndOfFile => break,
+            LineTermination::Truncated if !is_complete_json(&buffer) => is_truncated = true,
+            LineTermination::Newline | LineTermination::Truncated
                 if buffer.iter().all(u8::is_ascii_whitespace) => {}
-            LineTermination::Newline | LineTermination::Cut if lines.number() > LINES_MAX => {
-                return Err(lines.wrong(format!("more than {LINES_MAX} lines")));
+            LineTermination::Newline | LineTermination::Truncated
+                if lines.line_number() > LINES_MAX =>
+            {
+                return Err(
+                    lines.error_at_line(format!("the journal has more than {LINES_MAX} lines"))
+                );
             }
-            LineTermination::Newline | LineTermination::Cut => parse(&buffer)
-                .and_then(|line| builder.push(line))
-                .map_err(|reason| lines.wrong(reason))?,
+            LineTermination::Newline | LineTermination::Truncated => parse_json_line(&buffer)
+                .and_then(|line| builder.add_line(line))
+                .map_err(|reason| lines.error_at_line(reason))?,
         }
     }
     Ok(builder.messages)
@@ -382,90 +418,107 @@ fn check_header(header: MessageJournalHeader) -> Result<MessageJournalHeader, St
     if header.format != FORMAT {
         let format = header.format;
         return Err(format!(
-            "format is {format:?}; the first line must say \"format\":\"{FORMAT}\""
+            "format is {format:?}; the first line must contain \"format\":\"{FORMAT}\""
         ));
     }
     if header.version != VERSION {
         let version = header.version;
-        return Err(format!("version {version}; this program reads {VERSION}"));
+        return Err(format!(
+            "unsupported format version {version}; this release of Tribunal reads version {VERSION}"
+        ));
     }
     if header.nodes.len() > NODES_MAX {
-        return Err(format!("more than {NODES_MAX} nodes"));
+        return Err(format!("the header lists more than {NODES_MAX} nodes"));
     }
     Ok(header)
 }
 
 struct MessageJournalBuilder {
-    places: HashMap<String, u32>,
+    node_indexes: HashMap<String, u32>,
     messages: MessageJournal,
 }
 
 impl MessageJournalBuilder {
     fn new(header: MessageJournalHeader) -> Result<Self, String> {
-        let mut places = HashMap::new();
+        let mut node_indexes = HashMap::new();
         let mut nodes = Vec::new();
-        for (at, name) in (0..).zip(header.nodes) {
+        for (index, name) in (0..).zip(header.nodes) {
             nodes.push(NodeId::from(name.as_str()));
-            if let Some(name) = places.insert(name.clone(), at).map(|_| name) {
-                return Err(format!("the node {name} is named twice"));
+            if let Some(name) = node_indexes.insert(name.clone(), index).map(|_| name) {
+                return Err(format!("the header lists node {name} twice"));
             }
         }
         let messages = MessageJournal {
             nodes,
             ..MessageJournal::default()
         };
-        Ok(Self { places, messages })
+        Ok(Self {
+            node_indexes,
+            messages,
+        })
     }
 
-    fn place(&self, name: &str) -> Result<u32, String> {
-        let place = self.places.get(name).copied();
-        place.ok_or_else(|| format!("the header names no node {name}"))
+    fn node_index(&self, name: &str) -> Result<u32, String> {
+        let index = self.node_indexes.get(name).copied();
+        index.ok_or_else(|| format!("node {name} is not listed in the header"))
     }
 
-    fn push(&mut self, line: MessageLine) -> Result<(), String> {
+    fn add_line(&mut self, line: MessageLine) -> Result<(), String> {
         if line.kind == MessageType::Drop {
-            let (message, time, why) = on_its_way(line)?;
-            self.messages
-                .losses
-                .push(MessageLoss { message, time, why });
+            let (message, time, reason) = parse_network_event(line)?;
+            self.messages.losses.push(MessageLoss {
+                message,
+                time,
+                why: reason,
+            });
             return Ok(());
         }
         if line.kind == MessageType::Alter {
-            let (message, time, how) = on_its_way(line)?;
+            let (message, time, how) = parse_network_event(line)?;
             let alteration = MessageAlteration { message, time, how };
             self.messages.alterations.push(alteration);
             return Ok(());
         }
-        let node = line.node.as_deref().ok_or("an event needs a node")?;
-        let node = self.place(node)?;
-        let to = line.to.as_deref().map(|to| self.place(to)).transpose()?;
+        let node = line.node.as_deref().ok_or("missing field `node`")?;
+        let node = self.node_index(node)?;
+        let to = line
+            .to
+            .as_deref()
+            .map(|to| self.node_index(to))
+            .transpose()?;
         if to.is_some() && line.kind != MessageType::Send {
-            return Err("only a send has a receiver".into());
+            return Err("`to` is allowed only in send events".into());
         }
         if line.why.is_some() {
-            return Err("only a drop and an alter have a reason".into());
+            return Err("`why` is allowed only in drop and alter events".into());
         }
         let entries = line.vector.as_ref().map(|vector| vector.len());
         if let Some(entries) = entries.filter(|&n| n != self.messages.nodes.len()) {
             let nodes = self.messages.nodes.len();
-            return Err(format!("a vector of {entries} entries for {nodes} nodes"));
+            return Err(format!(
+                "the vector clock has {entries} entries, but there are {nodes} nodes"
+            ));
         }
-        let act = match (line.kind, line.message) {
+        let action = match (line.kind, line.message) {
             (MessageType::Send, Some(message)) => MessageAction::Send { message, to },
             (MessageType::Receive, Some(message)) => MessageAction::Receive { message },
             (MessageType::Deliver, Some(message)) => MessageAction::Deliver { message },
             (MessageType::Local, None) => MessageAction::Local,
-            (MessageType::Local, Some(_)) => return Err("a local event has no message".into()),
-            _ => return Err("the message's number is missing".into()),
+            (MessageType::Local, Some(_)) => {
+                return Err("`message` is not allowed in local events".into());
+            }
+            _ => return Err("missing field `message`".into()),
         };
-        if let (MessageAction::Send { message, .. }, Some(what)) = (act, line.what) {
-            self.messages.kinds.note(message, &what);
+        if let (MessageAction::Send { message, .. }, Some(description)) = (action, line.what) {
+            self.messages
+                .kinds
+                .insert_description(message, &description);
         }
         self.messages.events.push(MessageEvent {
             node,
-            step: line.step.ok_or("an event needs its step")?,
+            step: line.step.ok_or("missing field `step`")?,
             time: line.time,
-            act,
+            act: action,
             clocks: ClockReadings {
                 lamport: line.lamport,
                 vector: line.vector,
@@ -477,15 +530,15 @@ impl MessageJournalBuilder {
     }
 }
 
-/// Parses a loss or a change: the number of the message, the time and the reason.
-fn on_its_way(line: MessageLine) -> Result<(u64, Nanos, String), String> {
-    let clocks = line.lamport.is_some()
+/// Parses a `drop` or `alter` line into its message number, time and reason.
+fn parse_network_event(line: MessageLine) -> Result<(u64, Nanos, String), String> {
+    let has_clocks = line.lamport.is_some()
         || line.vector.is_some()
         || line.hybrid.is_some()
         || line.physical.is_some();
-    if line.node.is_some() || line.step.is_some() || line.to.is_some() || clocks {
-        return Err("a drop or alter has a time, a message and a reason only".into());
+    if line.node.is_some() || line.step.is_some() || line.to.is_some() || has_clocks {
+        return Err("drop and alter events must not have `node`, `step`, `to` or clocks".into());
     }
-    let message = line.message.ok_or("the message's number is missing")?;
+    let message = line.message.ok_or("missing field `message`")?;
     Ok((message, line.time, line.why.unwrap_or_default()))
 }

@@ -1,9 +1,12 @@
 //! What happened in a run: the operations of clients, and the actions of the nemesis.
 //!
-//! A [`History`] is well-formed by construction, and checkers rely on it: indexes increase from 0,
-//! with gaps where events of an imported file were ignored; time never runs backwards; a process has
-//! at most one outstanding operation; each completion has an invocation; and a process does nothing
-//! after an operation with an unknown outcome.
+//! A [`History`] is well-formed by construction, and checkers rely on these rules:
+//!
+//! - Indexes increase from 0. They have gaps only where events of an imported file were ignored.
+//! - Time never runs backwards.
+//! - A process has at most one outstanding operation.
+//! - Each completion has an invocation.
+//! - A process invokes nothing after an operation with an unknown outcome.
 
 pub mod assumptions;
 mod builder;
@@ -27,38 +30,41 @@ pub use builder::HistoryBuilder;
 
 earlier_names!(history);
 
-/// Higher times are positions of events. As a time, this is the 146th year of a run.
-const EVENTS: Nanos = 1 << 62;
-/// Higher times are numbers of lines.
-const LINES: Nanos = EVENTS | 1 << 61;
+/// In a history without timestamps, the time `EVENT_BASE + n` stands for event number `n`; see
+/// [`EventPosition`]. Real times never get this large, since that would take 146 years.
+const EVENT_BASE: Nanos = 1 << 62;
+/// In a history without timestamps, the time `LINE_BASE + n` stands for line `n` of the file.
+const LINE_BASE: Nanos = EVENT_BASE | 1 << 61;
 
 /// The index and the time of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EventStamp {
-    /// Defines the order of events. Checkers compare indexes, never times.
+    /// The event's position in the history, which defines the order of events. Checkers order
+    /// events by index, never by time.
     pub index: u64,
     /// Nanoseconds since the run's origin.
     pub time: Nanos,
 }
 
-/// The place of an event in a file without times.
+/// The position of an event in a file that has no timestamps.
 ///
-/// Checkers order events by index, but name them by time. In such a history, positions are stored as
-/// very high times ([`as_time`](Self::as_time)), so that verdicts name lines.
+/// Verdicts refer to events by their time. If a file has no timestamps, each event's position is
+/// encoded as a very large time ([`as_time`](Self::as_time)), so that verdicts can print a line or
+/// event number instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventPosition {
-    /// The line on which it begins, from 1.
+    /// The line on which the event starts, from 1.
     Line(u64),
-    /// The number of events before it.
+    /// The number of preceding events in the file.
     Event(u64),
 }
 
 impl EventPosition {
-    /// Converts a time back; `None` if it is a real time.
+    /// Decodes a position from a time; `None` if it is a real time.
     pub const fn of(time: Nanos) -> Option<Self> {
         match time {
-            LINES.. => Some(Self::Line(time - LINES)),
-            EVENTS.. => Some(Self::Event(time - EVENTS)),
+            LINE_BASE.. => Some(Self::Line(time - LINE_BASE)),
+            EVENT_BASE.. => Some(Self::Event(time - EVENT_BASE)),
             _ => None,
         }
     }
@@ -66,8 +72,8 @@ impl EventPosition {
     /// The time that represents this position.
     pub const fn as_time(self) -> Nanos {
         match self {
-            Self::Line(line) => LINES.saturating_add(line),
-            Self::Event(event) => EVENTS | event & (LINES - EVENTS - 1),
+            Self::Line(line) => LINE_BASE.saturating_add(line),
+            Self::Event(event) => EVENT_BASE | event & (LINE_BASE - EVENT_BASE - 1),
         }
     }
 }
@@ -84,7 +90,7 @@ impl fmt::Display for EventPosition {
 /// One operation of one client from invocation to completion.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// The client, or [`Call::BEFORE`].
+    /// The client's process number, or [`Call::BEFORE`] for a call that creates the initial state.
     pub process: u64,
     /// The node to which the client is bound, if any.
     pub node: Option<NodeId>,
@@ -94,29 +100,34 @@ pub struct Call {
     pub invoked: EventStamp,
     /// The event of the completion; `None` if the record ends first.
     pub completed: Option<EventStamp>,
-    /// [`Outcome::Info`] with the code `open` if the record ends before the completion.
+    /// The outcome of the operation. If the history ends before the completion, this is
+    /// [`Outcome::Info`] with the code `open`.
     pub outcome: Outcome,
-    /// How many events [`History::preceded_by`] put before the record, which indexes include.
+    /// The number of events that [`History::preceded_by`] inserted at the start of the history. The
+    /// indexes in `invoked` and `completed` are shifted by this amount.
     pub moved: u64,
 }
 
 impl Call {
-    /// The process of the operations that create the initial state.
+    /// The process number of the synthetic operations that create the initial state, before the
+    /// recorded history begins.
     pub const BEFORE: u64 = u64::MAX;
 
-    /// The index of the invocation in the record, by which verdicts name a call. Checkers compare
-    /// `invoked` instead, which also counts events before the record.
+    /// The index of the invocation event in the recorded history. Verdicts identify a call by this
+    /// index. To order calls, checkers use `invoked.index` instead, which also counts the synthetic
+    /// events that create the initial state.
     pub const fn event(&self) -> u64 {
         self.invoked.index.saturating_sub(self.moved)
     }
 
-    /// Whether the record has this call, so that it does not only create the initial state.
+    /// Whether this call is part of the record, as opposed to one that creates the initial state.
     pub const fn is_recorded(&self) -> bool {
         self.invoked.index >= self.moved
     }
 
-    /// The index of the event after which the operation can no longer take effect: its completion.
-    /// `None` if the outcome is unknown, since it may still take effect at any time.
+    /// Returns the index of the completion event, after which the operation can no longer take
+    /// effect. Returns `None` if the outcome is indeterminate, since the operation may then take
+    /// effect at any later time.
     pub fn returned(&self) -> Option<u64> {
         match self.outcome {
             Outcome::Info(_) => None,
@@ -124,37 +135,37 @@ impl Call {
         }
     }
 
-    /// Whether it certainly took effect.
+    /// Whether the operation definitely took effect.
     pub const fn is_ok(&self) -> bool {
         matches!(self.outcome, Outcome::Ok(_))
     }
 
-    /// Whether it certainly had no effect.
+    /// Whether the operation definitely had no effect.
     pub const fn is_fail(&self) -> bool {
         matches!(self.outcome, Outcome::Fail(_))
     }
 
-    /// Whether it is unknown if it took effect.
+    /// Whether the outcome is indeterminate.
     pub const fn is_info(&self) -> bool {
         matches!(self.outcome, Outcome::Info(_))
     }
 }
 
 impl fmt::Display for Call {
-    /// The operation and its outcome: `read k1 → 5`.
+    /// Writes the operation followed by its outcome, for example `read k1 → 5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = format!("{} {}", self.operation, self.outcome);
         f.write_str(text.trim_end())
     }
 }
 
-/// An event breaks a rule of the [module's description](self).
+/// An event violates the [well-formedness rules](self) of a history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("event {index}: {reason}")]
 pub struct HistoryError {
     /// The index of the event.
     pub index: u64,
-    /// The broken rule, in a phrase.
+    /// A short description of the rule that the event violates.
     pub reason: String,
 }
 
@@ -171,10 +182,10 @@ pub struct History {
 }
 
 impl History {
-    /// Builds a history of these events.
+    /// Builds a history from events.
     ///
     /// # Errors
-    /// The first event that breaks a rule of the [module's description](self).
+    /// The first event that violates the [well-formedness rules](self).
     pub fn from_events(
         events: impl IntoIterator<Item = HistoryEvent>,
     ) -> Result<Self, HistoryError> {
@@ -190,14 +201,15 @@ impl History {
         &self.calls
     }
 
-    /// Puts operations of [`Call::BEFORE`] before this history, one after the other, to create an
-    /// initial state. The indexes of all other events increase by two for each of them;
-    /// [`Call::event`] returns the original ones.
+    /// Returns a copy of the history that begins with `operations`, to create an initial state.
+    /// They run one after another in the process [`Call::BEFORE`]. Each adds two events, and so
+    /// shifts the indexes of all recorded events by two; [`Call::event`] returns the original
+    /// index.
     #[must_use]
     pub fn preceded_by(&self, operations: Vec<Operation>) -> Self {
         let moved = 2 * operations.len() as u64;
         let stamp = |index: u64| EventStamp { index, time: 0 };
-        let before = (0..)
+        let setup = (0..)
             .step_by(2)
             .zip(operations)
             .map(|(at, operation)| Call {
@@ -209,37 +221,38 @@ impl History {
                 outcome: Outcome::Ok(Answer::Done),
                 moved,
             });
-        let move_on = |stamp: &mut EventStamp| stamp.index += moved;
-        let own = self.calls.iter().cloned().map(|mut call| {
-            move_on(&mut call.invoked);
-            call.completed.as_mut().map(move_on);
+        let shift = |stamp: &mut EventStamp| stamp.index += moved;
+        let recorded = self.calls.iter().cloned().map(|mut call| {
+            shift(&mut call.invoked);
+            call.completed.as_mut().map(shift);
             call.moved += moved;
             call
         });
-        let mut whole = self.with_calls(before.chain(own).collect());
-        whole.end.as_mut().map(move_on);
-        whole
+        let mut history = self.clone_with_calls(setup.chain(recorded).collect());
+        history.end.as_mut().map(shift);
+        history
     }
 
     /// The call whose invocation has this index in the record.
     pub fn call_at(&self, event: u64) -> Option<&Call> {
         let moved = self.calls.last()?.moved;
         let index = event.checked_add(moved)?;
-        let at = self
+        // Calls are sorted by invocation index.
+        let position = self
             .calls
             .binary_search_by_key(&index, |call| call.invoked.index)
             .ok()?;
-        self.calls.get(at)
+        self.calls.get(position)
     }
 
-    /// A history of some of the calls, which keep their indexes and times.
+    /// A history of the calls that `keep` accepts. They keep their indexes and times.
     #[must_use]
     pub fn only(&self, keep: impl Fn(&Call) -> bool) -> Self {
         let calls = self.calls.iter().filter(|call| keep(call));
-        self.with_calls(calls.cloned().collect())
+        self.clone_with_calls(calls.cloned().collect())
     }
 
-    /// A copy in which `change` was applied to each call. It must keep their indexes.
+    /// Returns a copy with `change` applied to each call. `change` must not alter indexes.
     #[must_use]
     pub fn map_calls(&self, change: impl FnMut(&mut Call)) -> Self {
         let mut copy = self.clone();
@@ -247,8 +260,8 @@ impl History {
         copy
     }
 
-    /// Replaces the calls, and keeps the events of the nemesis.
-    fn with_calls(&self, calls: Vec<Call>) -> Self {
+    /// Returns a new history with these calls and a copy of this history's nemesis events.
+    fn clone_with_calls(&self, calls: Vec<Call>) -> Self {
         Self {
             calls,
             faults: self.faults.clone(),
@@ -260,28 +273,34 @@ impl History {
         }
     }
 
-    /// Changes every call by what an imported file tells only at its end.
-    pub(crate) fn settle(&mut self, timed: bool, mut settle: impl FnMut(&mut Call)) {
-        let position = |stamp: &mut EventStamp| stamp.time = stamp.index;
+    /// Applies `finalize` to every call, once an import has read its entire file. If
+    /// `has_timestamps` is false, also sets the time of each client event to its index.
+    pub(crate) fn finalize_calls(
+        &mut self,
+        has_timestamps: bool,
+        mut finalize: impl FnMut(&mut Call),
+    ) {
+        let use_index_as_time = |stamp: &mut EventStamp| stamp.time = stamp.index;
         for call in &mut self.calls {
-            settle(call);
-            if !timed {
-                position(&mut call.invoked);
-                call.completed.as_mut().map(position);
+            finalize(call);
+            if !has_timestamps {
+                use_index_as_time(&mut call.invoked);
+                call.completed.as_mut().map(use_index_as_time);
             }
         }
-        if !timed {
-            self.end.as_mut().map(position);
+        if !has_timestamps {
+            self.end.as_mut().map(use_index_as_time);
         }
     }
 
-    /// The keys of all single operations, which transactions are not.
+    /// The keys of all operations except transactions.
     pub fn keys(&self) -> BTreeSet<&Scalar> {
         let keys = self.calls.iter().filter_map(|call| call.operation.key());
         keys.collect()
     }
 
-    /// A history for each key of a single operation. Each has all events of the nemesis.
+    /// Splits the history into one history per key. Transactions are left out, and each part
+    /// includes all events of the nemesis.
     pub fn by_key(&self) -> impl Iterator<Item = (&Scalar, Self)> {
         let mut objects: BTreeMap<&Scalar, Vec<&Call>> = BTreeMap::new();
         for call in &self.calls {
@@ -289,13 +308,16 @@ impl History {
                 objects.entry(key).or_default().push(call);
             }
         }
-        objects
-            .into_iter()
-            .map(|(key, calls)| (key, self.with_calls(calls.into_iter().cloned().collect())))
+        objects.into_iter().map(|(key, calls)| {
+            (
+                key,
+                self.clone_with_calls(calls.into_iter().cloned().collect()),
+            )
+        })
     }
 
-    /// Replaces the times of events by their indexes. If `time` returns `None`, an event keeps its own.
-    pub(crate) fn set_times(&mut self, time: impl Fn(u64) -> Option<Nanos>) {
+    /// Sets the time of each event to `time(index)`. If that is `None`, the event keeps its time.
+    pub(crate) fn set_event_times(&mut self, time: impl Fn(u64) -> Option<Nanos>) {
         let calls = self.calls.iter_mut();
         let stamps = calls.flat_map(|call| [Some(&mut call.invoked), call.completed.as_mut()]);
         for stamp in stamps.chain([self.end.as_mut()]).flatten() {
@@ -313,24 +335,27 @@ impl History {
         &self.nodes
     }
 
-    /// All stalls with the times at which they ended, in order.
+    /// Returns the periods in which the machine stalled or the nodes waited for a CPU, in order.
+    /// Each comes with the time at which it ended.
     pub fn standstills(&self) -> &[(Nanos, MachineStall)] {
         &self.standstills
     }
 
-    /// The stalls of the machine itself, without those in which only nodes waited.
+    /// The stalls of the whole machine, with their end times. Excludes periods in which the machine
+    /// kept running but the nodes waited for a CPU.
     pub fn machine_stalls(&self) -> impl Iterator<Item = &(Nanos, MachineStall)> {
         self.standstills
             .iter()
-            .filter(|(_, still)| still.is_of_machine())
+            .filter(|(_, stall)| stall.is_of_machine())
     }
 
-    /// How long the machine stalled or kept nodes waiting between two times.
+    /// Returns for how many nanoseconds between `from` and `to` the machine was stalled or the
+    /// nodes were waiting for a CPU.
     pub fn stood_still(&self, from: Nanos, to: Nanos) -> Nanos {
         self.standstills_covered(from, to, |_| true)
     }
 
-    /// Like [`stood_still`](Self::stood_still), for some kinds of stalls only.
+    /// Like [`stood_still`](Self::stood_still), but only for the stalls that `is_counted` accepts.
     pub fn standstills_covered(
         &self,
         from: Nanos,
@@ -340,8 +365,8 @@ impl History {
         let spans = self
             .standstills
             .iter()
-            .filter(|(_, still)| is_counted(still));
-        let spans = spans.map(|(end, still)| (end.saturating_sub(still.lasted), *end));
+            .filter(|(_, stall)| is_counted(stall));
+        let spans = spans.map(|(end, stall)| (end.saturating_sub(stall.lasted), *end));
         covered(spans.collect(), from, to)
     }
 
@@ -360,7 +385,7 @@ impl History {
         let mut spans: Vec<FaultSpan> = Vec::new();
         let mut by_id: HashMap<u64, usize> = HashMap::new();
         for (time, event) in self.fault_events() {
-            let at = *by_id.entry(event.id).or_insert_with(|| {
+            let position = *by_id.entry(event.id).or_insert_with(|| {
                 spans.push(FaultSpan {
                     fault: event.fault.clone(),
                     id: event.id,
@@ -369,16 +394,17 @@ impl History {
                 });
                 spans.len() - 1
             });
-            if let Some(span) = spans.get_mut(at) {
-                extend_span(span, time, event);
+            if let Some(span) = spans.get_mut(position) {
+                merge_into_span(span, time, event);
             }
         }
         spans
     }
 }
 
-/// Adds an event to a span. Healing is repeated at the end, so only the first one counts.
-fn extend_span(span: &mut FaultSpan, time: Nanos, event: &FaultEvent) {
+/// Updates the span of a fault with one of that fault's events. All faults are healed once more at
+/// the end of a run, so only a fault's first healing is recorded.
+fn merge_into_span(span: &mut FaultSpan, time: Nanos, event: &FaultEvent) {
     if span.to.is_some() {
         return;
     }

@@ -1,26 +1,26 @@
 //! Builds a history from the events of a file.
 //!
-//! The order of the file counts. Events of the nemesis and unknown operations are ignored and
-//! counted. Events keep their indexes, or get their positions in the file as indexes. An event
-//! without a time, or with an earlier one than the event before, gets the time of that event. If no
-//! event has a time, times are positions.
+//! The order of the file is authoritative. Nemesis events and unknown operations are skipped and
+//! counted. An event keeps its index, or gets its position in the file as its index. If its time is
+//! missing or runs backwards, it gets the time of the previous event. If no event has a time,
+//! positions serve as times.
 //!
 //! Some facts are known only at the end of the file: the kind of each object, the unused client
 //! numbers, and whether there are times. [`HistoryAssembler::finish`] applies them to all calls.
 //!
 //! Some examples of Elle have completions only. Such an operation may have been invoked at any time
-//! after its client's previous one ended, so [`add_invocations`] puts the invocation there. This
+//! after its client's previous one ended, so [`visit_with_invocations`] puts the invocation there. This
 //! implies no real-time order.
 
 use rustc_hash::FxHashMap;
 
 use super::edn::EdnValue;
-use super::entry::{ClientId, ClientNumbers, FINAL, ImportedEvent};
+use super::event::{ClientId, ClientNumbers, FINAL, ImportedEvent};
 use super::kafka::{self, LogConsumers};
 use super::objects::{ImportedObjectKind, ObjectKinds};
 use super::skipped::SkippedInput;
-use super::value::{is_micros, pair, tuple, with_key};
-use super::{EventPositions, EventualMarks, ImportError, ImportedHistory, value, words};
+use super::value::{as_pair, as_tuple, is_step_list, keyed_tuple};
+use super::{EventPositions, EventualMarks, ImportError, ImportedHistory, translate, value};
 use crate::history::event::EventType;
 use crate::history::{EventStamp, HistoryBuilder};
 use crate::{
@@ -29,11 +29,12 @@ use crate::{
 
 /// The highest index that is accepted: checkers keep indexes in 32 bits.
 const INDEX_MAX: i64 = 1 << 30;
-/// The highest number of concurrent operations without a process.
+/// The maximum number of concurrent operations whose events have no `:process` field.
 const UNNAMED_MAX: u32 = 1_000;
 
 const AMBIGUOUS_PAIRS: &str = "writes look like [key value], but this read was invoked without a \
-    key; if the pairs are values, give every event a :key, and otherwise invoke reads with [key nil]";
+    key. If the pairs are plain values, add a :key field to every event. If they are keys with \
+    values, invoke reads with [key nil]";
 
 #[derive(Debug)]
 pub(super) struct HistoryAssembler {
@@ -41,21 +42,22 @@ pub(super) struct HistoryAssembler {
     objects: ObjectKinds,
     clients: ClientNumbers,
     consumers: LogConsumers,
-    left_out: SkippedInput,
+    skipped: SkippedInput,
     marks: EventualMarks,
-    /// Whether a register was written with an untagged pair, which was taken for `[key value]`.
+    /// Whether a write had an untagged pair as its value, which was interpreted as `[key value]`.
     has_pair_writes: bool,
     places: EventPositions,
-    /// Completions before the first invocation. If none comes, the file has completions only.
+    /// Completions before the first invocation. If no invocation follows, the file has only
+    /// completions.
     completions: Vec<ImportedEvent>,
-    has_begun: bool,
+    has_invocation: bool,
     /// The last index that the file gave to an event.
     last_index: Option<i64>,
-    entries: u64,
+    event_count: u64,
     timed: bool,
     now: u64,
-    /// The number of times that ran backwards.
-    stood_still: u64,
+    /// The number of events whose time was earlier than that of the previous event.
+    backward_times: u64,
     notes: Vec<String>,
 }
 
@@ -65,336 +67,360 @@ enum ClientAction {
 }
 
 impl HistoryAssembler {
-    /// Takes all objects to be of the given kind, if there is one.
+    /// Creates an assembler. If `object` is given, every key is assumed to hold that kind of
+    /// object; otherwise the kinds are inferred.
     pub(super) fn new(object: Option<ImportedObjectKind>) -> Self {
         Self {
             builder: HistoryBuilder::default(),
             objects: ObjectKinds::new(object),
             clients: ClientNumbers::default(),
             consumers: LogConsumers::default(),
-            left_out: SkippedInput::default(),
+            skipped: SkippedInput::default(),
             marks: EventualMarks::default(),
             has_pair_writes: false,
             places: EventPositions::default(),
             completions: Vec::new(),
-            has_begun: false,
+            has_invocation: false,
             last_index: None,
-            entries: 0,
+            event_count: 0,
             timed: false,
             now: 0,
-            stood_still: 0,
+            backward_times: 0,
             notes: Vec::new(),
         }
     }
 
-    pub(super) fn note(&mut self, note: String) {
+    pub(super) fn add_note(&mut self, note: String) {
         self.notes.push(note);
     }
 
-    /// Whether there was an invocation. Until then, [`take_steps`](Self::take_steps) is not allowed,
-    /// since completions are kept with their values.
-    pub(super) const fn has_begun(&self) -> bool {
-        self.has_begun
+    /// Whether any invocation has been added yet. Until then,
+    /// [`add_with_steps`](Self::add_with_steps) must not be given parsed steps: completions are
+    /// buffered at that stage, and the buffer keeps only an event's `value`.
+    pub(super) const fn has_invocation(&self) -> bool {
+        self.has_invocation
     }
 
-    pub(super) fn take(&mut self, entry: &ImportedEvent) -> Result<(), ImportError> {
-        self.take_steps(entry, None)
+    pub(super) fn add_event(&mut self, event: &ImportedEvent) -> Result<(), ImportError> {
+        self.add_with_steps(event, None)
     }
 
-    /// Takes a transaction with its steps instead of a value.
-    pub(super) fn take_steps(
+    /// Adds an event. If the fast parser has already parsed the steps of a transaction, they are
+    /// passed in `steps` and are used instead of the event's value.
+    pub(super) fn add_with_steps(
         &mut self,
-        entry: &ImportedEvent,
+        event: &ImportedEvent,
         steps: Option<Vec<MicroOp>>,
     ) -> Result<(), ImportError> {
-        self.next(entry, steps)
-            .map_err(|reason| ImportError::wrong(entry.at, reason))
+        self.try_add_event(event, steps)
+            .map_err(|reason| ImportError::invalid(event.at, reason))
     }
 
-    fn next(&mut self, entry: &ImportedEvent, steps: Option<Vec<MicroOp>>) -> Result<(), String> {
-        if let (Some(before), Some(index)) = (self.last_index, entry.index)
+    fn try_add_event(
+        &mut self,
+        event: &ImportedEvent,
+        steps: Option<Vec<MicroOp>>,
+    ) -> Result<(), String> {
+        if let (Some(before), Some(index)) = (self.last_index, event.index)
             && before >= index
         {
-            return Err(format!("index {index} comes after index {before}"));
+            return Err(format!(
+                "index {index} comes after index {before}, but event indexes must increase"
+            ));
         }
-        self.last_index = entry.index.or(self.last_index);
-        let Some(client) = &entry.client else {
-            self.left_out.non_clients += 1;
-            self.entries += 1;
+        self.last_index = event.index.or(self.last_index);
+        let Some(client) = &event.client else {
+            self.skipped.non_clients += 1;
+            self.event_count += 1;
             return Ok(());
         };
-        self.clients.see(client)?;
-        self.left_out.fields(entry);
-        self.marks.has_broadcasts |= entry.f == "broadcast";
-        if entry.has_flag(FINAL) && self.marks.final_reads_from.is_none() {
-            let time = entry.time.and_then(|time| u64::try_from(time).ok());
+        self.clients.reserve_number(client)?;
+        self.skipped.count_ignored_fields(event);
+        self.marks.has_broadcasts |= event.f == "broadcast";
+        if event.has_flag(FINAL) && self.marks.final_reads_from.is_none() {
+            let time = event.time.and_then(|time| u64::try_from(time).ok());
             self.marks.final_reads_from = Some(time.unwrap_or(0));
         }
-        let invokes = entry.kind == EventType::Invoke;
-        if !invokes && !self.has_begun {
-            self.keep_completion(entry);
+        let is_invocation = event.kind == EventType::Invoke;
+        // It is not known yet whether the file has invocations at all, so defer this completion.
+        if !is_invocation && !self.has_invocation {
+            self.buffer_completion(event);
             return Ok(());
         }
-        if let (true, Some(first)) = (invokes, self.completions.first()) {
+        if let (true, Some(first)) = (is_invocation, self.completions.first()) {
             return Err(format!(
-                "an invocation, but the operation that completed at {} has none: the beginning of \
-                 the history is missing",
+                "the completion at {} has no invocation, although later operations have one; the \
+                 start of the history seems to be missing",
                 first.at
             ));
         }
-        self.has_begun = true;
-        self.push(entry, steps)
+        self.has_invocation = true;
+        self.append_to_history(event, steps)
     }
 
-    fn keep_completion(&mut self, entry: &ImportedEvent) {
-        if words::is_known(&entry.f) || is_micros(&entry.value) {
-            let index = entry.index.or(i64::try_from(self.entries).ok());
-            let entry = entry.clone();
-            self.completions.push(ImportedEvent { index, ..entry });
+    fn buffer_completion(&mut self, event: &ImportedEvent) {
+        if translate::is_known_operation(&event.f) || is_step_list(&event.value) {
+            let index = event.index.or(i64::try_from(self.event_count).ok());
+            let event = event.clone();
+            self.completions.push(ImportedEvent { index, ..event });
         } else {
-            self.left_out.unknown(&entry.f, 1);
+            self.skipped.count_unknown_ops(&event.f, 1);
         }
-        self.entries += 1;
+        self.event_count += 1;
     }
 
-    fn push(&mut self, entry: &ImportedEvent, steps: Option<Vec<MicroOp>>) -> Result<(), String> {
-        let position = self.entries;
-        self.entries += 1;
-        let action = match (&entry.client, entry.kind) {
+    fn append_to_history(
+        &mut self,
+        event: &ImportedEvent,
+        steps: Option<Vec<MicroOp>>,
+    ) -> Result<(), String> {
+        let position = self.event_count;
+        self.event_count += 1;
+        let action = match (&event.client, event.kind) {
             (None, _) => None,
-            (Some(client), _) if self.consumers.reassign(client, entry) => None,
-            (Some(client), EventType::Invoke) => self.invocation(client, entry, steps)?,
-            (Some(client), _) => self.completion(client, entry, steps)?,
+            (Some(client), _) if self.consumers.track_consumer_event(client, event) => None,
+            (Some(client), EventType::Invoke) => self.parse_invocation(client, event, steps)?,
+            (Some(client), _) => self.parse_completion(client, event, steps)?,
         };
         let Some((process, action)) = action else {
             return Ok(());
         };
-        self.advance(entry.time);
-        let claimed = entry.index.filter(|index| *index <= INDEX_MAX);
-        let claimed = claimed.and_then(|index| u64::try_from(index).ok());
-        let index = self.builder.skip_to(claimed.unwrap_or(position));
+        self.advance_time(event.time);
+        // Keep the file's own index if possible, so that verdicts refer to events as the file does.
+        let file_index = event.index.filter(|index| *index <= INDEX_MAX);
+        let file_index = file_index.and_then(|index| u64::try_from(index).ok());
+        let index = self.builder.skip_to_index(file_index.unwrap_or(position));
         if !self.timed {
             self.places
-                .note(index, entry.at, claimed.unwrap_or(position));
+                .add_position(index, event.at, file_index.unwrap_or(position));
         }
         let stamp = EventStamp {
             index,
             time: self.now,
         };
         match action {
-            ClientAction::Invoke(operation) => self.builder.invoke(process, None, operation, stamp),
-            ClientAction::Complete(outcome) => self.builder.complete(process, None, outcome, stamp),
+            ClientAction::Invoke(operation) => {
+                self.builder.add_invocation(process, None, operation, stamp)
+            }
+            ClientAction::Complete(outcome) => {
+                self.builder.add_completion(process, None, outcome, stamp)
+            }
         }
     }
 
-    fn invocation(
+    fn parse_invocation(
         &mut self,
         client: &ClientId,
-        entry: &ImportedEvent,
+        event: &ImportedEvent,
         steps: Option<Vec<MicroOp>>,
     ) -> Result<Option<(u64, ClientAction)>, String> {
-        let asked = match steps {
-            Some(steps) => Some(words::asked(steps)),
-            None if kafka::is_log_operation(&entry.f, &entry.value) => {
-                kafka::operation(&entry.value)?
+        let invoked = match steps {
+            Some(steps) => Some(translate::txn_invocation(steps)),
+            None if kafka::is_log_event(&event.f, &event.value) => {
+                kafka::parse_log_invocation(&event.value)?
             }
-            None => words::operation(&entry.f, &entry.value)?,
+            None => translate::parse_operation(&event.f, &event.value)?,
         };
-        let Some(operation) = asked else {
-            self.left_out.unknown(&entry.f, 1);
+        let Some(operation) = invoked else {
+            self.skipped.count_unknown_ops(&event.f, 1);
             return Ok(None);
         };
-        if let Some((key, sign)) = words::sign_of(&operation) {
-            self.objects.see(key, sign)?;
+        if let Some((key, constraint)) = translate::kind_constraint(&operation) {
+            self.objects.constrain_kind(key, constraint)?;
         }
-        self.objects.note_written(&operation);
-        self.has_pair_writes |= entry.f == "write"
+        self.objects.record_document_write(&operation);
+        self.has_pair_writes |= event.f == "write"
             && operation.kind() == OperationKind::Write
-            && pair(&entry.value).is_some()
-            && tuple(&entry.value).is_none();
+            && as_pair(&event.value).is_some()
+            && as_tuple(&event.value).is_none();
         if let Operation::Write { key, value } = &operation
-            && entry.f == "put"
+            && event.f == "put"
             && *value == "".into()
         {
-            self.objects.write_empty_text(key);
+            self.objects.record_empty_text(key);
         }
         let client = match client {
-            ClientId::Unnamed(_) => &self.free_unnamed_client()?,
+            ClientId::Unnamed(_) => &self.find_idle_unnamed_client()?,
             client => client,
         };
         let process = self.clients.number_for_invocation(client);
         Ok(Some((process, ClientAction::Invoke(operation))))
     }
 
-    fn completion(
+    fn parse_completion(
         &mut self,
         client: &ClientId,
-        entry: &ImportedEvent,
+        event: &ImportedEvent,
         steps: Option<Vec<MicroOp>>,
     ) -> Result<Option<(u64, ClientAction)>, String> {
-        let (f, said) = (&entry.f, &entry.value);
+        let (f, payload) = (&event.f, &event.value);
         let client = match client {
-            ClientId::Unnamed(_) => &self.unnamed_client_of(entry)?,
+            ClientId::Unnamed(_) => &self.match_unnamed_client(event)?,
             client => client,
         };
-        let process = self.clients.number(client);
-        let asked = process.and_then(|process| {
+        let process = self.clients.current_number(client);
+        let invoked = process.and_then(|process| {
             let call = self.builder.outstanding_call(process)?;
             Some((process, &call.operation))
         });
-        let Some((process, operation)) = asked else {
-            // A transaction on logs was skipped, and may have polled.
-            if kafka::is_log_operation(f, said) && f == "txn" {
-                self.consumers.forget(client);
+        let Some((process, operation)) = invoked else {
+            // A skipped Kafka transaction may have polled, so the consumer's offsets are unknown.
+            if kafka::is_log_event(f, payload) && f == "txn" {
+                self.consumers.forget_positions(client);
                 return Ok(None);
             }
-            let steps = f.is_empty() && is_micros(said);
-            return match words::is_known(f) || steps {
-                true => Err(format!("{client} completes what it did not invoke")),
+            // The invocation of an unknown operation was skipped, so skip its completion too.
+            let steps = f.is_empty() && is_step_list(payload);
+            return match translate::is_known_operation(f) || steps {
+                true => Err(format!("{client} has a completion without an invocation")),
                 false => Ok(None),
             };
         };
-        if !words::completes(f, operation) {
-            return match words::is_known(f) {
-                true => Err(format!("{client} invoked {operation}, but a {f} completes")),
+        if !translate::can_complete(f, operation) {
+            return match translate::is_known_operation(f) {
+                true => Err(format!("{client} invoked {operation}, but completed a {f}")),
                 false => Ok(None),
             };
         }
-        if entry.kind != EventType::Ok && kafka::is_poll(operation) {
-            self.consumers.forget(client);
+        if event.kind != EventType::Ok && kafka::is_poll(operation) {
+            self.consumers.forget_positions(client);
         }
-        let reason = |otherwise| value::reason(&entry.error, said, otherwise);
-        let outcome = match entry.kind {
+        let reason = |default_code| value::parse_reason(&event.error, payload, default_code);
+        let outcome = match event.kind {
             EventType::Fail => Outcome::Fail(reason("failed")),
             EventType::Info => {
-                self.clients.retire(client);
+                self.clients.retire_number(client);
                 Outcome::Info(reason("unknown"))
             }
-            EventType::Ok | EventType::Invoke if kafka::is_on_log(operation) => {
-                let (operation, outcome) = self.consumers.complete(client, operation, said)?;
+            EventType::Ok | EventType::Invoke if kafka::is_send_or_poll(operation) => {
+                let (operation, outcome) = self
+                    .consumers
+                    .parse_ok_completion(client, operation, payload)?;
                 self.builder.amend_outstanding(process, operation);
                 if matches!(outcome, Outcome::Info(_)) {
-                    self.clients.retire(client);
+                    self.clients.retire_number(client);
                 }
                 outcome
             }
             EventType::Ok | EventType::Invoke => {
-                if self.has_pair_writes && words::is_unkeyed_read(operation) && pair(said).is_some()
-                {
+                let lacks_key = self.has_pair_writes && translate::is_unkeyed_read(operation);
+                if lacks_key && as_pair(payload).is_some() {
                     return Err(AMBIGUOUS_PAIRS.into());
                 }
-                let (answer, sign) = match steps {
-                    Some(steps) => (words::answered(steps, operation)?, None),
-                    None => words::answer(f, operation, said, &self.objects)?,
-                };
-                if let (Some(key), Some(sign)) = (operation.key(), sign) {
-                    self.objects.see(key, sign)?;
-                }
-                Outcome::Ok(answer)
+                Outcome::Ok(parse_ok_answer(event, operation, steps, &mut self.objects)?)
             }
         };
         Ok(Some((process, ClientAction::Complete(outcome))))
     }
 
-    /// The outstanding operation of an unnamed client, if that client exists.
-    fn outstanding(&self, unnamed: u32) -> Option<Option<&Operation>> {
-        let number = self.clients.number(&ClientId::Unnamed(unnamed))?;
+    /// The outstanding operation of the synthetic client `ClientId::Unnamed(unnamed)`, which stands
+    /// in for a missing `:process`. Returns `None` if there is no such client, and `Some(None)` if
+    /// it is idle.
+    fn unnamed_outstanding(&self, unnamed: u32) -> Option<Option<&Operation>> {
+        let number = self.clients.current_number(&ClientId::Unnamed(unnamed))?;
         let call = self.builder.outstanding_call(number);
         Some(call.map(|call| &call.operation))
     }
 
-    fn free_unnamed_client(&self) -> Result<ClientId, String> {
+    fn find_idle_unnamed_client(&self) -> Result<ClientId, String> {
         let mut clients = 0..UNNAMED_MAX;
-        let free = clients.find(|n| self.outstanding(*n).flatten().is_none());
-        free.map(ClientId::Unnamed)
-            .ok_or_else(|| format!("more than {UNNAMED_MAX} operations without :process are open"))
+        let free = clients.find(|n| self.unnamed_outstanding(*n).flatten().is_none());
+        free.map(ClientId::Unnamed).ok_or_else(|| {
+            format!("more than {UNNAMED_MAX} operations without :process are outstanding")
+        })
     }
 
-    /// The unnamed client whose operation a completion fits.
-    fn unnamed_client_of(&self, entry: &ImportedEvent) -> Result<ClientId, String> {
-        let known = (0..UNNAMED_MAX).map_while(|n| Some((n, self.outstanding(n)?)));
+    /// Chooses the client for a completion that has no `:process`. Fails unless exactly one
+    /// outstanding operation can match the completion.
+    fn match_unnamed_client(&self, event: &ImportedEvent) -> Result<ClientId, String> {
+        let known = (0..UNNAMED_MAX).map_while(|n| Some((n, self.unnamed_outstanding(n)?)));
         let open: Vec<_> = known.filter_map(|(n, open)| Some((n, open?))).collect();
+        // With at most one outstanding operation, there is nothing to choose.
         if let [] | [_] = open.as_slice() {
             return Ok(ClientId::Unnamed(open.first().map_or(0, |(n, _)| *n)));
         }
-        let (f, said) = (&entry.f, &entry.value);
-        let fits = |(_, asked): &&(u32, &Operation)| {
-            let answers = || words::answer(f, asked, said, &self.objects).is_ok();
-            words::completes(f, asked) && (entry.kind != EventType::Ok || answers())
+        let (f, payload) = (&event.f, &event.value);
+        let fits = |(_, invoked): &&(u32, &Operation)| {
+            let answers = || translate::parse_answer(f, invoked, payload, &self.objects).is_ok();
+            translate::can_complete(f, invoked) && (event.kind != EventType::Ok || answers())
         };
         let mut fitting = open.iter().filter(fits);
         match (fitting.next(), fitting.next()) {
-            (Some((one, _)), None) => Ok(ClientId::Unnamed(*one)),
+            (Some((number, _)), None) => Ok(ClientId::Unnamed(*number)),
             _ => Err(format!(
-                "{} operations are open, and without :process nobody knows which of them completes",
+                "this completion has no :process, and cannot be matched to one of {} outstanding operations",
                 open.len()
             )),
         }
     }
 
-    /// Key-value stores return the empty text for an absent key. If the empty text was also written,
-    /// such a read is ambiguous, and is taken as failed.
-    fn discard_ambiguous_read(&self, call: &mut Call, common: u8) {
+    /// Marks a read as failed if its result is ambiguous. Key-value stores return the empty string
+    /// for an absent key. If the empty string was also written to that key, the result could mean
+    /// either.
+    fn discard_ambiguous_read(&self, call: &mut Call, common_kinds: u8) {
         let absent = call.outcome == Outcome::Ok(Answer::Value(None));
-        let unclear = |key: &Scalar| {
+        let is_ambiguous = |key: &Scalar| {
             self.objects.may_be_empty_text(key)
-                && self.objects.of(key, common) == ImportedObjectKind::Register
+                && self.objects.resolve_kind(key, common_kinds) == ImportedObjectKind::Register
         };
-        if absent && call.operation.key().is_some_and(unclear) {
+        if absent && call.operation.key().is_some_and(is_ambiguous) {
             call.outcome = Outcome::Fail(Reason::new("ambiguous", "absent, or the empty text"));
         }
     }
 
-    fn advance(&mut self, time: Option<i64>) {
-        // Elle writes the time -1 if there is none.
+    fn advance_time(&mut self, time: Option<i64>) {
+        // Elle writes -1 as the time of an event that has no timestamp.
         self.timed |= time.is_some_and(|time| time >= 0);
         let time = time.map_or(self.now, |time| u64::try_from(time).unwrap_or(0));
         if time < self.now {
-            self.stood_still += 1;
+            self.backward_times += 1;
         }
+        // A history's time must never decrease.
         self.now = self.now.max(time);
     }
 
     pub(super) fn finish(mut self) -> Result<ImportedHistory, ImportError> {
         let completions = std::mem::take(&mut self.completions);
         if !completions.is_empty() {
-            self.note(
-                "has no invocations: each is taken to be after its client's last operation".into(),
+            self.add_note(
+                "the file has no invocations; each operation is assumed to start after its client's previous one"
+                    .into(),
             );
         }
-        add_invocations(&completions, |entry| {
-            self.push(entry, None)
-                .map_err(|reason| ImportError::wrong(entry.at, reason))
+        visit_with_invocations(&completions, |event| {
+            self.append_to_history(event, None)
+                .map_err(|reason| ImportError::invalid(event.at, reason))
         })?;
-        for (f, count) in self.consumers.unrelated() {
-            self.left_out.unknown(f, *count);
+        for (f, count) in self.consumers.unknown_operations() {
+            self.skipped.count_unknown_ops(f, *count);
         }
-        let mut notes = self.clients.notes();
-        if self.stood_still > 0 {
+        let mut notes = self.clients.renumbering_notes();
+        if self.backward_times > 0 {
             notes.push(format!(
-                "set to the time before, as running backwards: {}",
-                self.stood_still
+                "times that ran backwards and were set to the previous time: {}",
+                self.backward_times
             ));
         }
-        notes.extend(self.left_out.notes());
+        notes.extend(self.skipped.warning_notes());
         notes.append(&mut self.notes);
         let mut history = std::mem::take(&mut self.builder).finish();
-        let common = self.objects.common();
-        history.settle(self.timed, |call| {
+        // Only now are the kinds of objects and the unused client numbers known.
+        let common = self.objects.common_kinds();
+        history.finalize_calls(self.timed, |call| {
             call.process = self.clients.final_number(call.process);
             self.discard_ambiguous_read(call, common);
-            words::settle(call, |key| self.objects.of(key, common));
+            translate::resolve_call_kind(call, |key| self.objects.resolve_kind(key, common));
         });
         Ok(ImportedHistory {
             history,
-            // Any client may release a mutex of Jepsen and Knossos.
+            // In Jepsen and Knossos, any client may release a mutex, not only its holder.
             assume: Assumptions {
                 owned: false,
                 ..Assumptions::default()
             },
             notes,
             timed: true,
-            partial: self.left_out.is_partial(),
+            partial: self.skipped.has_unknown_ops(),
             marks: self.marks,
             places: match self.timed {
                 true => EventPositions::default(),
@@ -405,15 +431,33 @@ impl HistoryAssembler {
     }
 }
 
-/// Calls `take` with every completion, and with an invocation before each: right after the previous
-/// completion of the client, or at the beginning.
-fn add_invocations<E>(
+/// Parses the answer of a successful completion, and notes what it shows about the kind of object.
+fn parse_ok_answer(
+    event: &ImportedEvent,
+    operation: &Operation,
+    steps: Option<Vec<MicroOp>>,
+    objects: &mut ObjectKinds,
+) -> Result<Answer, String> {
+    let (answer, constraint) = match steps {
+        Some(steps) => (translate::checked_txn_answer(steps, operation)?, None),
+        None => translate::parse_answer(&event.f, operation, &event.value, objects)?,
+    };
+    if let (Some(key), Some(constraint)) = (operation.key(), constraint) {
+        objects.constrain_kind(key, constraint)?;
+    }
+    Ok(answer)
+}
+
+/// Calls `visit` with every completion and a synthetic invocation for it. The invocation comes
+/// right after the client's previous completion, or at the start of the history.
+fn visit_with_invocations<E>(
     events: &[ImportedEvent],
-    mut take: impl FnMut(&ImportedEvent) -> Result<(), E>,
+    mut visit: impl FnMut(&ImportedEvent) -> Result<(), E>,
 ) -> Result<(), E> {
-    let keyed = are_keyed(events);
+    let keyed = has_keyed_values(events);
     let mut next: Vec<Option<&ImportedEvent>> = vec![None; events.len()];
     let mut last: FxHashMap<Option<&ClientId>, usize> = FxHashMap::default();
+    // Emit each client's first invocation, and link each completion to the client's next one.
     for (at, event) in events.iter().enumerate() {
         match last.insert(event.client.as_ref(), at) {
             Some(before) => {
@@ -421,28 +465,28 @@ fn add_invocations<E>(
                     *slot = Some(event);
                 }
             }
-            None => take(&invocation(event, keyed))?,
+            None => visit(&synthesize_invocation(event, keyed))?,
         }
     }
     for (event, next) in events.iter().zip(next) {
-        take(event)?;
+        visit(event)?;
         if let Some(next) = next {
-            take(&invocation(next, keyed))?;
+            visit(&synthesize_invocation(next, keyed))?;
         }
     }
     Ok(())
 }
 
-fn invocation(event: &ImportedEvent, keyed: bool) -> ImportedEvent {
-    let of_key = |value: EdnValue| match (tuple(&event.value), pair(&event.value)) {
-        (Some((key, _)), _) => with_key(key.clone(), value),
-        (None, Some((key, _))) if keyed => with_key(key.clone(), value),
+fn synthesize_invocation(event: &ImportedEvent, values_have_keys: bool) -> ImportedEvent {
+    let attach_key = |value: EdnValue| match (as_tuple(&event.value), as_pair(&event.value)) {
+        (Some((key, _)), _) => keyed_tuple(key.clone(), value),
+        (None, Some((key, _))) if values_have_keys => keyed_tuple(key.clone(), value),
         _ => value,
     };
     let value = match event.f.as_ref() {
-        _ if is_micros(&event.value) => event.value.clone(),
-        // The value of these is the answer.
-        "read" | "get" | "dequeue" | "drain" | "pop" | "generate" => of_key(EdnValue::Nil),
+        _ if is_step_list(&event.value) => event.value.clone(),
+        // For these operations, the completion's value is the result and not the argument.
+        "read" | "get" | "dequeue" | "drain" | "pop" | "generate" => attach_key(EdnValue::Nil),
         _ => event.value.clone(),
     };
     ImportedEvent {
@@ -455,16 +499,17 @@ fn invocation(event: &ImportedEvent, keyed: bool) -> ImportedEvent {
     }
 }
 
-/// Whether values are `[key value]`: then all updates have pairs.
-fn are_keyed(events: &[ImportedEvent]) -> bool {
-    let puts = |event: &&ImportedEvent| {
+/// Guesses whether the values in the file are `[key value]` pairs. Returns true if there is at
+/// least one update, and the value of every update is a pair.
+fn has_keyed_values(events: &[ImportedEvent]) -> bool {
+    let is_update = |event: &&ImportedEvent| {
         matches!(
             event.f.as_ref(),
             "write" | "put" | "add" | "append" | "enqueue" | "push"
         )
     };
-    let mut puts = events.iter().filter(puts).peekable();
-    puts.peek().is_some() && puts.all(|event| pair(&event.value).is_some())
+    let mut updates = events.iter().filter(is_update).peekable();
+    updates.peek().is_some() && updates.all(|event| as_pair(&event.value).is_some())
 }
 
 #[cfg(test)]
@@ -475,7 +520,7 @@ mod tests {
 
     #[test]
     fn a_client_with_too_high_a_number_is_refused() {
-        let entry = ImportedEvent {
+        let event = ImportedEvent {
             at: FileLocation::Line(1),
             client: Some(ClientId::Number(u64::MAX)),
             kind: EventType::Invoke,
@@ -486,6 +531,6 @@ mod tests {
             error: EdnValue::Nil,
             others: Vec::new(),
         };
-        assert!(HistoryAssembler::new(None).take(&entry).is_err());
+        assert!(HistoryAssembler::new(None).add_event(&event).is_err());
     }
 }

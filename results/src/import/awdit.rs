@@ -1,5 +1,5 @@
-//! The text formats that *AWDIT*, a tester of weak isolation, reads. Both list transactions on
-//! registers by session, without times.
+//! The text formats of *AWDIT*, a tester for weak isolation levels. Both list transactions on
+//! registers by session, without timestamps.
 //!
 //! AWDIT's own format is for its tests. A line `r key value` or `w key value` is a step, `-----` ends
 //! a transaction, `=====` ends a session. All transactions were committed.
@@ -13,18 +13,20 @@ use std::io::BufRead;
 use rustc_hash::FxHashMap;
 
 use super::input::TextLineReader;
-use super::sessions::{ImportedTransaction, history_from_zero, history_of_sessions, step};
+use super::sessions::{
+    ImportedTransaction, history_from_sessions, history_with_initial_zeros, new_register_step,
+};
 use super::{FileHead, FileLocation, FormatReader, ImportError, ImportFormat, ImportedHistory};
 use crate::{MicroOp, Scalar};
 
 pub(super) static AWDIT: ImportFormat = ImportFormat {
     name: "awdit",
-    about: "AWDIT's text for tests: `r key value`, `w key value`, `-----`, `=====`",
+    about: "AWDIT's text format for tests: `r key value`, `w key value`, `-----`, `=====`",
     detect: detect_awdit,
     read: FormatReader::Whole(read_awdit),
 };
 
-const UNTIMED: &str = "the file has no times, so real-time order is not checked";
+const UNTIMED_NOTE: &str = "the file has no times, so real-time order is not checked";
 
 enum AwditLine {
     Empty,
@@ -34,56 +36,56 @@ enum AwditLine {
 }
 
 fn detect_awdit(head: &FileHead<'_>) -> bool {
-    let mut lines = head.text.lines().map(parse_awdit);
+    let mut lines = head.text.lines().map(parse_awdit_line);
     // The last line may be incomplete.
-    let whole = head.text.lines().count().saturating_sub(1).max(1);
-    let steps = lines.clone().take(whole);
-    let mut known = steps.clone();
-    known.all(|line| line.is_ok()) && lines.any(|line| matches!(line, Ok(AwditLine::Step(_))))
+    let complete_lines = head.text.lines().count().saturating_sub(1).max(1);
+    let steps = lines.clone().take(complete_lines);
+    let mut parsed = steps.clone();
+    parsed.all(|line| line.is_ok()) && lines.any(|line| matches!(line, Ok(AwditLine::Step(_))))
 }
 
-fn parse_awdit(line: &str) -> Result<AwditLine, String> {
+fn parse_awdit_line(line: &str) -> Result<AwditLine, String> {
     let line = line.trim();
-    let rule = |mark: char| line.len() >= 3 && line.chars().all(|c| c == mark);
+    let is_separator = |mark: char| line.len() >= 3 && line.chars().all(|c| c == mark);
     if line.is_empty() {
         return Ok(AwditLine::Empty);
     }
-    if rule('-') {
+    if is_separator('-') {
         return Ok(AwditLine::EndTransaction);
     }
-    if rule('=') {
+    if is_separator('=') {
         return Ok(AwditLine::EndSession);
     }
     let words: Vec<&str> = line.split_whitespace().collect();
     let [name @ ("r" | "w"), key, value] = words.as_slice() else {
         return Err(
-            "neither `r key value`, `w key value`, `-----` (ends a transaction) nor `=====` (ends \
+            "expected `r key value`, `w key value`, `-----` (ends a transaction) or `=====` (ends \
              a session)"
                 .into(),
         );
     };
-    let step = step(*name == "w", scalar(key), scalar(value));
+    let step = new_register_step(*name == "w", parse_scalar(key), parse_scalar(value));
     Ok(AwditLine::Step(step))
 }
 
-/// A number only if it is in its usual form, so that `1` and `01` are different values.
-fn scalar(word: &str) -> Scalar {
+/// Parses a number only if it is in canonical form, so that `1` and `01` stay different values.
+fn parse_scalar(word: &str) -> Scalar {
     match word.parse::<i64>() {
-        Ok(n) if n.to_string() == word => Scalar::Int(n),
+        Ok(number) if number.to_string() == word => Scalar::Int(number),
         _ => word.into(),
     }
 }
 
 fn read_awdit(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
-    let mut lines = TextLineReader::of(input);
+    let mut lines = TextLineReader::new(input);
     let mut sessions: Vec<Vec<ImportedTransaction>> = vec![Vec::new()];
     let (mut open, mut count) = (None::<ImportedTransaction>, 0);
     let mut last = 0;
-    while let Some((n, line)) = lines.next()? {
-        let at = FileLocation::Line(n);
-        last = n;
+    while let Some((line_number, line)) = lines.read_line()? {
+        let at = FileLocation::Line(line_number);
+        last = line_number;
         let ends_session =
-            match parse_awdit(line).map_err(|reason| ImportError::wrong(at, reason))? {
+            match parse_awdit_line(line).map_err(|reason| ImportError::invalid(at, reason))? {
                 AwditLine::Empty => continue,
                 AwditLine::Step(step) => {
                     let transaction = open.get_or_insert_with(|| ImportedTransaction {
@@ -108,30 +110,33 @@ fn read_awdit(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
     if let Some(session) = sessions.last_mut() {
         session.extend(open);
     }
-    history_of_sessions(sessions, vec![UNTIMED.to_owned()])
-        .map_err(|reason| ImportError::wrong(FileLocation::Line(last), reason))
+    history_from_sessions(sessions, vec![UNTIMED_NOTE.to_owned()])
+        .map_err(|reason| ImportError::invalid(FileLocation::Line(last), reason))
 }
 
 pub(super) static PLUME: ImportFormat = ImportFormat {
     name: "plume",
-    about: "Plume's and PolySI's text: `r(key,value,session,transaction)`, `w(…)`",
+    about: "Plume's and PolySI's text format: `r(key,value,session,transaction)`, `w(…)`",
     detect: detect_plume,
     read: FormatReader::Whole(read_plume),
 };
 
 const ABORTED: i64 = -1;
 /// The session that writes the initial state.
-const FIRST: i64 = -1;
+const INITIAL_SESSION: i64 = -1;
 
 fn detect_plume(head: &FileHead<'_>) -> bool {
     let mut lines = head.text.lines().filter(|line| !line.trim().is_empty());
-    lines.next().is_some_and(|line| parse_plume(line).is_some())
+    lines
+        .next()
+        .is_some_and(|line| parse_plume_line(line).is_some())
 }
 
-/// Whether a step writes, and its key, value, session and transaction.
-fn parse_plume(line: &str) -> Option<(bool, [i64; 4])> {
+/// Parses a line of the Plume format. Returns whether the step is a write, and `[key, value,
+/// session, transaction]`.
+fn parse_plume_line(line: &str) -> Option<(bool, [i64; 4])> {
     let (name, mut rest) = line.trim_ascii().split_at_checked(1)?;
-    let write = match name {
+    let is_write = match name {
         "w" => true,
         "r" => false,
         _ => return None,
@@ -143,69 +148,78 @@ fn parse_plume(line: &str) -> Option<(bool, [i64; 4])> {
         *number = rest.get(..at)?.trim_ascii().parse().ok()?;
         rest = rest.get(at + 1..)?;
     }
-    rest.is_empty().then_some((write, numbers))
+    rest.is_empty().then_some((is_write, numbers))
 }
 
 fn read_plume(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
-    // AWDIT's format had this name in earlier releases.
-    let begin = input.fill_buf()?.trim_ascii_start();
-    if begin.starts_with(b"r ") || begin.starts_with(b"w ") || begin.starts_with(b"-") {
+    // Earlier releases called AWDIT's own format `plume`, so still accept it under that name.
+    let head = input.fill_buf()?.trim_ascii_start();
+    if head.starts_with(b"r ") || head.starts_with(b"w ") || head.starts_with(b"-") {
         return read_awdit(input);
     }
-    let mut lines = TextLineReader::of(input);
+    let mut lines = TextLineReader::new(input);
     let mut sessions: Vec<Vec<ImportedTransaction>> = Vec::new();
-    let mut of_session: FxHashMap<i64, usize> = FxHashMap::default();
-    let mut of_transaction: FxHashMap<(i64, i64), usize> = FxHashMap::default();
+    let mut session_indexes: FxHashMap<i64, usize> = FxHashMap::default();
+    let mut transaction_indexes: FxHashMap<(i64, i64), usize> = FxHashMap::default();
     let (mut last, mut count) = (None::<((i64, i64), usize, usize)>, 0);
-    while let Some((n, line)) = lines.next()? {
-        let Some((write, [key, value, session, transaction])) = parse_plume(line) else {
+    while let Some((line_number, line)) = lines.read_line()? {
+        let Some((is_write, [key, value, session, transaction])) = parse_plume_line(line) else {
             if line.trim().is_empty() {
                 continue;
             }
             let reason =
-                "neither r(key,value,session,transaction) nor w(key,value,session,transaction)";
-            return Err(ImportError::wrong(FileLocation::Line(n), reason));
+                "expected r(key,value,session,transaction) or w(key,value,session,transaction)";
+            return Err(ImportError::invalid(
+                FileLocation::Line(line_number),
+                reason,
+            ));
         };
-        if session == FIRST && write && value == 0 {
+        // These writes only state that keys start at 0, which is assumed anyway.
+        if session == INITIAL_SESSION && is_write && value == 0 {
             continue;
         }
-        let step = step(write, Scalar::Int(key), Scalar::Int(value));
-        // Most steps belong to the transaction of the step before them.
-        if let Some((of, place, at)) = last
-            && of == (session, transaction)
-            && let Some(transaction) = sessions.get_mut(place).and_then(|it| it.get_mut(at))
+        let step = new_register_step(is_write, Scalar::Int(key), Scalar::Int(value));
+        // Fast path: most steps belong to the same transaction as the previous step.
+        if let Some((last_id, session_index, transaction_index)) = last
+            && last_id == (session, transaction)
+            && let Some(transaction) = sessions
+                .get_mut(session_index)
+                .and_then(|list| list.get_mut(transaction_index))
         {
             transaction.steps.push(step);
             continue;
         }
-        let place = *of_session.entry(session).or_insert(sessions.len());
-        if place == sessions.len() {
+        let session_index = *session_indexes.entry(session).or_insert(sessions.len());
+        if session_index == sessions.len() {
             sessions.push(Vec::new());
         }
-        let Some(transactions) = sessions.get_mut(place) else {
+        let Some(transactions) = sessions.get_mut(session_index) else {
             continue;
         };
         let next = transactions.len();
-        let committed = transaction != ABORTED || session == FIRST;
-        let at = match committed {
-            true => *of_transaction.entry((session, transaction)).or_insert(next),
+        let committed = transaction != ABORTED || session == INITIAL_SESSION;
+        // All aborted steps share the id -1, so each becomes a transaction of its own.
+        let transaction_index = match committed {
+            true => *transaction_indexes
+                .entry((session, transaction))
+                .or_insert(next),
             false => next,
         };
-        if at == next {
+        if transaction_index == next {
             transactions.push(ImportedTransaction {
-                at: (FileLocation::Line(n), count),
+                at: (FileLocation::Line(line_number), count),
                 steps: Vec::new(),
                 committed,
             });
             count += 1;
         }
-        if let Some(transaction) = transactions.get_mut(at) {
+        if let Some(transaction) = transactions.get_mut(transaction_index) {
             transaction.steps.push(step);
         }
-        last = committed.then_some(((session, transaction), place, at));
+        last = committed.then_some(((session, transaction), session_index, transaction_index));
     }
-    history_from_zero(sessions, vec![UNTIMED.to_owned()])
-        .map_err(|reason| ImportError::wrong(FileLocation::Line(1), reason))
+    history_with_initial_zeros(sessions, vec![UNTIMED_NOTE.to_owned()])
+        .map_err(|reason| ImportError::invalid(FileLocation::Line(1), reason))
 }
 
 #[cfg(test)]
@@ -216,7 +230,7 @@ mod tests {
     const TEXT: &str = "w 0 1\nw 1 -2\n-----\nr 0 1\n=====\n\nr a 1\n";
 
     #[test]
-    fn sessions_and_transactions_are_told_apart() {
+    fn separators_end_transactions_and_sessions() {
         let imported = super::super::read(TEXT.as_bytes(), None, None).unwrap();
         let calls = imported.history.calls();
         let shown = |call: &crate::Call| {
@@ -239,12 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_step_is_refused_with_its_line() {
+    fn invalid_step_is_rejected_with_its_line_number() {
         let text = "w 0 1\n-----\nx 0 1\n";
-        let refused = super::super::read(text.as_bytes(), None, super::super::find("awdit"));
-        let error = refused.unwrap_err().to_string();
+        let result = super::super::read(text.as_bytes(), None, super::super::find("awdit"));
+        let error = result.unwrap_err().to_string();
         assert!(
-            error.starts_with("line 3: neither `r key value`"),
+            error.starts_with("line 3: expected `r key value`"),
             "{error}"
         );
         assert!(super::super::read(text.as_bytes(), None, None).is_err());
@@ -252,9 +266,9 @@ mod tests {
 
     #[test]
     fn numbers_that_are_written_differently_are_different_values() {
-        assert_ne!(scalar("1"), scalar("01"));
+        assert_ne!(parse_scalar("1"), parse_scalar("01"));
         assert_eq!(
-            scalar("99999999999999999999"),
+            parse_scalar("99999999999999999999"),
             "99999999999999999999".into()
         );
     }

@@ -1,6 +1,6 @@
 //! The binary histories of dbcop (Biswas & Enea, *On the Complexity of Checking Transactional
-//! Consistency*, 2019). Its programs of 2018 to 2020 wrote them with bincode 1: a number has eight
-//! bytes, little-endian; a flag has one byte; the length precedes a text or a list.
+//! Consistency*, 2019). The dbcop versions of 2018 to 2020 wrote them with bincode 1: a number has
+//! eight bytes, little-endian; a flag has one byte; a text or a list is preceded by its length.
 //!
 //! Layout: five numbers (id, nodes, variables, transactions, events), a comment, start and end as
 //! texts, and the list of sessions. A session is a list of transactions; a transaction is a list of
@@ -9,139 +9,145 @@
 
 use std::io::BufRead;
 
-use super::sessions::{ImportedTransaction, history_from_zero, step};
+use super::sessions::{ImportedTransaction, history_with_initial_zeros, new_register_step};
 use super::{FileHead, FileLocation, FormatReader, ImportError, ImportFormat, ImportedHistory};
 use crate::Scalar;
 
 pub(super) static FORMAT: ImportFormat = ImportFormat {
     name: "dbcop",
     about: "dbcop's binary histories (history.bincode): transactions on registers",
-    detect,
-    read: FormatReader::Whole(read),
+    detect: detect_dbcop,
+    read: FormatReader::Whole(read_dbcop),
 };
 
 const TEXT_BYTES_MAX: u64 = 1 << 20;
-/// The number of numbers before the first text.
+/// The number of integers at the start of the file.
 const PARAMETERS: usize = 5;
 
-fn detect(head: &FileHead<'_>) -> bool {
+fn detect_dbcop(head: &FileHead<'_>) -> bool {
     let numbers = head.bytes.chunks_exact(8).take(PARAMETERS);
-    // These numbers are small, so their high bytes are zero. Texts contain no zeros.
+    // The numbers in dbcop's header are small, so their high bytes are zero. A text file never
+    // contains zero bytes.
     let small = numbers
         .filter(|number| number.ends_with(&[0, 0, 0, 0]))
         .count();
-    head.is_named(".bincode") || small == PARAMETERS
+    head.has_extension(".bincode") || small == PARAMETERS
 }
 
-fn read(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
-    let mut bytes = DbcopReader { input, at: 0 };
+fn read_dbcop(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
+    let mut reader = DbcopReader { input, offset: 0 };
     for _ in 0..PARAMETERS {
-        bytes.number()?;
+        reader.read_u64()?;
     }
-    for what in ["the comment", "the start", "the end"] {
-        bytes.skip_text(what)?;
+    for field_name in ["the comment", "the start", "the end"] {
+        reader.skip_text(field_name)?;
     }
     let (mut sessions, mut failed, mut count) = (Vec::new(), 0, 0);
-    for _ in 0..bytes.number()? {
+    for _ in 0..reader.read_u64()? {
         let mut session = Vec::new();
-        for _ in 0..bytes.number()? {
-            session.push(transaction(&mut bytes, &mut failed, count)?);
+        for _ in 0..reader.read_u64()? {
+            session.push(read_transaction(&mut reader, &mut failed, count)?);
             count += 1;
         }
         sessions.push(session);
     }
-    bytes.end()?;
-    let mut notes = vec![
-        "holds no times: the order of transactions of different sessions is not judged".to_owned(),
-    ];
+    reader.expect_end()?;
+    let mut notes =
+        vec!["the file has no times, so the order between sessions is not checked".to_owned()];
     if failed > 0 {
-        notes.push(format!("left out as steps that did not succeed: {failed}"));
+        notes.push(format!(
+            "number of failed transaction steps that were skipped: {failed}"
+        ));
     }
-    history_from_zero(sessions, notes).map_err(|reason| bytes.wrong(reason))
+    history_with_initial_zeros(sessions, notes).map_err(|reason| reader.error_at_offset(reason))
 }
 
-/// Reads the next transaction without its failed steps. `before` is the number of transactions so far.
-fn transaction(
-    bytes: &mut DbcopReader<'_>,
-    failed: &mut u64,
-    before: u64,
+/// Reads the next transaction. Its failed steps are dropped, and counted in `failed_steps`.
+/// `ordinal` is the number of transactions that precede it in the file.
+fn read_transaction(
+    reader: &mut DbcopReader<'_>,
+    failed_steps: &mut u64,
+    ordinal: u64,
 ) -> Result<ImportedTransaction, ImportError> {
-    let at = (FileLocation::Byte(bytes.at), before);
+    let location = (FileLocation::Byte(reader.offset), ordinal);
     let mut steps = Vec::new();
-    for _ in 0..bytes.number()? {
-        let write = bytes.flag()?;
-        let key = bytes.scalar()?;
-        let value = bytes.scalar()?;
-        if !bytes.flag()? {
-            *failed += 1;
+    for _ in 0..reader.read_u64()? {
+        let is_write = reader.read_bool()?;
+        let key = reader.read_scalar()?;
+        let value = reader.read_scalar()?;
+        if !reader.read_bool()? {
+            *failed_steps += 1;
             continue;
         }
-        steps.push(step(write, key, value));
+        steps.push(new_register_step(is_write, key, value));
     }
     Ok(ImportedTransaction {
-        at,
+        at: location,
         steps,
-        committed: bytes.flag()?,
+        committed: reader.read_bool()?,
     })
 }
 
 struct DbcopReader<'a> {
     input: &'a mut dyn BufRead,
-    at: u64,
+    offset: u64,
 }
 
 impl DbcopReader<'_> {
-    fn wrong(&self, reason: impl Into<String>) -> ImportError {
-        ImportError::wrong(FileLocation::Byte(self.at), reason)
+    fn error_at_offset(&self, reason: impl Into<String>) -> ImportError {
+        ImportError::invalid(FileLocation::Byte(self.offset), reason)
     }
 
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], ImportError> {
-        let mut taken = [0; N];
-        match self.input.read_exact(&mut taken) {
+    fn read_bytes<const N: usize>(&mut self) -> Result<[u8; N], ImportError> {
+        let mut bytes = [0; N];
+        match self.input.read_exact(&mut bytes) {
             Ok(()) => {}
             Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => {
-                return Err(self.wrong("the file ends where more must follow"));
+                return Err(self.error_at_offset("unexpected end of file"));
             }
             Err(e) => return Err(e.into()),
         }
-        self.at += N as u64;
-        Ok(taken)
+        self.offset += N as u64;
+        Ok(bytes)
     }
 
-    fn number(&mut self) -> Result<u64, ImportError> {
-        self.take().map(u64::from_le_bytes)
+    fn read_u64(&mut self) -> Result<u64, ImportError> {
+        self.read_bytes().map(u64::from_le_bytes)
     }
 
-    /// A variable or a value. Some tools take hashes of 64 bits, which are texts here.
-    fn scalar(&mut self) -> Result<Scalar, ImportError> {
-        let number = self.number()?;
+    /// Reads a variable or a value. Some tools use 64-bit hashes for these; a number that does not
+    /// fit into an `i64` becomes a string.
+    fn read_scalar(&mut self) -> Result<Scalar, ImportError> {
+        let number = self.read_u64()?;
         let integer = i64::try_from(number).map(Scalar::Int);
         Ok(integer.unwrap_or_else(|_| number.to_string().into()))
     }
 
-    fn flag(&mut self) -> Result<bool, ImportError> {
-        match self.take()? {
+    fn read_bool(&mut self) -> Result<bool, ImportError> {
+        match self.read_bytes()? {
             [0] => Ok(false),
             [1] => Ok(true),
-            [other] => Err(self.wrong(format!("a flag must be 0 or 1, not {other}"))),
+            [other] => Err(self.error_at_offset(format!("a flag must be 0 or 1, not {other}"))),
         }
     }
 
-    fn skip_text(&mut self, what: &str) -> Result<(), ImportError> {
-        let length = self.number()?;
+    fn skip_text(&mut self, field_name: &str) -> Result<(), ImportError> {
+        let length = self.read_u64()?;
         if length > TEXT_BYTES_MAX {
-            return Err(self.wrong(format!("{what} is longer than {TEXT_BYTES_MAX} bytes")));
+            return Err(self.error_at_offset(format!(
+                "{field_name} is longer than {TEXT_BYTES_MAX} bytes"
+            )));
         }
         for _ in 0..length {
-            self.take::<1>()?;
+            self.read_bytes::<1>()?;
         }
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), ImportError> {
+    fn expect_end(&mut self) -> Result<(), ImportError> {
         match self.input.fill_buf()?.is_empty() {
             true => Ok(()),
-            false => Err(self.wrong("more follows after the last session")),
+            false => Err(self.error_at_offset("unexpected data after the last session")),
         }
     }
 }

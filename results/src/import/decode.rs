@@ -1,4 +1,4 @@
-//! Undoes compression, UTF-16 and byte-order marks.
+//! Decompresses input, converts UTF-16 to UTF-8, and strips byte-order marks.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
@@ -6,46 +6,53 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::ImportError;
 
-/// The number of bytes from which the format is detected.
+/// The number of bytes at the start of a file that are used to detect its format.
 const HEAD_BYTES: u64 = 8 << 10;
 const LAYERS_MAX: usize = 3;
 
-/// The first bytes of compressed files that are not supported.
-const PACKED: [(&[u8], &str); 4] = [
+/// The magic bytes of unsupported compression formats.
+const UNSUPPORTED_MAGIC: [(&[u8], &str); 4] = [
     (b"\x28\xb5\x2f\xfd", "zstd"),
     (b"\xfd7zXZ\0", "xz"),
     (b"BZh", "bzip2"),
     (b"PK\x03\x04", "zip"),
 ];
 
-/// A file without compression. If it is a text, it is UTF-8 without a byte-order mark.
+/// A decompressed file. Text is UTF-8 without a byte-order mark.
 pub(super) struct DecodedFile<'a> {
-    /// The first bytes, which `whole` also has.
+    /// A copy of the first bytes of `content`.
     pub(super) head: Vec<u8>,
-    pub(super) whole: Box<dyn BufRead + 'a>,
+    pub(super) content: Box<dyn BufRead + 'a>,
 }
 
-pub(super) fn decode<'a>(input: impl BufRead + 'a) -> Result<DecodedFile<'a>, ImportError> {
+pub(super) fn decode_file<'a>(input: impl BufRead + 'a) -> Result<DecodedFile<'a>, ImportError> {
     let mut input: Box<dyn BufRead + 'a> = Box::new(input);
+    // Each iteration removes one layer, such as gzip around UTF-16.
     for _ in 0..LAYERS_MAX {
         let mut head = Vec::new();
         (&mut input).take(HEAD_BYTES).read_to_end(&mut head)?;
-        if let Some((_, name)) = PACKED.iter().find(|(begin, _)| head.starts_with(begin)) {
+        if let Some((_, name)) = UNSUPPORTED_MAGIC
+            .iter()
+            .find(|(prefix, _)| head.starts_with(prefix))
+        {
             return Err(ImportError::Packed(name));
         }
-        let encoding = Encoding::of(&head);
-        let begin = head.split_off(encoding.mark_length().min(head.len()));
-        let whole = BufReader::new(Cursor::new(begin.clone()).chain(input));
+        let encoding = Encoding::detect(&head);
+        let prefix = head.split_off(encoding.bom_length().min(head.len()));
+        // The input cannot seek, so put the sniffed bytes back in front of it.
+        let content = BufReader::new(Cursor::new(prefix.clone()).chain(input));
         input = match encoding {
             Encoding::Plain => {
                 return Ok(DecodedFile {
-                    head: begin,
-                    whole: Box::new(whole),
+                    head: prefix,
+                    content: Box::new(content),
                 });
             }
-            Encoding::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(whole))),
-            Encoding::Marked => Box::new(whole),
-            Encoding::Utf16 { unit, .. } => Box::new(BufReader::new(Utf16Reader::new(whole, unit))),
+            Encoding::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(content))),
+            Encoding::Utf8WithBom => Box::new(content),
+            Encoding::Utf16 { decode_unit, .. } => {
+                Box::new(BufReader::new(Utf16Reader::new(content, decode_unit)))
+            }
         };
     }
     Err(ImportError::Packed("gzip several times"))
@@ -54,25 +61,29 @@ pub(super) fn decode<'a>(input: impl BufRead + 'a) -> Result<DecodedFile<'a>, Im
 enum Encoding {
     Plain,
     Gzip,
-    /// A byte-order mark before UTF-8.
-    Marked,
+    Utf8WithBom,
     Utf16 {
-        marked: bool,
-        unit: fn([u8; 2]) -> u16,
+        has_bom: bool,
+        decode_unit: fn([u8; 2]) -> u16,
     },
 }
 
 impl Encoding {
-    fn of(head: &[u8]) -> Self {
-        let utf_16 = |marked, unit| Self::Utf16 { marked, unit };
-        // A text has no zero bytes in both units. A binary format may have.
+    fn detect(head: &[u8]) -> Self {
+        let utf_16 = |has_bom, decode_unit| Self::Utf16 {
+            has_bom,
+            decode_unit,
+        };
+        // In a text file, a byte-order mark is never followed by a NUL character. A binary file
+        // might start with the same bytes by chance.
         let is_text = |rest: &[u8]| rest.first_chunk().is_none_or(|units| *units != [0, 0]);
-        // In ASCII text as UTF-16, every second byte is zero.
+        // UTF-16 without a byte-order mark is recognizable, since every second byte of ASCII text
+        // is zero.
         let zeros = head.iter().take(8).map(|byte| *byte == 0);
         let zeros: Vec<bool> = zeros.collect();
         match head {
             [0x1f, 0x8b, ..] => Self::Gzip,
-            [0xef, 0xbb, 0xbf, ..] => Self::Marked,
+            [0xef, 0xbb, 0xbf, ..] => Self::Utf8WithBom,
             [0xff, 0xfe, rest @ ..] if is_text(rest) => utf_16(true, u16::from_le_bytes),
             [0xfe, 0xff, rest @ ..] if is_text(rest) => utf_16(true, u16::from_be_bytes),
             _ if zeros == [false, true].repeat(4) => utf_16(false, u16::from_le_bytes),
@@ -81,10 +92,10 @@ impl Encoding {
         }
     }
 
-    const fn mark_length(&self) -> usize {
+    const fn bom_length(&self) -> usize {
         match self {
-            Self::Marked => 3,
-            Self::Utf16 { marked: true, .. } => 2,
+            Self::Utf8WithBom => 3,
+            Self::Utf16 { has_bom: true, .. } => 2,
             _ => 0,
         }
     }
@@ -92,38 +103,44 @@ impl Encoding {
 
 struct Utf16Reader<R> {
     input: R,
-    unit: fn([u8; 2]) -> u16,
+    decode_unit: fn([u8; 2]) -> u16,
     /// Converted text that was not read yet.
     text: Cursor<Vec<u8>>,
-    /// A high surrogate whose low surrogate comes next.
-    half: Option<u16>,
+    /// A high surrogate from the end of the previous chunk. Its low surrogate starts the next chunk.
+    high_surrogate: Option<u16>,
 }
 
 impl<R: BufRead> Utf16Reader<R> {
-    fn new(input: R, unit: fn([u8; 2]) -> u16) -> Self {
+    fn new(input: R, decode_unit: fn([u8; 2]) -> u16) -> Self {
         Self {
             input,
-            unit,
+            decode_unit,
             text: Cursor::default(),
-            half: None,
+            high_surrogate: None,
         }
     }
 
-    /// Converts the next bytes. `text` is empty at the end.
-    fn refill(&mut self) -> io::Result<()> {
+    /// Converts the next chunk. At the end of the input, `text` is left empty.
+    fn decode_next_chunk(&mut self) -> io::Result<()> {
         let mut bytes = Vec::new();
         (&mut self.input).take(HEAD_BYTES).read_to_end(&mut bytes)?;
         let (pairs, odd) = bytes.as_chunks::<2>();
-        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "not UTF-16, as it begins");
+        let invalid = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the file looks like UTF-16, but contains invalid UTF-16",
+            )
+        };
         if !odd.is_empty() {
-            return Err(wrong());
+            return Err(invalid());
         }
-        let mut units: Vec<u16> = self.half.take().into_iter().collect();
-        units.extend(pairs.iter().map(|pair| (self.unit)(*pair)));
-        let more = !pairs.is_empty();
-        self.half = units.pop_if(|last| more && (0xd800..0xdc00).contains(last));
+        let mut units: Vec<u16> = self.high_surrogate.take().into_iter().collect();
+        units.extend(pairs.iter().map(|pair| (self.decode_unit)(*pair)));
+        let has_more = !pairs.is_empty();
+        // A surrogate pair may straddle two chunks, so hold back a trailing high surrogate.
+        self.high_surrogate = units.pop_if(|last| has_more && (0xd800..0xdc00).contains(last));
         let text: Result<String, _> = char::decode_utf16(units).collect();
-        self.text = Cursor::new(text.map_err(|_| wrong())?.into_bytes());
+        self.text = Cursor::new(text.map_err(|_| invalid())?.into_bytes());
         Ok(())
     }
 }
@@ -134,7 +151,7 @@ impl<R: BufRead> Read for Utf16Reader<R> {
         if read > 0 || buffer.is_empty() {
             return Ok(read);
         }
-        self.refill()?;
+        self.decode_next_chunk()?;
         self.text.read(buffer)
     }
 }

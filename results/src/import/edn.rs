@@ -1,50 +1,25 @@
 //! A parser of EDN (<https://github.com/edn-format/edn>), as Clojure prints it.
 //!
-//! It reads one form at a time, so a file may be larger than the memory. Beyond the specification it
-//! accepts what Clojure writes into histories: `##Inf`, ratios, hexadecimal, octal and radix
-//! integers. It refuses metadata, regular expressions and namespaced maps.
+//! It reads one form at a time, so a file may be larger than memory. In addition to the
+//! specification, it accepts what Clojure writes into histories: `##Inf`, ratios, and hexadecimal,
+//! octal and radix integers. It rejects metadata, regular expressions and namespaced maps.
 
 mod atom;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io::BufRead;
 
-use super::input::{CharacterReader, Notation};
+use super::input::{CharacterReader, Notation, error_at};
+pub use super::input::{EdnError, TextPosition};
 use crate::text::ENDS_TOKEN;
-use atom::{atom, digits, hexadecimal};
-pub(super) use atom::{common, common_name};
+pub(super) use atom::{intern_common_name, parse_common_token};
+use atom::{parse_atom, parse_digits, parse_hex};
 
 /// The deepest nesting that is accepted, which limits the recursion.
 pub const DEPTH_MAX: usize = 512;
 
 /// Initial capacity of a map: events usually have this many fields.
-const FIELDS: usize = 8;
-
-/// A position in a text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TextPosition {
-    /// From 1.
-    pub line: u32,
-    /// From 1, in characters.
-    pub column: u32,
-}
-
-impl fmt::Display for TextPosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}, column {}", self.line, self.column)
-    }
-}
-
-/// Why text is not EDN, and where.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{place}: {reason}")]
-pub struct EdnError {
-    /// Where the error was noticed.
-    pub place: TextPosition,
-    /// The error, in a phrase.
-    pub reason: String,
-}
+const MAP_CAPACITY: usize = 8;
 
 /// A floating-point number with a total order, in which NaN equals itself.
 #[derive(Clone, Copy, Debug)]
@@ -77,9 +52,10 @@ pub enum EdnValue {
     Nil,
     /// `true`, `false`
     Bool(bool),
-    /// An integer that fits into 64 bits, with or without its `N`.
+    /// An integer that fits into 64 bits. It may have been written with the big-integer suffix `N`.
     Int(i64),
-    /// Any other exact number, as text: a larger integer, a ratio, a decimal with its `M`.
+    /// Any other exact number, kept as text: a larger integer, a ratio, or a decimal with the
+    /// suffix `M`.
     Exact(String),
     /// A floating-point number.
     Float(OrderedFloat),
@@ -99,11 +75,11 @@ pub enum EdnValue {
     Map(BTreeMap<EdnValue, EdnForm>),
     /// `#{…}`
     Set(BTreeSet<EdnValue>),
-    /// `#tag value`, without its hash.
+    /// `#tag value`. The tag is stored without the leading `#`.
     Tagged(String, Box<EdnForm>),
 }
 
-/// A value with its position, which comparisons ignore.
+/// An EDN value with its position in the text. Comparisons ignore the position.
 #[derive(Clone, Debug)]
 pub struct EdnForm {
     /// The value itself.
@@ -113,8 +89,8 @@ pub struct EdnForm {
 }
 
 impl EdnForm {
-    /// A value whose position is not needed.
-    pub(crate) const fn nowhere(value: EdnValue) -> Self {
+    /// Wraps a value that has no position in a text.
+    pub(crate) const fn unlocated(value: EdnValue) -> Self {
         let place = TextPosition { line: 0, column: 0 };
         Self { value, place }
     }
@@ -144,10 +120,12 @@ impl Eq for EdnForm {}
 #[derive(Debug)]
 pub struct EdnReader<'a> {
     input: CharacterReader<'a>,
-    /// The elements so far of all lists that are open. One vector for all saves allocations.
+    /// The elements read so far of all lists that are still open, as one stack. Sharing one vector
+    /// saves allocations.
     forms: Vec<EdnForm>,
-    /// The closing bracket of the list whose elements are returned one by one.
-    within: Option<char>,
+    /// While the elements of a top-level list are being returned one by one: the bracket that will
+    /// close that list.
+    top_level_close: Option<char>,
 }
 
 impl Iterator for EdnReader<'_> {
@@ -157,81 +135,85 @@ impl Iterator for EdnReader<'_> {
         if self.input.has_ended() {
             return None;
         }
-        let form = self.form(None);
-        self.input.report(form)
+        let form = self.read_form(None);
+        self.input.finish_form(form)
     }
 }
 
 impl<'a> EdnReader<'a> {
-    /// Reads a text in memory.
+    /// Creates a reader for a text that is already in memory.
     pub const fn new(text: &'a str) -> Self {
-        Self::of(CharacterReader::of_text(text))
+        Self::from_input(CharacterReader::from_text(text))
     }
 
-    /// Reads a file, of which it holds one form at a time.
+    /// Creates a reader that streams a file, with one form in memory at a time.
     pub fn of_file(file: &'a mut dyn BufRead) -> Self {
-        Self::of(CharacterReader::of_file(file))
+        Self::from_input(CharacterReader::from_reader(file))
     }
 
-    const fn of(input: CharacterReader<'a>) -> Self {
+    const fn from_input(input: CharacterReader<'a>) -> Self {
         Self {
             input,
             forms: Vec::new(),
-            within: None,
+            top_level_close: None,
         }
     }
 
     /// The next form, or the next element of a vector or list at the top level.
     pub fn element(&mut self) -> Option<Result<EdnForm, EdnError>> {
-        self.element_or_vector(|_| false)
+        self.read_element(|_| false)
     }
 
-    /// Like [`element`](Self::element), but a vector that begins with a process is returned whole.
-    pub(super) fn event(&mut self) -> Option<Result<EdnForm, EdnError>> {
-        self.element_or_vector(|first| matches!(first, '0'..='9' | ':'))
+    /// Like [`element`](Self::element), but returns a top-level vector whole if it starts with a
+    /// process, since `[process type f value]` is a single event.
+    pub(super) fn next_event(&mut self) -> Option<Result<EdnForm, EdnError>> {
+        self.read_element(|first| matches!(first, '0'..='9' | ':'))
     }
 
     /// The number of characters that were read of the current line.
     pub(super) const fn characters_read(&self) -> usize {
-        self.input.place().column as usize - 1
+        self.input.position().column as usize - 1
     }
 
-    /// `is_whole` gets the first character of a vector's first element.
-    fn element_or_vector(
+    /// Reads the next top-level form. A top-level list or vector is returned one element at a time,
+    /// unless it is itself an event. `is_event_start` decides that from the first character of its
+    /// first element.
+    fn read_element(
         &mut self,
-        is_whole: fn(char) -> bool,
+        is_event_start: fn(char) -> bool,
     ) -> Option<Result<EdnForm, EdnError>> {
         while !self.input.has_ended() {
             self.skip_blanks();
             let close = match self.input.peek() {
-                Some('[') if self.within.is_none() => ']',
-                Some('(') if self.within.is_none() => ')',
+                Some('[') if self.top_level_close.is_none() => ']',
+                Some('(') if self.top_level_close.is_none() => ')',
                 _ => {
-                    let form = self.form(self.within);
-                    if self.within.is_some() && matches!(form, Ok(None)) {
-                        self.within = None;
+                    let form = self.read_form(self.top_level_close);
+                    if self.top_level_close.is_some() && matches!(form, Ok(None)) {
+                        self.top_level_close = None;
                         continue;
                     }
-                    return self.input.report(form);
+                    return self.input.finish_form(form);
                 }
             };
-            let place = self.input.place();
+            let place = self.input.position();
             self.input.bump();
             self.skip_blanks();
-            if self.input.peek().is_some_and(is_whole) {
-                let value = self.rest_of_sequence(close).map(EdnValue::Vector);
+            if self.input.peek().is_some_and(is_event_start) {
+                let value = self.read_sequence_rest(close).map(EdnValue::Vector);
                 return self
                     .input
-                    .report(value.map(|value| Some(EdnForm { value, place })));
+                    .finish_form(value.map(|value| Some(EdnForm { value, place })));
             }
-            self.within = Some(close);
+            self.top_level_close = Some(close);
         }
         None
     }
 
-    /// Lets `read` parse the next element from the text in sight. It returns the element with its
-    /// length, of ASCII characters in one line. If it refuses, only blanks are taken.
-    pub(super) fn element_by<T>(
+    /// Tries to parse the next element from the buffered text with `read`, which returns the
+    /// element and its length. The element must be ASCII and on one line. If `read` fails, only
+    /// whitespace is consumed.
+    pub(super) fn try_fast_parser<T>(
         &mut self,
         read: impl FnOnce(&[u8], TextPosition) -> Option<(T, usize)>,
     ) -> Option<T> {
@@ -239,8 +221,8 @@ impl<'a> EdnReader<'a> {
             return None;
         }
         self.skip_blanks();
-        let (element, length) = read(self.input.in_sight(), self.input.place())?;
-        self.input.skip(length);
+        let (element, length) = read(self.input.buffered_bytes(), self.input.position())?;
+        self.input.skip_ascii(length);
         Some(element)
     }
 
@@ -261,8 +243,9 @@ impl<'a> EdnReader<'a> {
         }
     }
 
-    /// Reads the next form; `None` at the closing bracket, or at the end without one.
-    fn form(&mut self, close: Option<char>) -> Result<Option<EdnForm>, EdnError> {
+    /// Reads the next form. Returns `None` at the bracket `close`, or at the end of the text if
+    /// `close` is `None`.
+    fn read_form(&mut self, close: Option<char>) -> Result<Option<EdnForm>, EdnError> {
         loop {
             self.skip_blanks();
             let Some(c) = self.input.peek() else {
@@ -270,7 +253,7 @@ impl<'a> EdnReader<'a> {
                     None => Ok(None),
                     Some(close) => {
                         let reason = format!("unexpected end of file, expected {close}");
-                        self.input.wrong(reason)
+                        self.input.syntax_error(reason)
                     }
                 };
             };
@@ -279,153 +262,173 @@ impl<'a> EdnReader<'a> {
                 return Ok(None);
             }
             if c != '#' || !self.input.starts_with(b"#_") {
-                return self.value(c).map(Some);
+                return self.read_value(c).map(Some);
             }
-            let place = self.input.place();
+            // `#_` discards the next form.
+            let place = self.input.position();
             self.input.bump();
             self.input.bump();
-            self.required_form(place, "#_")?;
+            self.read_required_form(place, "#_")?;
         }
     }
 
     /// Reads the form that must follow a prefix, which begins at `place`.
-    fn required_form(&mut self, place: TextPosition, prefix: &str) -> Result<EdnForm, EdnError> {
-        self.input.enter(DEPTH_MAX)?;
-        let form = self.form(None)?;
-        self.input.leave();
-        form.map_or_else(|| wrong(place, format!("nothing follows {prefix}")), Ok)
+    fn read_required_form(
+        &mut self,
+        place: TextPosition,
+        prefix: &str,
+    ) -> Result<EdnForm, EdnError> {
+        // Prefixes can nest, as in `#_#_#_…`, so they count towards the depth limit too.
+        self.input.enter_nested(DEPTH_MAX)?;
+        let form = self.read_form(None)?;
+        self.input.leave_nested();
+        form.map_or_else(
+            || error_at(place, format!("expected a form after {prefix}")),
+            Ok,
+        )
     }
 
-    fn value(&mut self, first: char) -> Result<EdnForm, EdnError> {
-        let place = self.input.place();
-        let word = self.input.word(|byte| ENDS_TOKEN[usize::from(byte)]);
-        if let Some((length, value)) = word.and_then(|word| Some((word.len(), common(word)?))) {
-            self.input.skip(length);
+    fn read_value(&mut self, first: char) -> Result<EdnForm, EdnError> {
+        let place = self.input.position();
+        // Fast path for nil, common keywords and small integers.
+        let word = self.input.peek_word(|byte| ENDS_TOKEN[usize::from(byte)]);
+        if let Some((length, value)) =
+            word.and_then(|word| Some((word.len(), parse_common_token(word)?)))
+        {
+            self.input.skip_ascii(length);
             return Ok(EdnForm { value, place });
         }
         let value = match first {
-            '(' => EdnValue::List(self.sequence(')')?),
-            '[' => EdnValue::Vector(self.sequence(']')?),
-            '{' => EdnValue::Map(self.map()?),
-            '"' => EdnValue::Text(self.input.quoted(Notation::Edn)?),
-            '\\' => self.character()?,
-            '#' => self.dispatch()?,
-            ')' | ']' | '}' => return self.input.wrong(format!("{first} closes nothing")),
-            '^' => return self.input.wrong("metadata (^) is not EDN"),
+            '(' => EdnValue::List(self.read_sequence(')')?),
+            '[' => EdnValue::Vector(self.read_sequence(']')?),
+            '{' => EdnValue::Map(self.read_map()?),
+            '"' => EdnValue::Text(self.input.read_string(Notation::Edn)?),
+            '\\' => self.read_character()?,
+            '#' => self.read_hash_form()?,
+            ')' | ']' | '}' => {
+                return self
+                    .input
+                    .syntax_error(format!("unmatched closing {first}"));
+            }
+            '^' => return self.input.syntax_error("metadata (^) is not valid EDN"),
             _ => {
-                let value = self.input.token(ends_token, atom);
-                value.or_else(|reason| wrong(place, reason))?
+                let value = self.input.read_token(is_token_delimiter, parse_atom);
+                value.or_else(|reason| error_at(place, reason))?
             }
         };
         Ok(EdnForm { value, place })
     }
 
     /// Reads a collection, whose opening bracket is next.
-    fn sequence(&mut self, close: char) -> Result<Vec<EdnForm>, EdnError> {
+    fn read_sequence(&mut self, close: char) -> Result<Vec<EdnForm>, EdnError> {
         self.input.bump();
-        self.rest_of_sequence(close)
+        self.read_sequence_rest(close)
     }
 
-    fn rest_of_sequence(&mut self, close: char) -> Result<Vec<EdnForm>, EdnError> {
-        self.input.enter(DEPTH_MAX)?;
-        let begun = self.forms.len();
+    fn read_sequence_rest(&mut self, close: char) -> Result<Vec<EdnForm>, EdnError> {
+        self.input.enter_nested(DEPTH_MAX)?;
+        let start = self.forms.len();
         loop {
-            self.input.integers(|number, place| {
+            self.input.read_integers(|number, place| {
                 let value = EdnValue::Int(number);
                 self.forms.push(EdnForm { value, place });
             });
-            match self.form(Some(close))? {
+            match self.read_form(Some(close))? {
                 Some(form) => self.forms.push(form),
                 None => break,
             }
         }
-        self.input.leave();
-        Ok(self.forms.split_off(begun))
+        self.input.leave_nested();
+        Ok(self.forms.split_off(start))
     }
 
-    /// Reads a map to its end, and only then checks its keys.
-    fn map(&mut self) -> Result<BTreeMap<EdnValue, EdnForm>, EdnError> {
-        let place = self.input.place();
+    /// Reads a map. Duplicate keys are reported only after the whole map has been read.
+    fn read_map(&mut self) -> Result<BTreeMap<EdnValue, EdnForm>, EdnError> {
+        let place = self.input.position();
         self.input.bump();
-        self.input.enter(DEPTH_MAX)?;
-        let mut fields = Vec::with_capacity(FIELDS);
-        while let Some(key) = self.form(Some('}'))? {
-            let Some(value) = self.form(Some('}'))? else {
-                return wrong(place, "a map with a key that has no value");
+        self.input.enter_nested(DEPTH_MAX)?;
+        let mut fields = Vec::with_capacity(MAP_CAPACITY);
+        while let Some(key) = self.read_form(Some('}'))? {
+            let Some(value) = self.read_form(Some('}'))? else {
+                return error_at(place, "map key without a value");
             };
             fields.push((key, value));
         }
-        self.input.leave();
-        map(fields).or_else(|place| wrong(place, "a map with the same key twice"))
+        self.input.leave_nested();
+        build_map(fields).or_else(|place| error_at(place, "duplicate key in a map"))
     }
 
-    fn set(&mut self) -> Result<BTreeSet<EdnValue>, EdnError> {
+    fn read_set(&mut self) -> Result<BTreeSet<EdnValue>, EdnError> {
         let mut set = BTreeSet::new();
-        for form in self.sequence('}')? {
+        for form in self.read_sequence('}')? {
             if !set.insert(form.value) {
-                return wrong(form.place, "a set with the same element twice");
+                return error_at(form.place, "duplicate element in a set");
             }
         }
         Ok(set)
     }
 
-    /// Reads what begins with `#`.
-    fn dispatch(&mut self) -> Result<EdnValue, EdnError> {
-        let place = self.input.place();
+    /// Reads a form that starts with `#`: a set, a symbolic value or a tagged value.
+    fn read_hash_form(&mut self) -> Result<EdnValue, EdnError> {
+        let place = self.input.position();
         self.input.bump();
         match self.input.peek() {
-            Some('{') => return self.set().map(EdnValue::Set),
+            Some('{') => return self.read_set().map(EdnValue::Set),
             Some('#') => {
                 self.input.bump();
-                return self.input.token(ends_token, |name| match name {
-                    "Inf" => Ok(EdnValue::Float(OrderedFloat(f64::INFINITY))),
-                    "-Inf" => Ok(EdnValue::Float(OrderedFloat(f64::NEG_INFINITY))),
-                    "NaN" => Ok(EdnValue::Float(OrderedFloat(f64::NAN))),
-                    other => wrong(place, format!("##{other} is not EDN")),
-                });
+                return self
+                    .input
+                    .read_token(is_token_delimiter, |name| match name {
+                        "Inf" => Ok(EdnValue::Float(OrderedFloat(f64::INFINITY))),
+                        "-Inf" => Ok(EdnValue::Float(OrderedFloat(f64::NEG_INFINITY))),
+                        "NaN" => Ok(EdnValue::Float(OrderedFloat(f64::NAN))),
+                        other => error_at(place, format!("##{other} is not valid EDN")),
+                    });
             }
             _ => {}
         }
-        match self.input.token(ends_token, atom) {
+        match self.input.read_token(is_token_delimiter, parse_atom) {
             Ok(EdnValue::Symbol(tag)) => {
-                let form = self.required_form(place, "a tag")?;
+                let form = self.read_required_form(place, "a tag")?;
                 Ok(EdnValue::Tagged(tag, Box::new(form)))
             }
-            _ => wrong(place, "# must be followed by { or _ or a tag"),
+            _ => error_at(place, "# must be followed by `{`, `_` or a tag name"),
         }
     }
 
     /// Reads `\c`, `\newline`, `\u0041` or `\o101`; its backslash is next.
-    fn character(&mut self) -> Result<EdnValue, EdnError> {
-        let place = self.input.place();
+    fn read_character(&mut self) -> Result<EdnValue, EdnError> {
+        let place = self.input.position();
         self.input.bump();
         let Some(first) = self.input.bump().filter(|c| !c.is_whitespace()) else {
-            return wrong(place, "no character follows the backslash");
+            return error_at(place, "expected a character after the backslash");
         };
-        let more = match ends_token(first) {
+        // A backslash and a delimiter, such as `\(`, form a complete character literal. Any other
+        // character may start a longer literal, such as `\newline` or `\u0041`.
+        let rest = match is_token_delimiter(first) {
             true => String::new(),
-            false => self.input.token(ends_token, str::to_owned),
+            false => self.input.read_token(is_token_delimiter, str::to_owned),
         };
-        let more = more.as_str();
+        let rest = rest.as_str();
         let code = match first {
-            _ if more.is_empty() => Some(first),
-            'u' if more.len() == 4 => hexadecimal(more).and_then(char::from_u32),
-            'o' if more.len() <= 3 => digits(more, 8)
+            _ if rest.is_empty() => Some(first),
+            'u' if rest.len() == 4 => parse_hex(rest).and_then(char::from_u32),
+            'o' if rest.len() <= 3 => parse_digits(rest, 8)
                 .and_then(|code| u8::try_from(code).ok())
                 .map(char::from),
-            _ => NAMED
+            _ => NAMED_CHARACTERS
                 .iter()
-                .find(|(name, _)| name.strip_prefix(first) == Some(more))
+                .find(|(name, _)| name.strip_prefix(first) == Some(rest))
                 .map(|&(_, c)| c),
         };
         code.map(EdnValue::Char).map_or_else(
-            || wrong(place, format!("\\{first}{more} is no character")),
+            || error_at(place, format!("\\{first}{rest} is not a valid character")),
             Ok,
         )
     }
 }
 
-const NAMED: [(&str, char); 6] = [
+const NAMED_CHARACTERS: [(&str, char); 6] = [
     ("newline", '\n'),
     ("return", '\r'),
     ("space", ' '),
@@ -434,8 +437,8 @@ const NAMED: [(&str, char); 6] = [
     ("backspace", '\u{8}'),
 ];
 
-/// A map of these keys and values, or the position of the first key that occurs twice.
-pub(super) fn map(
+/// Builds a map, or returns the position of the first duplicate key.
+pub(super) fn build_map(
     fields: Vec<(EdnForm, EdnForm)>,
 ) -> Result<BTreeMap<EdnValue, EdnForm>, TextPosition> {
     let mut map = BTreeMap::new();
@@ -447,11 +450,6 @@ pub(super) fn map(
     Ok(map)
 }
 
-pub(super) fn wrong<T>(place: TextPosition, reason: impl Into<String>) -> Result<T, EdnError> {
-    let reason = reason.into();
-    Err(EdnError { place, reason })
-}
-
 fn is_blank(c: char) -> bool {
     match c.is_ascii() {
         true => matches!(c, ' ' | ',' | '\t'..='\r'),
@@ -459,7 +457,7 @@ fn is_blank(c: char) -> bool {
     }
 }
 
-fn ends_token(c: char) -> bool {
+fn is_token_delimiter(c: char) -> bool {
     match c.is_ascii() {
         true => ENDS_TOKEN[c as usize],
         false => c.is_whitespace(),

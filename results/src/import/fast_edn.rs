@@ -2,51 +2,54 @@
 
 use std::borrow::Cow;
 
-use super::edn::{EdnForm, EdnValue, TextPosition, common, common_name};
+use super::edn::{EdnForm, EdnValue, TextPosition, intern_common_name, parse_common_token};
 
-use super::input::plain_integer;
-use super::jepsen::{DEPTH_MAX, EventFields, ParsedEvent, fill};
+use super::fast_event::{DEPTH_MAX, EventFields, ParsedEvent, set_once};
+use super::input::parse_plain_integer;
 use super::value;
 use crate::history::event::EventType;
 use crate::text::ENDS_TOKEN;
 use crate::{MicroOp, ReadObservation, Scalar};
 
-const EVENT: &[u8] = b"#jepsen.history.Op";
-const TUPLE: &str = "jepsen.independent/tuple";
+const EVENT_TAG: &[u8] = b"#jepsen.history.Op";
+const TUPLE_TAG: &str = "jepsen.independent/tuple";
 
 pub(super) fn parse_event(text: &[u8], place: TextPosition) -> Option<(ParsedEvent, usize)> {
-    let mut text = FastEdnParser { text, at: 0 };
-    if text.text.starts_with(EVENT) {
-        text.at = EVENT.len();
+    let mut text = FastEdnParser { text, offset: 0 };
+    if text.text.starts_with(EVENT_TAG) {
+        text.offset = EVENT_TAG.len();
     }
-    text.token(b'{')?;
+    text.expect(b'{')?;
     let mut fields = EventFields::default();
-    while !text.takes(b'}') {
-        match text.word()? {
-            b":index" => fill(&mut fields.index, text.integer()?),
-            b":time" => fill(&mut fields.time, text.integer()?),
-            b":process" => fill(&mut fields.process, text.integer()?),
+    while !text.eat(b'}') {
+        match text.read_word()? {
+            b":index" => set_once(&mut fields.index, text.read_integer()?),
+            b":time" => set_once(&mut fields.time, text.read_integer()?),
+            b":process" => set_once(&mut fields.process, text.read_integer()?),
             b":type" => {
-                let name = text.word()?.strip_prefix(b":")?;
-                fill(
+                let name = text.read_word()?.strip_prefix(b":")?;
+                set_once(
                     &mut fields.kind,
                     EventType::from_name(str::from_utf8(name).ok()?)?,
                 )
             }
-            b":f" => fill(&mut fields.f, name_of(text.word()?)?),
-            b":value" if fields.is_txn() && text.is_next(b'[') => fields.fill_steps(text.steps()?),
-            b":value" => fill(&mut fields.value, text.value(0)?),
-            b":error" => fill(&mut fields.error, text.value(0)?),
+            b":f" => set_once(&mut fields.f, parse_keyword_name(text.read_word()?)?),
+            b":value" if fields.is_txn() && text.is_next_byte(b'[') => {
+                fields.set_steps(text.read_steps()?)
+            }
+            b":value" => set_once(&mut fields.value, text.read_value(0)?),
+            b":error" => set_once(&mut fields.error, text.read_value(0)?),
             _ => None,
         }?;
     }
-    Some((fields.event(place)?, text.at))
+    Some((fields.into_event(place)?, text.offset))
 }
 
-/// The name of a common or plain keyword.
-fn name_of(word: &[u8]) -> Option<Cow<'static, str>> {
+/// Returns a keyword's name without the colon. Returns `None` unless it is a well-known name, or
+/// consists only of ASCII letters, digits and hyphens.
+fn parse_keyword_name(word: &[u8]) -> Option<Cow<'static, str>> {
     let name = word.strip_prefix(b":")?;
-    if let Some(name) = common_name(name) {
+    if let Some(name) = intern_common_name(name) {
         return Some(name.into());
     }
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
@@ -57,176 +60,182 @@ fn name_of(word: &[u8]) -> Option<Cow<'static, str>> {
 
 struct FastEdnParser<'a> {
     text: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> FastEdnParser<'a> {
     #[inline]
-    fn next(&self) -> Option<u8> {
-        self.text.get(self.at).copied()
+    fn peek(&self) -> Option<u8> {
+        self.text.get(self.offset).copied()
     }
 
-    /// Skips blanks; returns whether `token` comes next.
+    /// Skips blanks, and returns whether `byte` comes next.
     #[inline]
-    fn is_next(&mut self, token: u8) -> bool {
-        while let Some(b' ' | b',') = self.next() {
-            self.at += 1;
+    fn is_next_byte(&mut self, byte: u8) -> bool {
+        while let Some(b' ' | b',') = self.peek() {
+            self.offset += 1;
         }
-        self.next() == Some(token)
+        self.peek() == Some(byte)
     }
 
-    /// Consumes `token` if it comes next, and returns whether it did.
+    /// Skips blanks and consumes the byte `expected` if it comes next. Returns whether it did.
     #[inline]
-    fn takes(&mut self, token: u8) -> bool {
-        let takes = self.is_next(token);
-        self.at += usize::from(takes);
-        takes
-    }
-
-    #[inline]
-    fn token(&mut self, token: u8) -> Option<()> {
-        self.takes(token).then_some(())
+    fn eat(&mut self, expected: u8) -> bool {
+        let is_next = self.is_next_byte(expected);
+        self.offset += usize::from(is_next);
+        is_next
     }
 
     #[inline]
-    fn word(&mut self) -> Option<&'a [u8]> {
-        while let Some(b' ' | b',') = self.next() {
-            self.at += 1;
+    fn expect(&mut self, expect: u8) -> Option<()> {
+        self.eat(expect).then_some(())
+    }
+
+    #[inline]
+    fn read_word(&mut self) -> Option<&'a [u8]> {
+        while let Some(b' ' | b',') = self.peek() {
+            self.offset += 1;
         }
-        let rest = self.text.get(self.at..)?;
+        let rest = self.text.get(self.offset..)?;
         let length = rest
             .iter()
             .position(|byte| ENDS_TOKEN[usize::from(*byte)] || !byte.is_ascii_graphic())?;
-        self.at += length;
+        self.offset += length;
         rest.get(..length)
     }
 
-    /// Reads a plain integer. Without one, the position does not change.
+    /// Reads a plain decimal integer. If none comes next, returns `None` and consumes nothing.
     #[inline]
-    fn integer(&mut self) -> Option<i64> {
-        let mut at = self.at;
-        while let Some(b' ' | b',') = self.text.get(at) {
-            at += 1;
+    fn read_integer(&mut self) -> Option<i64> {
+        let mut offset = self.offset;
+        while let Some(b' ' | b',') = self.text.get(offset) {
+            offset += 1;
         }
-        let (number, length) = plain_integer(self.text.get(at..)?)?;
-        at += length;
-        if !matches!(self.text.get(at), Some(b' ' | b',' | b']' | b'}')) {
+        let (number, length) = parse_plain_integer(self.text.get(offset..)?)?;
+        offset += length;
+        // Without a delimiter, this is the start of another token, such as `1.5` or `1N`.
+        if !matches!(self.text.get(offset), Some(b' ' | b',' | b']' | b'}')) {
             return None;
         }
-        self.at = at;
+        self.offset = offset;
         Some(number)
     }
 
-    fn atom(&mut self) -> Option<EdnValue> {
-        let word = self.word()?;
-        if let Some(value) = common(word) {
+    fn read_atom(&mut self) -> Option<EdnValue> {
+        let word = self.read_word()?;
+        if let Some(value) = parse_common_token(word) {
             return Some(value);
         }
-        name_of(word).map(|name| EdnValue::Keyword(name.into_owned()))
+        parse_keyword_name(word).map(|name| EdnValue::Keyword(name.into_owned()))
     }
 
     /// Reads a string without escapes.
-    fn string(&mut self) -> Option<&'a str> {
-        self.token(b'"')?;
-        let rest = self.text.get(self.at..)?;
+    fn read_string(&mut self) -> Option<&'a str> {
+        self.expect(b'"')?;
+        let rest = self.text.get(self.offset..)?;
         let plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
         let length = rest.iter().position(|byte| !plain(byte))?;
         (rest.get(length) == Some(&b'"')).then_some(())?;
-        self.at += length + 1;
+        self.offset += length + 1;
         str::from_utf8(rest.get(..length)?).ok()
     }
 
     /// Reads a value that consists of vectors, strings, integers, keywords and tuples.
-    fn value(&mut self, depth: u32) -> Option<EdnValue> {
+    fn read_value(&mut self, depth: u32) -> Option<EdnValue> {
         if depth > DEPTH_MAX {
             return None;
         }
-        if self.is_next(b'"') {
-            return self.string().map(|text| EdnValue::Text(text.to_owned()));
+        if self.is_next_byte(b'"') {
+            return self
+                .read_string()
+                .map(|text| EdnValue::Text(text.to_owned()));
         }
-        if self.takes(b'[') {
+        if self.eat(b'[') {
             let mut forms = Vec::new();
-            while !self.takes(b']') {
-                forms.push(EdnForm::nowhere(self.value(depth + 1)?));
+            while !self.eat(b']') {
+                forms.push(EdnForm::unlocated(self.read_value(depth + 1)?));
             }
             return Some(EdnValue::Vector(forms));
         }
-        if self.takes(b'#') {
+        if self.eat(b'#') {
             // There must be no blank between the hash and the tag.
-            let tag = self.text.get(self.at..)?;
-            (tag.starts_with(TUPLE.as_bytes()) && self.word()? == TUPLE.as_bytes()).then_some(())?;
-            let tagged = Box::new(EdnForm::nowhere(self.value(depth + 1)?));
-            return Some(EdnValue::Tagged(TUPLE.into(), tagged));
+            let tag = self.text.get(self.offset..)?;
+            (tag.starts_with(TUPLE_TAG.as_bytes()) && self.read_word()? == TUPLE_TAG.as_bytes())
+                .then_some(())?;
+            let tagged = Box::new(EdnForm::unlocated(self.read_value(depth + 1)?));
+            return Some(EdnValue::Tagged(TUPLE_TAG.into(), tagged));
         }
-        self.atom()
+        self.read_atom()
     }
 
-    fn steps(&mut self) -> Option<Vec<MicroOp>> {
-        self.token(b'[')?;
+    fn read_steps(&mut self) -> Option<Vec<MicroOp>> {
+        self.expect(b'[')?;
         let mut steps = Vec::new();
-        while !self.takes(b']') {
-            steps.push(self.step()?);
+        while !self.eat(b']') {
+            steps.push(self.read_step()?);
         }
-        // Histories keep these lists, so their capacity must fit.
-        let mut kept = Vec::with_capacity(steps.len());
-        kept.append(&mut steps);
-        Some(kept)
+        // The history keeps these lists, so avoid spare capacity.
+        let mut exact = Vec::with_capacity(steps.len());
+        exact.append(&mut steps);
+        Some(exact)
     }
 
-    fn step(&mut self) -> Option<MicroOp> {
-        self.token(b'[')?;
-        let name = self.word()?;
-        let key = self.scalar()?;
+    fn read_step(&mut self) -> Option<MicroOp> {
+        self.expect(b'[')?;
+        let name = self.read_word()?;
+        let key = self.read_scalar()?;
         let step = match name {
-            b":r" if self.takes(b'[') => MicroOp::Read {
+            b":r" if self.eat(b'[') => MicroOp::Read {
                 key,
-                seen: ReadObservation::List(self.scalars()?),
+                seen: ReadObservation::List(self.read_scalars()?),
             },
             b":r" => MicroOp::Read {
                 key,
-                seen: self.observed_value()?,
+                seen: self.read_observation()?,
             },
             b":append" => MicroOp::Append {
                 key,
-                value: self.scalar()?,
+                value: self.read_scalar()?,
             },
             b":w" => MicroOp::Write {
                 key,
-                value: self.scalar()?,
+                value: self.read_scalar()?,
             },
             _ => return None,
         };
-        self.token(b']').map(|()| step)
+        self.expect(b']').map(|()| step)
     }
 
-    /// Reads the result of a read that is not a list.
-    fn observed_value(&mut self) -> Option<ReadObservation> {
-        let before = self.at;
-        if self.word() == Some(b"nil") {
+    /// Reads the result of a read step if that result is nil or a single value, as opposed to a list.
+    fn read_observation(&mut self) -> Option<ReadObservation> {
+        let start = self.offset;
+        if self.read_word() == Some(b"nil") {
             return Some(ReadObservation::Nothing);
         }
-        self.at = before;
-        self.scalar().map(ReadObservation::Value)
+        self.offset = start;
+        self.read_scalar().map(ReadObservation::Value)
     }
 
     /// Reads a list, whose opening bracket was consumed.
-    fn scalars(&mut self) -> Option<Vec<Scalar>> {
-        let rest = self.text.get(self.at..)?;
+    fn read_scalars(&mut self) -> Option<Vec<Scalar>> {
+        let rest = self.text.get(self.offset..)?;
         let end = memchr::memchr(b']', rest)?;
-        // The number of blanks gives the capacity.
+        // Estimate the number of elements from the number of spaces.
         let blanks = memchr::memchr_iter(b' ', rest.get(..end)?).count();
         let mut scalars = Vec::with_capacity(if end == 0 { 0 } else { blanks + 1 });
-        while !self.takes(b']') {
-            scalars.push(self.scalar()?);
+        while !self.eat(b']') {
+            scalars.push(self.read_scalar()?);
         }
         Some(scalars)
     }
 
     #[inline]
-    fn scalar(&mut self) -> Option<Scalar> {
-        match self.integer() {
+    fn read_scalar(&mut self) -> Option<Scalar> {
+        match self.read_integer() {
             Some(number) => Some(Scalar::Int(number)),
-            None => value::scalar(&self.value(DEPTH_MAX)?).ok(),
+            // Pass the depth limit as the current depth, so that `read_value` rejects any nested
+            // value.
+            None => value::parse_scalar(&self.read_value(DEPTH_MAX)?).ok(),
         }
     }
 }

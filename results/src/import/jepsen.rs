@@ -1,20 +1,21 @@
 //! Jepsen's histories, as EDN (`history.edn`) and as the JSON that elle-cli takes: one list of
 //! events, or one event after the other.
 //!
-//! Nearly all events are one map in one line, with the usual fields. A fast parser for each notation
-//! reads these without a tree of values. It refuses all others, and whatever is wrong: the parser of
-//! the complete notation then reads the event, and says what is wrong.
+//! Nearly every event is one map on one line, with the usual fields. A fast parser for each
+//! notation reads these without building a tree. It rejects everything else, including invalid
+//! input; the general parser then reads the event and reports any error.
 //!
-//! The two fast parsers share no tokenizer, since a common one takes up to 8 % more instructions.
+//! The two fast parsers have separate tokenizers, since a shared one executes up to 8 % more
+//! instructions.
 
-use std::borrow::Cow;
 use std::io::BufRead;
 
 use super::assemble::HistoryAssembler;
-use super::edn::{EdnForm, EdnReader, EdnValue, TextPosition, common_name};
-use super::entry::{ClientId, ImportedEvent, KEY_NAMES, is_vector_event, untagged};
+use super::edn::{EdnForm, EdnReader, EdnValue, TextPosition, intern_common_name};
+use super::event::{ImportedEvent, KEY_NAMES, is_vector_event, strip_tags};
+use super::fast_event::{DEPTH_MAX, EventFields, ParsedEvent, set_once};
 use super::json::JsonReader;
-use super::{FileHead, FileLocation, FormatReader, ImportError, ImportFormat, fast_edn, value};
+use super::{FileHead, FormatReader, ImportError, ImportFormat, fast_edn};
 use crate::MicroOp;
 use crate::history::event::EventType;
 use crate::operation::FastParse as _;
@@ -22,137 +23,136 @@ use crate::text::FastJsonParser;
 
 pub(super) static EDN: ImportFormat = ImportFormat {
     name: "jepsen-edn",
-    about: "Jepsen's history.edn, Elle's too: every data type, one object or independent ones",
+    about: "history.edn of Jepsen and Elle: all data types, with one key or independent keys",
     detect: detect_edn,
-    read: FormatReader::Entries(|input, assembly| read_edn(fast_edn::parse_event, input, assembly)),
+    read: FormatReader::Entries(|input, assembler| {
+        read_edn(fast_edn::parse_event, input, assembler)
+    }),
 };
 
 pub(super) static JSON: ImportFormat = ImportFormat {
     name: "jepsen-json",
-    about: "the same as JSON, as for elle-cli: a list of objects, or one object after the other",
+    about: "Jepsen's history as JSON, as elle-cli reads it: a list or a stream of objects",
     detect: detect_json,
-    read: FormatReader::Entries(|input, assembly| read_json(parse_json_event, input, assembly)),
+    read: FormatReader::Entries(|input, assembler| read_json(parse_json_event, input, assembler)),
 };
 
-/// Values that are nested deeper are left to the complete parser.
-pub(super) const DEPTH_MAX: u32 = 8;
-
-/// Reads the event at the beginning of a text, whose position in the file is given. Returns it with
-/// its length in bytes; these are ASCII and contain no line end.
+/// A function that parses the event at the start of a text, given the text's position in the file.
+/// It returns the event and its length in bytes, and accepts only events that are ASCII and on one
+/// line.
 type FastEventParser = fn(&[u8], TextPosition) -> Option<(ParsedEvent, usize)>;
 
-#[derive(Debug)]
-pub(super) struct ParsedEvent {
-    /// Without its value, if `steps` has it.
-    entry: ImportedEvent,
-    steps: Option<Vec<MicroOp>>,
-}
-
 fn detect_edn(head: &FileHead<'_>) -> bool {
-    let begins = head.text.starts_with(['{', '[', '(', '#', ';']);
+    let starts_like_edn = head.text.starts_with(['{', '[', '(', '#', ';']);
     let has_field =
         [":f ", ":type ", ":process ", " :invoke "].map(|field| head.text.contains(field));
-    head.is_named(".edn") || begins && has_field.contains(&true)
+    head.has_extension(".edn") || starts_like_edn && has_field.contains(&true)
 }
 
 fn detect_json(head: &FileHead<'_>) -> bool {
     let first = head.text.strip_prefix('[').unwrap_or(head.text);
     let object = first.trim_start().strip_prefix('{').map(str::trim_start);
-    object.is_some_and(|rest| rest.starts_with('"')) || head.is_named(".json")
+    object.is_some_and(|rest| rest.starts_with('"')) || head.has_extension(".json")
 }
 
 fn read_edn(
-    fast: FastEventParser,
+    fast_parser: FastEventParser,
     input: &mut dyn BufRead,
-    assembly: &mut HistoryAssembler,
+    assembler: &mut HistoryAssembler,
 ) -> Result<(), ImportError> {
     let mut reader = EdnReader::of_file(input);
     loop {
-        while assembly.has_begun()
-            && let Some(event) = reader.element_by(fast)
+        // Use the fast parser for as long as it succeeds, then the general parser for one event.
+        while assembler.has_invocation()
+            && let Some(event) = reader.try_fast_parser(fast_parser)
         {
-            assembly.take_steps(&event.entry, event.steps)?;
+            assembler.add_with_steps(&event.entry, event.steps)?;
         }
-        let Some(form) = reader.event() else {
+        let Some(form) = reader.next_event() else {
             return Ok(());
         };
         let EdnForm { value, place } = form?;
-        match untagged(value) {
-            // The reader splits only a list without a tag into its elements.
+        match strip_tags(value) {
+            // The reader splits an untagged top-level list into events, but returns a tagged list
+            // whole, so split that here.
             EdnValue::Vector(events) | EdnValue::List(events) if !is_vector_event(&events) => {
                 for event in events {
-                    assembly.take(&ImportedEvent::of_map(event)?)?;
+                    assembler.add_event(&ImportedEvent::from_form(event)?)?;
                 }
             }
-            value => assembly.take(&ImportedEvent::of_map(EdnForm { value, place })?)?,
+            value => assembler.add_event(&ImportedEvent::from_form(EdnForm { value, place })?)?,
         }
     }
 }
 
 fn read_json(
-    fast: FastEventParser,
+    fast_parser: FastEventParser,
     input: &mut dyn BufRead,
-    assembly: &mut HistoryAssembler,
+    assembler: &mut HistoryAssembler,
 ) -> Result<(), ImportError> {
-    let mut values = JsonReader::of_file(input);
+    let mut values = JsonReader::new(input);
     loop {
-        while assembly.has_begun()
-            && let Some(event) = values.element_by(fast)
+        while assembler.has_invocation()
+            && let Some(event) = values.try_fast_parser(fast_parser)
         {
-            assembly.take_steps(&event.entry, event.steps)?;
+            assembler.add_with_steps(&event.entry, event.steps)?;
         }
         let Some(event) = values.next() else {
             return Ok(());
         };
-        assembly.take(&ImportedEvent::of_map(event?)?)?;
+        assembler.add_event(&ImportedEvent::from_form(event?)?)?;
     }
 }
 
 fn parse_json_event(text: &[u8], place: TextPosition) -> Option<(ParsedEvent, usize)> {
-    // No usual field contains an object, so the first closing brace ends the event.
+    // None of the fields that this parser supports contains a JSON object, so the first closing
+    // brace ends the event.
     let end = memchr::memchr(b'}', text)?;
-    let text = text.get(..=end).filter(|text| is_ascii(text))?;
+    let text = text.get(..=end).filter(|text| is_ascii_min_8_bytes(text))?;
     let mut text = FastJsonParser::new(str::from_utf8(text).ok()?);
-    text.token(b'{')?;
+    text.expect(b'{')?;
     let mut fields = EventFields::default();
     loop {
-        match JepsenField::take(&mut text)? {
-            JepsenField::Index => fill(&mut fields.index, text.integer()?),
-            JepsenField::Time => fill(&mut fields.time, text.integer()?),
-            JepsenField::Process => fill(&mut fields.process, text.integer()?),
-            JepsenField::Type => fill(&mut fields.kind, EventType::from_name(text.string()?)?),
+        match JepsenField::parse(&mut text)? {
+            JepsenField::Index => set_once(&mut fields.index, text.read_integer()?),
+            JepsenField::Time => set_once(&mut fields.time, text.read_integer()?),
+            JepsenField::Process => set_once(&mut fields.process, text.read_integer()?),
+            JepsenField::Type => {
+                set_once(&mut fields.kind, EventType::from_name(text.read_string()?)?)
+            }
             JepsenField::F => {
-                let name = text.string().filter(|name| !name.starts_with(':'))?;
-                let known = common_name(name.as_bytes()).map(Into::into);
-                fill(
+                let name = text.read_string().filter(|name| !name.starts_with(':'))?;
+                let known = intern_common_name(name.as_bytes()).map(Into::into);
+                set_once(
                     &mut fields.f,
                     known.unwrap_or_else(|| name.to_owned().into()),
                 )
             }
-            JepsenField::Value if fields.is_txn() && text.next() == Some(b'[') => {
-                fields.fill_steps(json_steps(&mut text)?)
+            JepsenField::Value if fields.is_txn() && text.peek() == Some(b'[') => {
+                fields.set_steps(parse_json_steps(&mut text)?)
             }
-            JepsenField::Value => fill(&mut fields.value, json_value(&mut text, 0)?),
-            JepsenField::Error => fill(&mut fields.error, json_value(&mut text, 0)?),
-            JepsenField::Key => fill(&mut fields.key, json_value(&mut text, 0)?),
+            JepsenField::Value => set_once(&mut fields.value, parse_json_value(&mut text, 0)?),
+            JepsenField::Error => set_once(&mut fields.error, parse_json_value(&mut text, 0)?),
+            JepsenField::Key => set_once(&mut fields.key, parse_json_value(&mut text, 0)?),
         }?;
-        if !text.takes(b',') {
-            text.token(b'}')?;
-            return Some((fields.event(place)?, text.at()));
+        if !text.eat(b',') {
+            text.expect(b'}')?;
+            return Some((fields.into_event(place)?, text.offset()));
         }
     }
 }
 
-/// Whether a text of at least eight bytes is ASCII: fast for short ones.
-fn is_ascii(text: &[u8]) -> bool {
-    const TOPS: u64 = u64::from_ne_bytes([0x80; 8]);
-    let (eights, _) = text.as_chunks::<8>();
+/// Whether `text` is ASCII and at least eight bytes long. Optimized for short texts.
+fn is_ascii_min_8_bytes(text: &[u8]) -> bool {
+    const HIGH_BITS: u64 = u64::from_ne_bytes([0x80; 8]);
+    let (words, _) = text.as_chunks::<8>();
+    // The last eight bytes cover the remainder, and may overlap the last full word.
     let last = text.last_chunk::<8>();
-    let mut all = last.map_or(TOPS, |last| u64::from_ne_bytes(*last));
-    for eight in eights {
-        all |= u64::from_ne_bytes(*eight);
+    let mut bits = last.map_or(HIGH_BITS, |last| u64::from_ne_bytes(*last));
+    for word in words {
+        bits |= u64::from_ne_bytes(*word);
     }
-    all & TOPS == 0
+    bits & HIGH_BITS == 0
 }
 
 enum JepsenField {
@@ -167,148 +167,93 @@ enum JepsenField {
 }
 
 impl JepsenField {
-    /// Reads a name, the colon after it, and blanks.
+    /// Consumes a field name, its colon and any blanks. Returns `None` for an unknown field.
     #[inline(always)]
-    fn take(text: &mut FastJsonParser<'_>) -> Option<Self> {
+    fn parse(text: &mut FastJsonParser<'_>) -> Option<Self> {
         text.skip_blanks();
-        // One comparison for each name is faster than to search for the end of the string.
-        let name = if text.takes_all(br#""index""#) {
+        // One comparison per name is faster than searching for the end of the string.
+        let name = if text.eat_bytes(br#""index""#) {
             Self::Index
-        } else if text.takes_all(br#""time""#) {
+        } else if text.eat_bytes(br#""time""#) {
             Self::Time
-        } else if text.takes_all(br#""process""#) {
+        } else if text.eat_bytes(br#""process""#) {
             Self::Process
-        } else if text.takes_all(br#""type""#) {
+        } else if text.eat_bytes(br#""type""#) {
             Self::Type
-        } else if text.takes_all(br#""f""#) {
+        } else if text.eat_bytes(br#""f""#) {
             Self::F
-        } else if text.takes_all(br#""value""#) {
+        } else if text.eat_bytes(br#""value""#) {
             Self::Value
-        } else if text.takes_all(br#""error""#) {
+        } else if text.eat_bytes(br#""error""#) {
             Self::Error
-        } else if KEY_NAMES.contains(&text.string()?) {
+        } else if KEY_NAMES.contains(&text.read_string()?) {
             Self::Key
         } else {
             return None;
         };
-        text.token(b':')?;
+        text.expect(b':')?;
         text.skip_blanks();
         Some(name)
     }
 }
 
-fn json_steps(text: &mut FastJsonParser<'_>) -> Option<Vec<MicroOp>> {
-    let before = text.rest();
-    let steps = Vec::take(text)?;
-    let taken = before.get(..before.len() - text.rest().len())?;
-    // A string that looks like a keyword is one here, but not in our own format.
-    let keyword = |at: usize| at > 0 && taken.get(at - 1) == Some(&b'"');
-    let mut colons = memchr::memchr_iter(b':', taken);
-    (!colons.any(keyword)).then_some(steps)
+fn parse_json_steps(text: &mut FastJsonParser<'_>) -> Option<Vec<MicroOp>> {
+    let before = text.remaining_bytes();
+    let steps = Vec::parse_fast(text)?;
+    let consumed = before.get(..before.len() - text.remaining_bytes().len())?;
+    // In Jepsen's JSON, a string that starts with a colon is a keyword. The step parser does not
+    // know that, so leave such steps to the general parser.
+    let follows_quote = |at: usize| at > 0 && consumed.get(at - 1) == Some(&b'"');
+    let mut colons = memchr::memchr_iter(b':', consumed);
+    (!colons.any(follows_quote)).then_some(steps)
 }
 
 /// Reads a value that consists of lists, strings, integers and literals.
-fn json_value(text: &mut FastJsonParser<'_>, depth: u32) -> Option<EdnValue> {
+fn parse_json_value(text: &mut FastJsonParser<'_>, depth: u32) -> Option<EdnValue> {
     text.skip_blanks();
-    match text.next()? {
+    match text.peek()? {
         b'"' => text
-            .string()
+            .read_string()
             .map(|string| EdnValue::Text(string.to_owned())),
-        b'[' if depth < DEPTH_MAX => json_list(text, depth + 1).map(EdnValue::Vector),
-        b'-' | b'0'..=b'9' => text.integer().map(EdnValue::Int),
+        b'[' if depth < DEPTH_MAX => parse_json_list(text, depth + 1).map(EdnValue::Vector),
+        b'-' | b'0'..=b'9' => text.read_integer().map(EdnValue::Int),
         _ => {
-            let words = [
+            let literals = [
                 ("null", EdnValue::Nil),
                 ("true", EdnValue::Bool(true)),
                 ("false", EdnValue::Bool(false)),
             ];
-            let rest = text.rest();
-            let found = |(word, _): &(&str, EdnValue)| rest.starts_with(word.as_bytes());
-            let (word, value) = words.into_iter().find(found)?;
-            text.skip(word.len());
+            let rest = text.remaining_bytes();
+            let is_next = |(word, _): &(&str, EdnValue)| rest.starts_with(word.as_bytes());
+            let (word, value) = literals.into_iter().find(is_next)?;
+            text.skip_bytes(word.len());
             Some(value)
         }
     }
 }
 
-fn json_list(text: &mut FastJsonParser<'_>, depth: u32) -> Option<Vec<EdnForm>> {
-    text.token(b'[')?;
+fn parse_json_list(text: &mut FastJsonParser<'_>, depth: u32) -> Option<Vec<EdnForm>> {
+    text.expect(b'[')?;
     let mut forms = Vec::new();
-    if text.takes(b']') {
+    if text.eat(b']') {
         return Some(forms);
     }
     loop {
-        forms.push(EdnForm::nowhere(json_value(text, depth)?));
-        if !text.takes(b',') {
-            return text.token(b']').map(|()| forms);
+        forms.push(EdnForm::unlocated(parse_json_value(text, depth)?));
+        if !text.eat(b',') {
+            return text.expect(b']').map(|()| forms);
         }
-    }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct EventFields {
-    pub(super) kind: Option<EventType>,
-    pub(super) process: Option<i64>,
-    pub(super) f: Option<Cow<'static, str>>,
-    pub(super) time: Option<i64>,
-    pub(super) index: Option<i64>,
-    pub(super) error: Option<EdnValue>,
-    /// The key, if a field of its own has it.
-    pub(super) key: Option<EdnValue>,
-    pub(super) value: Option<EdnValue>,
-    steps: Option<Vec<MicroOp>>,
-}
-
-/// Sets a field; refuses one that occurs twice.
-#[inline]
-pub(super) fn fill<T>(field: &mut Option<T>, with: T) -> Option<()> {
-    field.replace(with).is_none().then_some(())
-}
-
-impl EventFields {
-    pub(super) fn is_txn(&self) -> bool {
-        self.f.as_deref() == Some("txn")
-    }
-
-    /// Sets the steps of a transaction instead of a value.
-    pub(super) fn fill_steps(&mut self, steps: Vec<MicroOp>) -> Option<()> {
-        self.steps = Some(steps);
-        fill(&mut self.value, EdnValue::Nil)
-    }
-
-    /// Refuses an event without process, type or function.
-    pub(super) fn event(self, place: TextPosition) -> Option<ParsedEvent> {
-        let value = self.value.unwrap_or(EdnValue::Nil);
-        let value = match self.key.filter(|key| *key != EdnValue::Nil) {
-            // The steps of a transaction have their own keys.
-            Some(_) if self.steps.is_some() || value::is_micros(&value) => return None,
-            Some(key) => value::with_key(key, value),
-            None => value,
-        };
-        let entry = ImportedEvent {
-            at: FileLocation::Place(place),
-            client: Some(ClientId::Number(u64::try_from(self.process?).ok()?)),
-            kind: self.kind?,
-            f: self.f?,
-            value,
-            time: self.time,
-            index: self.index,
-            error: self.error.unwrap_or(EdnValue::Nil),
-            others: Vec::new(),
-        };
-        let steps = self.steps;
-        Some(ParsedEvent { entry, steps })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::testing::Spoiler;
+    use crate::text::testing::Mutator;
 
     const START: TextPosition = TextPosition { line: 1, column: 1 };
 
-    /// What clients do, each invocation followed by its completion.
+    /// Sample events: each invocation is followed by its completion.
     const EDN_EVENTS: &[&str] = &[
         "{:index 0, :type :invoke, :process 3, :f :txn, :value [[:r 5 nil] [:append 8 1]], :time 7}",
         "{:index 1, :type :ok, :process 3, :f :txn, :value [[:r 5 [1 22 -3]] [:append 8 1]], :time 8}",
@@ -337,13 +282,13 @@ mod tests {
     type Read =
         fn(FastEventParser, &mut dyn BufRead, &mut HistoryAssembler) -> Result<(), ImportError>;
 
-    /// Reads a text with and without the fast parser; returns whether it is a history.
+    /// Asserts that both parsers agree on `text`. Returns whether it is a valid history.
     fn compare(text: &str, read: Read, fast: FastEventParser) -> bool {
         let [fast, complete] = [fast, |_, _| None].map(|fast| {
-            let mut assembly = HistoryAssembler::new(None);
-            let read = read(fast, &mut text.as_bytes(), &mut assembly);
-            let imported = read.and_then(|()| assembly.finish());
-            imported.map_or_else(|e| Err(e.to_string()), |it| Ok((it.history, it.notes)))
+            let mut assembler = HistoryAssembler::new(None);
+            let read = read(fast, &mut text.as_bytes(), &mut assembler);
+            let imported = read.and_then(|()| assembler.finish());
+            imported.map_or_else(|e| Err(e.to_string()), |ok| Ok((ok.history, ok.notes)))
         });
         assert_eq!(fast, complete, "{text}");
         fast.is_ok()
@@ -356,12 +301,12 @@ mod tests {
     fn compare_json(events: &[&str]) -> bool {
         let fast = parse_json_event;
         let lines = compare(&events.join("\n"), read_json, fast);
-        // A line that ends within an event, or has two, is no list.
+        // Corruption may make the lines valid but not the list, or the other way round.
         compare(&format!("[{}]", events.join(",")), read_json, fast) || lines
     }
 
     #[test]
-    fn usual_events_are_read_quickly_and_as_otherwise() {
+    fn fast_parsers_accept_usual_events_and_agree_with_general_parsers() {
         for (events, fast) in [
             (EDN_EVENTS, fast_edn::parse_event as FastEventParser),
             (JSON_EVENTS, parse_json_event),
@@ -375,28 +320,28 @@ mod tests {
     }
 
     #[test]
-    fn spoilt_events_are_read_as_otherwise() {
+    fn parsers_agree_on_corrupted_events() {
         for (events, compare) in [
             (EDN_EVENTS, compare_edn as fn(&[&str]) -> bool),
             (JSON_EVENTS, compare_json),
         ] {
-            let mut spoiler = Spoiler::new(b"{}[]\",:\\ 019-.;#/nulirwtypeva");
-            let mut whole = 0;
+            let mut mutator = Mutator::new(b"{}[]\",:\\ 019-.;#/nulirwtypeva");
+            let mut valid = 0;
             for _ in 0..2_000 {
-                let at = spoiler.below(events.len());
+                let at = mutator.random_below(events.len());
                 let mut event = events[at].as_bytes().to_vec();
-                spoiler.spoil(&mut event, 2);
+                mutator.mutate(&mut event, 2);
                 let event = String::from_utf8_lossy(&event);
                 let mut events = events.to_vec();
                 events[at] = &event;
-                whole += usize::from(compare(&events));
+                valid += usize::from(compare(&events));
             }
-            assert!((100..1_900).contains(&whole), "{whole}");
+            assert!((100..1_900).contains(&valid), "{valid}");
         }
     }
 
     #[test]
-    fn what_our_own_format_takes_otherwise_is_left_alone() {
+    fn fast_json_parser_rejects_values_that_jepsen_interprets_differently() {
         for (usual, other) in [
             (r#""r""#, r#"":r""#),
             (r#""y""#, r#"":y""#),

@@ -1,9 +1,10 @@
 //! Translates Jepsen's and Maelstrom's `kafka` workload to the operations of the checker `log`.
 //!
-//! A poll in these histories does not say where it began. A consumer continues each log after the last
-//! message that it got, for as long as the log stays assigned to it, so the offset can be derived.
-//! Where it cannot, the poll is taken to begin at its first message, which hides no message that it
-//! returned and claims no gap.
+//! A poll in these histories does not record its start offset. While a log stays assigned to a
+//! consumer, the consumer continues after the last message that it received, so the offset can
+//! usually be derived. If not, the poll is assumed to start at the first message that it returned.
+//! With this assumption, all returned messages are still checked, and no messages are wrongly
+//! reported as skipped.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,8 @@ use rustc_hash::FxHashMap;
 use serde_json::{Map, Value as Json, json};
 
 use super::edn::EdnValue;
-use super::entry::{ClientId, ImportedEvent, SEEK_TO_BEGINNING, name_of};
-use super::value::{elements, integer, pair, register_value, to_json};
+use super::event::{ClientId, ImportedEvent, SEEK_TO_BEGINNING};
+use super::value::{as_elements, as_name, as_pair, parse_integer, parse_register_value, to_json};
 use crate::history::event::EventType;
 use crate::{Answer, Operation, Outcome, Reason};
 
@@ -23,20 +24,21 @@ const POLL: &str = "poll";
 type LogStep<'a> = (&'a str, Vec<&'a EdnValue>);
 
 /// The steps of an operation; `None` unless all of them send or poll.
-fn steps(value: &EdnValue) -> Option<Vec<LogStep<'_>>> {
-    let steps = elements(value)?.into_iter().map(|step| {
-        let mut parts = elements(step)?.into_iter();
-        let name = name_of(parts.next()?).filter(|name| [SEND, POLL].contains(name))?;
+fn parse_log_steps(value: &EdnValue) -> Option<Vec<LogStep<'_>>> {
+    let steps = as_elements(value)?.into_iter().map(|step| {
+        let mut parts = as_elements(step)?.into_iter();
+        let name = as_name(parts.next()?).filter(|name| [SEND, POLL].contains(name))?;
         Some((name, parts.collect()))
     });
     steps.collect()
 }
 
-pub(super) fn is_log_operation(f: &str, value: &EdnValue) -> bool {
-    matches!(f, SEND | POLL | "txn") && steps(value).is_some_and(|steps| !steps.is_empty())
+pub(super) fn is_log_event(f: &str, value: &EdnValue) -> bool {
+    matches!(f, SEND | POLL | "txn")
+        && parse_log_steps(value).is_some_and(|steps| !steps.is_empty())
 }
 
-pub(super) fn is_on_log(operation: &Operation) -> bool {
+pub(super) fn is_send_or_poll(operation: &Operation) -> bool {
     matches!(operation, Operation::Custom { name, .. } if name == SEND || name == POLL)
 }
 
@@ -44,42 +46,43 @@ pub(super) fn is_poll(operation: &Operation) -> bool {
     matches!(operation, Operation::Custom { name, .. } if name == POLL)
 }
 
-/// The operation of an invocation; `None` for a transaction of several steps, which `log` cannot judge.
-pub(super) fn operation(value: &EdnValue) -> Result<Option<Operation>, String> {
-    match steps(value).as_deref() {
-        Some([(POLL, _)]) => Ok(Some(poll(&BTreeMap::new()))),
+/// Parses the operation of an invocation. Returns `None` for a transaction with several steps,
+/// which the `log` checker does not support.
+pub(super) fn parse_log_invocation(value: &EdnValue) -> Result<Option<Operation>, String> {
+    match parse_log_steps(value).as_deref() {
+        Some([(POLL, _)]) => Ok(Some(poll_operation(&BTreeMap::new()))),
         Some([(_, arguments)]) => match arguments.as_slice() {
-            [key, message] => Ok(Some(send(key, message))),
+            [key, message] => Ok(Some(send_operation(key, message))),
             _ => Err("a send must be [[:send key message]]".into()),
         },
         _ => Ok(None),
     }
 }
 
-fn send(key: &EdnValue, message: &EdnValue) -> Operation {
+fn send_operation(key: &EdnValue, message: &EdnValue) -> Operation {
     Operation::Custom {
         name: SEND.into(),
         value: json!({ "key": log_name(key), "msg": to_json(message) }),
     }
 }
 
-fn poll(offsets: &BTreeMap<String, u64>) -> Operation {
+fn poll_operation(offsets: &BTreeMap<String, u64>) -> Operation {
     Operation::Custom {
         name: POLL.into(),
         value: json!({ "offsets": offsets }),
     }
 }
 
-/// Maelstrom writes the name of a log as a number in some events, and as a text in others.
+/// Returns a log's name as a string, since Maelstrom writes it as a number in some events.
 fn log_name(key: &EdnValue) -> String {
-    register_value(key).to_string()
+    parse_register_value(key).to_string()
 }
 
 /// Splits `[offset message]`.
-fn placed(value: &EdnValue) -> Result<(u64, &EdnValue), String> {
-    let (offset, message) = pair(value).ok_or("expected [offset message]")?;
-    let offset = integer(offset).map_err(|e| format!("an offset that is {e}"))?;
-    let offset = u64::try_from(offset).map_err(|_| format!("the negative offset {offset}"))?;
+fn parse_offset_and_message(value: &EdnValue) -> Result<(u64, &EdnValue), String> {
+    let (offset, message) = as_pair(value).ok_or("expected [offset message]")?;
+    let offset = parse_integer(offset).map_err(|e| format!("invalid offset: {e}"))?;
+    let offset = u64::try_from(offset).map_err(|_| format!("offset {offset} is negative"))?;
     Ok((offset, message))
 }
 
@@ -87,29 +90,39 @@ fn placed(value: &EdnValue) -> Result<(u64, &EdnValue), String> {
 #[derive(Debug, Default)]
 pub(super) struct LogConsumers {
     positions: FxHashMap<ClientId, BTreeMap<String, Option<u64>>>,
-    /// How often each operation of a consumer was invoked.
+    /// How often each consumer operation, such as `assign`, was invoked.
     skipped: BTreeMap<String, u64>,
     /// Whether a send or a poll has succeeded.
     has_logs: bool,
 }
 
 impl LogConsumers {
-    /// Takes an event that changes a consumer but no log. Returns false for all other events.
-    pub(super) fn reassign(&mut self, client: &ClientId, event: &ImportedEvent) -> bool {
+    /// Updates a consumer's positions for an event such as `assign` or `crash`, which changes no
+    /// log. Returns whether the event was of that kind.
+    pub(super) fn track_consumer_event(
+        &mut self,
+        client: &ClientId,
+        event: &ImportedEvent,
+    ) -> bool {
         match event.f.as_ref() {
             "assign" if event.kind == EventType::Ok => {
-                let before = self.positions.remove(client).unwrap_or_default();
-                let logs = elements(&event.value).unwrap_or_default().into_iter();
+                // A log that stays assigned keeps its position, unless the consumer seeks to the
+                // beginning.
+                let previous = self.positions.remove(client).unwrap_or_default();
+                let logs = as_elements(&event.value).unwrap_or_default().into_iter();
                 let positions = logs.map(log_name).map(|log| {
-                    let kept = before.get(&log).copied().flatten();
+                    let kept = previous.get(&log).copied().flatten();
                     let from_start = event.has_flag(SEEK_TO_BEGINNING).then_some(0);
                     (log, from_start.or(kept))
                 });
                 self.positions.insert(client.clone(), positions.collect());
             }
             "assign" if event.kind == EventType::Invoke => {}
-            // After `subscribe`, the broker moves logs between consumers at any time.
-            "assign" | "subscribe" | "crash" | "debug-topic-partitions" => self.forget(client),
+            // After these events, the consumer's offsets are unknown. After `subscribe`, for
+            // example, the broker may reassign logs between consumers at any time.
+            "assign" | "subscribe" | "crash" | "debug-topic-partitions" => {
+                self.forget_positions(client)
+            }
             _ => return false,
         }
         if event.kind == EventType::Invoke {
@@ -118,45 +131,51 @@ impl LogConsumers {
         true
     }
 
-    /// The operations that [`reassign`](Self::reassign) took, by name, if the history has no logs.
-    /// They are then unknown operations of another workload.
-    pub(super) fn unrelated(&self) -> impl Iterator<Item = (&String, &u64)> {
+    /// The names and counts of skipped operations, such as `assign`, that should be reported as
+    /// unknown. Empty if the history has a successful send or poll. Without one, the history is
+    /// from another workload that happens to use these names.
+    pub(super) fn unknown_operations(&self) -> impl Iterator<Item = (&String, &u64)> {
         self.skipped.iter().filter(|_| !self.has_logs)
     }
 
-    /// Forgets the positions of a consumer, which an operation may have moved.
-    pub(super) fn forget(&mut self, client: &ClientId) {
+    /// Forgets a consumer's offsets in all logs. Called after an operation that may have changed
+    /// them in an unknown way.
+    pub(super) fn forget_positions(&mut self, client: &ClientId) {
         self.positions.remove(client);
     }
 
-    /// The outcome of a successful completion, and the operation with the offsets of a poll.
-    pub(super) fn complete(
+    /// Parses an `ok` completion. Returns the operation, with the start offsets of a poll filled
+    /// in, and its outcome.
+    pub(super) fn parse_ok_completion(
         &mut self,
         client: &ClientId,
         invoked: &Operation,
         value: &EdnValue,
     ) -> Result<(Operation, Outcome), String> {
         self.has_logs = true;
-        let steps = steps(value).unwrap_or_default();
+        let steps = parse_log_steps(value).unwrap_or_default();
         let step = match steps.as_slice() {
             [(name, arguments)] => Some((*name, arguments.as_slice())),
             _ => None,
         };
         let is_poll = is_poll(invoked);
         match step {
-            Some((POLL, [] | [EdnValue::Nil])) if is_poll => self.polled(client, []),
+            Some((POLL, [] | [EdnValue::Nil])) if is_poll => self.parse_poll_result(client, []),
             Some((POLL, [EdnValue::Map(logs)])) if is_poll => {
-                self.polled(client, logs.iter().map(|(log, form)| (log, &form.value)))
+                self.parse_poll_result(client, logs.iter().map(|(log, form)| (log, &form.value)))
             }
-            Some((SEND, [_, result])) if matches!(pair(result), Some((EdnValue::Nil, _))) => {
+            Some((SEND, [_, result])) if matches!(as_pair(result), Some((EdnValue::Nil, _))) => {
                 let reason = Reason::new("no-offset", "the send has no offset");
                 Ok((invoked.clone(), Outcome::Info(reason)))
             }
             Some((SEND, [key, result])) => {
-                let (offset, message) = placed(result).map_err(|e| format!("a send: {e}"))?;
-                let completed = send(key, message);
+                let (offset, message) =
+                    parse_offset_and_message(result).map_err(|e| format!("invalid send: {e}"))?;
+                let completed = send_operation(key, message);
                 if completed != *invoked {
-                    return Err(format!("invoked as {invoked}, but {completed} completes"));
+                    return Err(format!(
+                        "invoked as {invoked}, but completed as {completed}"
+                    ));
                 }
                 Ok((
                     completed,
@@ -170,7 +189,7 @@ impl LogConsumers {
         }
     }
 
-    fn polled<'a>(
+    fn parse_poll_result<'a>(
         &mut self,
         client: &ClientId,
         logs: impl IntoIterator<Item = (&'a EdnValue, &'a EdnValue)>,
@@ -178,29 +197,32 @@ impl LogConsumers {
         let (mut offsets, mut answer) = (BTreeMap::new(), Map::new());
         for (log, messages) in logs {
             let log = log_name(log);
-            let messages = elements(messages)
+            let messages = as_elements(messages)
                 .unwrap_or_default()
                 .into_iter()
-                .map(placed);
+                .map(parse_offset_and_message);
             let messages: Result<Vec<_>, _> = messages.collect();
-            let messages = messages.map_err(|e| format!("a poll of log {log}: {e}"))?;
+            let messages = messages.map_err(|e| format!("invalid poll of log {log}: {e}"))?;
             let returned = || messages.iter().map(|(offset, _)| *offset);
+            // An empty result does not change the consumer's offset.
             let (Some(first), Some(last)) = (returned().min(), returned().max()) else {
                 continue;
             };
             let position = self
                 .positions
                 .get_mut(client)
-                .and_then(|it| it.get_mut(&log));
+                .and_then(|positions| positions.get_mut(&log));
+            // The poll started at the consumer's known position, and moves it past the last
+            // message.
             let from = position.and_then(|position| position.replace(last + 1));
             offsets.insert(log.clone(), from.unwrap_or(first));
             let messages = messages
                 .iter()
-                .map(|(offset, it)| json!([offset, to_json(it)]));
+                .map(|(offset, message)| json!([offset, to_json(message)]));
             answer.insert(log, messages.collect::<Json>());
         }
         Ok((
-            poll(&offsets),
+            poll_operation(&offsets),
             Outcome::Ok(Answer::Custom(json!({ "msgs": answer }))),
         ))
     }

@@ -6,9 +6,9 @@
 //! | module | what it does |
 //! |---|---|
 //! | `decode` | undoes compression and UTF-16 |
-//! | `jepsen` (with `fast_edn`), `porcupine`, `awdit`, `dbcop` | the formats |
+//! | `jepsen` (with `fast_edn` and `fast_event`), `porcupine`, `awdit`, `dbcop` | the formats |
 //! | [`edn`], `json`, `input` | parsers that keep positions |
-//! | `entry`, `value`, `words`, `objects` | what Jepsen's events, values and operations mean |
+//! | `event`, `value`, `translate`, `objects` | what Jepsen's events, values and operations mean |
 //! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
 //! | `skipped` | counts what is ignored |
 //! | `assemble`, `sessions` | build the history from events, or from sessions without times |
@@ -18,8 +18,9 @@ mod awdit;
 mod dbcop;
 mod decode;
 pub mod edn;
-pub(crate) mod entry;
+pub(crate) mod event;
 mod fast_edn;
+mod fast_event;
 mod input;
 mod jepsen;
 mod json;
@@ -28,20 +29,20 @@ pub(crate) mod objects;
 mod porcupine;
 mod sessions;
 mod skipped;
+pub(crate) mod translate;
 pub(crate) mod value;
-pub(crate) mod words;
 
 use std::fmt;
 use std::io::BufRead;
 
+use crate::history::EventPosition;
 use crate::history::journal::{self, ReadError};
 use crate::history::long::LongHistory;
-use crate::history::position::EventPosition;
 use crate::{Assumptions, History, InitialState, Nanos};
 use assemble::HistoryAssembler;
 pub use input::FORM_BYTES_MAX;
 pub use objects::ImportedObjectKind;
-pub(crate) use value::is_word;
+pub(crate) use value::is_portable_keyword;
 
 earlier_names!(import);
 
@@ -50,7 +51,7 @@ earlier_names!(import);
 pub struct ImportFormat {
     /// The name on the command line.
     pub name: &'static str,
-    /// A description in one line.
+    /// A one-line description.
     pub about: &'static str,
     detect: fn(&FileHead<'_>) -> bool,
     read: FormatReader,
@@ -58,12 +59,14 @@ pub struct ImportFormat {
 
 #[derive(Debug)]
 enum FormatReader {
+    /// A function that reads the whole file and builds the history without the assembler.
     Whole(fn(&mut dyn BufRead) -> Result<ImportedHistory, ImportError>),
-    /// For events that mean what Jepsen's mean.
+    /// A function that parses Jepsen-style events and passes them to the assembler, which builds
+    /// the history.
     Entries(fn(&mut dyn BufRead, &mut HistoryAssembler) -> Result<(), ImportError>),
 }
 
-/// Every format. The first whose `detect` accepts a file is used.
+/// All import formats. The first whose `detect` accepts a file is used.
 pub static FORMATS: [&ImportFormat; 7] = [
     &JSONL,
     &dbcop::FORMAT,
@@ -76,7 +79,7 @@ pub static FORMATS: [&ImportFormat; 7] = [
 
 static JSONL: ImportFormat = ImportFormat {
     name: "jsonl",
-    about: "Tribunal's own: a header, then one JSON object a line",
+    about: "Tribunal's own format: a header, then one JSON object per line",
     detect: detect_jsonl,
     read: FormatReader::Whole(read_jsonl),
 };
@@ -84,24 +87,25 @@ static JSONL: ImportFormat = ImportFormat {
 fn detect_jsonl(head: &FileHead<'_>) -> bool {
     let first = head.text.lines().next().unwrap_or_default();
     // Other tools also use this file name, but their first line is an event.
-    let event = first.contains("\"type\"");
-    head.is_named(".jsonl") && !event || first.contains(&format!("\"{}\"", journal::FORMAT))
+    let is_event = first.contains("\"type\"");
+    head.has_extension(".jsonl") && !is_event || first.contains(&format!("\"{}\"", journal::FORMAT))
 }
 
 fn read_jsonl(input: &mut dyn BufRead) -> Result<ImportedHistory, ImportError> {
     read_journal(input, usize::MAX).map(|(imported, _)| imported)
 }
 
-/// Reads our own format. A history of more than `long` calls may be returned in compact form.
+/// Reads Tribunal's own format. A history of more than `long_threshold` calls may be compacted.
 fn read_journal(
     input: &mut dyn BufRead,
-    long: usize,
+    long_threshold: usize,
 ) -> Result<(ImportedHistory, Option<LongHistory>), ImportError> {
-    let read = journal::read_longer(input, long).map_err(ImportError::Journal)?;
+    let read =
+        journal::read_with_compaction(input, long_threshold).map_err(ImportError::Journal)?;
     let journal = read.journal;
-    let mut notes: Vec<String> = read.ignored_fields.notes().collect();
+    let mut notes: Vec<String> = read.ignored_fields.warning_notes().collect();
     if journal.truncated {
-        notes.push("the last line is cut off and left out".to_owned());
+        notes.push("the last line is truncated and was ignored".to_owned());
     }
     let imported = ImportedHistory {
         history: journal.history,
@@ -118,28 +122,30 @@ pub fn find(name: &str) -> Option<&'static ImportFormat> {
     FORMATS.into_iter().find(|format| format.name == name)
 }
 
-/// A history, with what its checkers and its user have to know about the import.
+/// An imported history, with the metadata that checkers and the user need.
 #[derive(Debug, Default)]
 pub struct ImportedHistory {
-    /// The operations, and what the nemesis did if the format has it.
+    /// The operations of the clients, and the events of the nemesis if the format records them.
     pub history: History,
     /// What is assumed about its objects and clocks.
     pub assume: Assumptions,
-    /// What was ignored or changed, in one sentence each.
+    /// Notes for the user about what the import ignored or changed, one sentence each.
     pub notes: Vec<String>,
     /// Whether the events are in real-time order. If not, only the order within each process counts.
     pub timed: bool,
-    /// Whether unknown operations of clients were ignored. They may have changed what others read.
+    /// Whether unknown client operations were skipped. If so, the verdict is unreliable, since they
+    /// may have changed values that other operations read.
     pub partial: bool,
-    /// The initial state that the format implies. Reads of it are reads of nothing in the history.
+    /// The initial state that the format implies. In `history`, reads of that state appear as reads
+    /// of an absent key.
     pub implied: Option<InitialState>,
     /// The positions of the events in the file, if it has no times.
     pub places: EventPositions,
-    /// What shows that reads may lag.
+    /// Signs that the workload is only eventually consistent.
     pub marks: EventualMarks,
 }
 
-/// What the histories of Maelstrom's eventually consistent workloads have, and ours do not record.
+/// Markers of Maelstrom's eventually consistent workloads, which Tribunal's histories do not record.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct EventualMarks {
@@ -155,18 +161,19 @@ impl ImportedHistory {
         self.timed && self.places.places.is_empty()
     }
 
-    /// Replaces missing times by positions in the file: verdicts then name lines.
+    /// Replaces missing times with positions in the file, so that verdicts refer to lines.
     pub fn name_places(&mut self) {
-        self.places.name(&mut self.history);
+        self.places.apply_to(&mut self.history);
     }
 }
 
 /// The position of each event in a file without times.
 #[derive(Clone, Debug, Default)]
 pub struct EventPositions {
-    /// By the index of the event.
+    /// Sorted by event index.
     places: Vec<(u64, StoredPosition)>,
-    /// Whether events share a line. Then their numbers identify them.
+    /// Whether some events share a line or have none. If so, events are identified by their ordinal
+    /// number in the file instead of their line.
     has_shared_lines: bool,
 }
 
@@ -177,21 +184,29 @@ struct StoredPosition {
 }
 
 impl EventPositions {
-    /// Adds the `event`-th event of the file. Indexes must increase.
-    fn note(&mut self, index: u64, at: FileLocation, event: u64) {
-        let line = match at {
+    /// Records where the event with history index `index` is in the file. `ordinal` is the number
+    /// of events that precede it there. `index` must increase from call to call.
+    fn add_position(&mut self, index: u64, location: FileLocation, ordinal: u64) {
+        let line = match location {
             FileLocation::Line(line) => Some(line),
             FileLocation::Place(place) => Some(place.line.into()),
             FileLocation::Byte(_) => None,
         };
-        let shares = |(_, last): &(u64, StoredPosition)| last.line == line && last.event != event;
-        self.has_shared_lines |= line.is_none() || self.places.last().is_some_and(shares);
-        self.places.push((index, StoredPosition { line, event }));
+        let shares_line =
+            |(_, last): &(u64, StoredPosition)| last.line == line && last.event != ordinal;
+        self.has_shared_lines |= line.is_none() || self.places.last().is_some_and(shares_line);
+        self.places.push((
+            index,
+            StoredPosition {
+                line,
+                event: ordinal,
+            },
+        ));
     }
 
     /// Replaces the times of a history by positions.
-    fn name(&self, history: &mut History) {
-        history.set_times(|index| {
+    fn apply_to(&self, history: &mut History) {
+        history.set_event_times(|index| {
             let at = self
                 .places
                 .binary_search_by_key(&index, |(index, _)| *index);
@@ -205,7 +220,7 @@ impl EventPositions {
     }
 }
 
-/// The place of an error in a file.
+/// A location in an imported file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileLocation {
     /// The number of a line, from 1.
@@ -227,15 +242,18 @@ impl fmt::Display for FileLocation {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say what happened")]
+#[expect(
+    missing_docs,
+    reason = "variants need no docs: their error messages describe them"
+)]
 pub enum ImportError {
-    #[error("cannot read it: {0}")]
+    #[error("cannot read the file: {0}")]
     Io(#[from] std::io::Error),
-    #[error("it is empty: there is no event to judge")]
+    #[error("the file is empty: there are no events to check")]
     Empty,
-    #[error("it is packed with {0}: unpack it first")]
+    #[error("the file is compressed with {0}; decompress it first")]
     Packed(&'static str),
-    #[error("it begins like no known format; name one of {}", names())]
+    #[error("cannot detect the file's format; specify one of {}", format_names())]
     Unrecognised,
     #[error("{at}: {reason}")]
     Wrong { at: FileLocation, reason: String },
@@ -245,18 +263,18 @@ pub enum ImportError {
 
 impl From<edn::EdnError> for ImportError {
     fn from(error: edn::EdnError) -> Self {
-        Self::wrong(FileLocation::Place(error.place), error.reason)
+        Self::invalid(FileLocation::Place(error.place), error.reason)
     }
 }
 
 impl ImportError {
-    fn wrong(at: FileLocation, reason: impl Into<String>) -> Self {
+    fn invalid(at: FileLocation, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self::Wrong { at, reason }
     }
 }
 
-fn names() -> String {
+fn format_names() -> String {
     FORMATS.map(|format| format.name).join(", ")
 }
 
@@ -268,9 +286,13 @@ struct FileHead<'a> {
 }
 
 impl FileHead<'_> {
-    /// Whether the file's name has this ending, before `.gz`.
-    fn is_named(&self, ending: &str) -> bool {
-        let unpacked = |name: &str| name.strip_suffix(".gz").unwrap_or(name).ends_with(ending);
+    /// Whether the file name ends with `extension`, ignoring a final `.gz`.
+    fn has_extension(&self, extension: &str) -> bool {
+        let unpacked = |name: &str| {
+            name.strip_suffix(".gz")
+                .unwrap_or(name)
+                .ends_with(extension)
+        };
         self.name.is_some_and(unpacked)
     }
 }
@@ -287,22 +309,23 @@ pub fn read(
     read_as(input, name, format, None)
 }
 
-/// Like [`read`], for a file in which all objects of `:read` and `:add` are of the given kind.
+/// Like [`read_history`], but `object` may state which kind of object the operations `:read` and
+/// `:add` act on. Otherwise the kind is inferred.
 ///
 /// # Errors
-/// As [`read`], and if an event does not fit that kind.
+/// As [`read_history`], and if an event does not fit that kind.
 pub fn read_as(
     input: impl BufRead,
     name: Option<&str>,
     format: Option<&ImportFormat>,
     object: Option<ImportedObjectKind>,
 ) -> Result<ImportedHistory, ImportError> {
-    let (mut whole, format) = open(input, name, format)?;
-    format.read(&mut whole, object)
+    let (mut content, format) = decode_and_detect(input, name, format)?;
+    format.read_history(&mut content, object)
 }
 
-/// Like [`read_as`], but a history of Tribunal's with more than a million operations, all on registers,
-/// is returned in compact form.
+/// Like [`read_as`], but returns a long history in compact form. This applies to files in
+/// Tribunal's own format with more than a million operations, all on registers.
 ///
 /// # Errors
 /// As [`read_as`].
@@ -312,40 +335,40 @@ pub fn read_long_as(
     format: Option<&ImportFormat>,
     object: Option<ImportedObjectKind>,
 ) -> Result<(ImportedHistory, Option<LongHistory>), ImportError> {
-    let (mut whole, format) = open(input, name, format)?;
+    let (mut content, format) = decode_and_detect(input, name, format)?;
     if format.name != JSONL.name {
-        return Ok((format.read(&mut whole, object)?, None));
+        return Ok((format.read_history(&mut content, object)?, None));
     }
-    read_journal(&mut whole, journal::LONG)
+    read_journal(&mut content, journal::LONG_HISTORY_CALLS)
 }
 
-/// The unpacked file, and its format.
-fn open<'a, R: BufRead + 'a>(
+/// Decodes the input and determines its format.
+fn decode_and_detect<'a, R: BufRead + 'a>(
     input: R,
     name: Option<&str>,
     format: Option<&'a ImportFormat>,
 ) -> Result<(impl BufRead + use<'a, R>, &'a ImportFormat), ImportError> {
-    let decode::DecodedFile { head, whole } = decode::decode(input)?;
+    let decode::DecodedFile { head, content } = decode::decode_file(input)?;
     let format = match format {
         Some(format) => format,
         None if head.is_empty() => return Err(ImportError::Empty),
         None => detect(&head, name).ok_or(ImportError::Unrecognised)?,
     };
-    Ok((whole, format))
+    Ok((content, format))
 }
 
 impl ImportFormat {
-    fn read(
+    fn read_history(
         &self,
-        whole: &mut dyn BufRead,
+        content: &mut dyn BufRead,
         object: Option<ImportedObjectKind>,
     ) -> Result<ImportedHistory, ImportError> {
         match self.read {
-            FormatReader::Whole(read) => read(whole),
+            FormatReader::Whole(read) => read(content),
             FormatReader::Entries(read) => {
-                let mut assembly = HistoryAssembler::new(object);
-                read(whole, &mut assembly)?;
-                assembly.finish()
+                let mut assembler = HistoryAssembler::new(object);
+                read(content, &mut assembler)?;
+                assembler.finish()
             }
         }
     }
@@ -355,7 +378,7 @@ impl ImportFormat {
 pub fn detect(bytes: &[u8], name: Option<&str>) -> Option<&'static ImportFormat> {
     let valid = match std::str::from_utf8(bytes) {
         Ok(_) => bytes.len(),
-        // The last character may be incomplete.
+        // The first bytes of the file may end in the middle of a UTF-8 character.
         Err(e) => e.valid_up_to(),
     };
     let text = bytes.get(..valid).and_then(|b| str::from_utf8(b).ok());
@@ -368,43 +391,49 @@ pub fn detect(bytes: &[u8], name: Option<&str>) -> Option<&'static ImportFormat>
 mod tests {
     use super::*;
 
-    fn told(bytes: &[u8], name: Option<&str>) -> Option<&'static str> {
+    fn detect_name(bytes: &[u8], name: Option<&str>) -> Option<&'static str> {
         detect(bytes, name).map(|format| format.name)
     }
 
     #[test]
-    fn formats_are_told_by_their_first_bytes() {
+    fn formats_are_detected_by_their_first_bytes() {
         let header = br#"{"format":"tribunal-history","version":1}"#;
-        assert_eq!(told(header, None), Some("jsonl"));
-        assert_eq!(told(header, Some("history.json")), Some("jsonl"));
+        assert_eq!(detect_name(header, None), Some("jsonl"));
+        assert_eq!(detect_name(header, Some("history.json")), Some("jsonl"));
         let log = b"INFO  jepsen.util - 0\t:invoke\t:read\tnil\n";
-        assert_eq!(told(log, None), Some("porcupine"));
-        assert_eq!(told(b"0 :invoke :read nil", None), Some("porcupine"));
-        assert_eq!(told(b"[{\"type\": \"invoke\"", None), Some("jepsen-json"));
-        assert_eq!(told(b" {\"process\": 1", None), Some("jepsen-json"));
-        assert_eq!(told(b"[{:type :invoke", None), Some("jepsen-edn"));
-        assert_eq!(told(b"; mine\n{:f :read}", None), Some("jepsen-edn"));
+        assert_eq!(detect_name(log, None), Some("porcupine"));
+        assert_eq!(detect_name(b"0 :invoke :read nil", None), Some("porcupine"));
         assert_eq!(
-            told(b"#jepsen.history.Op{:f :read}", None),
+            detect_name(b"[{\"type\": \"invoke\"", None),
+            Some("jepsen-json")
+        );
+        assert_eq!(detect_name(b" {\"process\": 1", None), Some("jepsen-json"));
+        assert_eq!(detect_name(b"[{:type :invoke", None), Some("jepsen-edn"));
+        assert_eq!(detect_name(b"; mine\n{:f :read}", None), Some("jepsen-edn"));
+        assert_eq!(
+            detect_name(b"#jepsen.history.Op{:f :read}", None),
             Some("jepsen-edn")
         );
     }
 
     #[test]
-    fn a_name_tells_what_first_bytes_do_not() {
-        assert_eq!(told(b"", Some("history.jsonl")), Some("jsonl"));
-        assert_eq!(told(b"[]", Some("history.edn")), Some("jepsen-edn"));
-        assert_eq!(told(b"[]", Some("history.json")), Some("jepsen-json"));
-        assert_eq!(told(b"", Some("etcd.log")), Some("porcupine"));
-        assert_eq!(told(b"", None), None);
-        assert_eq!(told(b"[]", None), None);
-        assert_eq!(told(b"\xff\xfe\x00", Some("history")), None);
-        assert_eq!(told(b"hello world", Some("notes.txt")), None);
+    fn file_name_decides_if_first_bytes_do_not() {
+        assert_eq!(detect_name(b"", Some("history.jsonl")), Some("jsonl"));
+        assert_eq!(detect_name(b"[]", Some("history.edn")), Some("jepsen-edn"));
+        assert_eq!(
+            detect_name(b"[]", Some("history.json")),
+            Some("jepsen-json")
+        );
+        assert_eq!(detect_name(b"", Some("etcd.log")), Some("porcupine"));
+        assert_eq!(detect_name(b"", None), None);
+        assert_eq!(detect_name(b"[]", None), None);
+        assert_eq!(detect_name(b"\xff\xfe\x00", Some("history")), None);
+        assert_eq!(detect_name(b"hello world", Some("notes.txt")), None);
     }
 
     #[test]
     fn bytes_that_are_not_utf_8_are_refused_with_their_line() {
         let error = read(&b"{:type :info :process :nemesis}\n\xff"[..], None, None).unwrap_err();
-        assert_eq!(error.to_string(), "line 2, column 1: not UTF-8");
+        assert_eq!(error.to_string(), "line 2, column 1: invalid UTF-8");
     }
 }

@@ -1,28 +1,42 @@
-//! Finds out which kind of object each key is, since `:read` and `:add` occur with several kinds.
+//! Infers the kind of object behind each key, since Jepsen uses `:read` and `:add` for several kinds.
 //!
-//! Each operation and each answer excludes some kinds. If several remain at the end, a kind that fits
-//! all keys is preferred, and then the first in the order of [`ImportedObjectKind`].
+//! Each operation and each answer rules out some kinds of object. If several kinds remain possible
+//! at the end of the file, a kind that is possible for all keys is preferred. Remaining ties are
+//! broken by the order of [`ImportedObjectKind`].
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::words::is_unkeyed;
 use crate::{Operation, Scalar};
 use ImportedObjectKind::{Bank, Counter, List, Register, Set, Table, Text};
 
-/// A kind of object, the preferred ones first.
+/// The provisional key of the only object in a file without keys. `resolve_call_kind` renames it.
+pub(super) const UNKEYED: &str = "register";
+
+/// Whether this is the provisional key of the only object of a file without keys.
+pub(super) fn is_unkeyed(key: &Scalar) -> bool {
+    is_key_named(key, UNKEYED)
+}
+
+pub(super) fn is_key_named(key: &Scalar, text: &str) -> bool {
+    matches!(key, Scalar::Text(key) if **key == *text)
+}
+
+/// A kind of object. Variants are in order of preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportedObjectKind {
-    /// It is read, written, compared and set.
+    /// Supports read, write and compare-and-set.
     Register,
-    /// Elements are added, removed, and read all at once. *causal-reverse* writes instead of adding.
+    /// Elements are added, removed, and read all at once. Jepsen's *causal-reverse* workload adds
+    /// elements with `:write` instead of `:add`.
     Set,
-    /// Numbers are added to it, and the sum is read.
+    /// Supports adding numbers and reading the sum.
     Counter,
     /// Elements are appended.
     List,
     /// Money moves between accounts, which are read all at once.
     Bank,
-    /// The largest value plus one is inserted, with a timestamp.
+    /// A table as in CockroachDB's *monotonic* test: each insert adds a row with the largest value
+    /// so far plus one, and a timestamp.
     Table,
     /// A register of text to which more text can be appended.
     Text,
@@ -50,27 +64,28 @@ impl ImportedObjectKind {
         Self::ALL.into_iter().find(|object| object.name() == name)
     }
 
-    const fn bit(self) -> u8 {
+    const fn bit_mask(self) -> u8 {
         1 << self as u8
     }
 }
 
-/// An operation or an answer that only some kinds of objects have.
+/// The kinds of object that can have a given operation or answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ObjectKindConstraint {
-    /// The operation or the answer, for errors.
-    pub(super) what: &'static str,
-    fits: u8,
+    /// Describes the operation or its result in error messages.
+    pub(super) description: &'static str,
+    /// A bit set of [`ImportedObjectKind`].
+    kinds: u8,
 }
 
 impl ObjectKindConstraint {
-    const fn new(what: &'static str, objects: &[ImportedObjectKind]) -> Self {
-        let (mut fits, mut at) = (0, 0);
-        while at < objects.len() {
-            fits |= objects[at].bit();
-            at += 1;
+    const fn new(description: &'static str, objects: &[ImportedObjectKind]) -> Self {
+        let (mut kinds, mut i) = (0, 0);
+        while i < objects.len() {
+            kinds |= objects[i].bit_mask();
+            i += 1;
         }
-        Self { what, fits }
+        Self { description, kinds }
     }
 
     pub(super) const WRITTEN: Self = Self::new("a write", &[Register, Set]);
@@ -103,98 +118,108 @@ impl ObjectKindConstraint {
 
 #[derive(Debug)]
 pub(crate) struct ObjectKinds {
+    /// For each key, the bit set of kinds that are still possible.
     known: FxHashMap<Scalar, u8>,
     /// Keys to which the empty text was written, so that a read of it is ambiguous.
-    emptied: FxHashSet<Scalar>,
+    empty_text_keys: FxHashSet<Scalar>,
     possible: u8,
-    /// Whether registers hold lists or maps. If not, such an answer is that of a set or a bank.
+    /// Whether any write stored a list or a map in a register. If not, a read that returns a list
+    /// or a map is taken to be a read of a collection or a bank.
     has_documents: bool,
 }
 
 impl ObjectKinds {
-    /// The user may give the kind of all objects.
-    pub(crate) fn new(given: Option<ImportedObjectKind>) -> Self {
-        let all = ImportedObjectKind::ALL
+    /// Creates the inference state. The user may force one kind for all objects.
+    pub(crate) fn new(forced_kind: Option<ImportedObjectKind>) -> Self {
+        let all_kinds = ImportedObjectKind::ALL
             .iter()
-            .fold(0, |bits, object| bits | object.bit());
+            .fold(0, |bits, object| bits | object.bit_mask());
         Self {
             known: FxHashMap::default(),
-            emptied: FxHashSet::default(),
-            possible: given.map_or(all, ImportedObjectKind::bit),
-            has_documents: given == Some(Register),
+            empty_text_keys: FxHashSet::default(),
+            possible: forced_kind.map_or(all_kinds, ImportedObjectKind::bit_mask),
+            has_documents: forced_kind == Some(Register),
         }
     }
 
-    /// Excludes the kinds that do not fit an operation or answer.
-    pub(crate) fn see(&mut self, key: &Scalar, sign: ObjectKindConstraint) -> Result<(), String> {
+    /// Narrows the possible kinds of `key`. Fails if none would remain.
+    pub(crate) fn constrain_kind(
+        &mut self,
+        key: &Scalar,
+        constraint: ObjectKindConstraint,
+    ) -> Result<(), String> {
         let bits = match self.known.get_mut(key) {
             Some(bits) => bits,
             None => self.known.entry(key.clone()).or_insert(self.possible),
         };
-        if *bits & sign.fits == 0 {
+        if *bits & constraint.kinds == 0 {
             let names = ImportedObjectKind::ALL
                 .iter()
-                .filter(|object| *bits & object.bit() != 0);
+                .filter(|object| *bits & object.bit_mask() != 0);
             let names: Vec<&str> = names.map(|object| object.name()).collect();
             let object = match is_unkeyed(key) {
                 true => "the object".to_owned(),
                 false => format!("key {key}"),
             };
-            let remedy = match self.possible & sign.fits & Register.bit() {
+            let remedy = match self.possible & constraint.kinds & Register.bit_mask() {
                 0 => "",
                 _ => "; if it is a register, add --object register",
             };
             return Err(format!(
                 "{} does not fit {object}, which must be a {} according to the earlier events{remedy}",
-                sign.what,
+                constraint.description,
                 names.join(" or a ")
             ));
         }
-        *bits &= sign.fits;
+        // The set of possible kinds only shrinks, and is never empty.
+        *bits &= constraint.kinds;
         Ok(())
     }
 
-    /// Notes whether an operation writes a list or a map to a register.
-    pub(crate) fn note_written(&mut self, operation: &Operation) {
+    /// Records whether an operation writes a list or a map to a register.
+    pub(crate) fn record_document_write(&mut self, operation: &Operation) {
         if let Operation::Write { value, .. } | Operation::Cas { to: value, .. } = operation {
             self.has_documents |= value
                 .document()
-                .is_some_and(|it| it.starts_with(['[', '{']));
+                .is_some_and(|json| json.starts_with(['[', '{']));
         }
     }
 
     /// Whether a list or a map that is read from this key is the value of a register.
     pub(super) fn holds_documents(&self, key: &Scalar) -> bool {
-        self.has_documents && self.fits(key, ObjectKindConstraint::DOCUMENT)
+        self.has_documents && self.is_compatible(key, ObjectKindConstraint::DOCUMENT)
     }
 
-    pub(super) fn write_empty_text(&mut self, key: &Scalar) {
-        self.emptied.insert(key.clone());
+    pub(super) fn record_empty_text(&mut self, key: &Scalar) {
+        self.empty_text_keys.insert(key.clone());
     }
 
     pub(super) fn may_be_empty_text(&self, key: &Scalar) -> bool {
-        self.emptied.contains(key)
+        self.empty_text_keys.contains(key)
     }
 
-    /// Whether a key can still be of a kind with this operation or answer.
-    pub(crate) fn fits(&self, key: &Scalar, sign: ObjectKindConstraint) -> bool {
-        self.known.get(key).unwrap_or(&self.possible) & sign.fits != 0
+    /// Whether any kind that `key` may still have satisfies `constraint`.
+    pub(crate) fn is_compatible(&self, key: &Scalar, constraint: ObjectKindConstraint) -> bool {
+        self.known.get(key).unwrap_or(&self.possible) & constraint.kinds != 0
     }
 
-    /// The kinds that fit all keys, as bits.
-    pub(crate) fn common(&self) -> u8 {
+    /// Returns the intersection, over all keys, of the object kinds that fit a key, as a bit set.
+    pub(crate) fn common_kinds(&self) -> u8 {
         self.known
             .values()
             .fold(self.possible, |common, bits| common & bits)
     }
 
-    /// The kind of a key. `common` has the kinds that fit all keys.
-    pub(crate) fn of(&self, key: &Scalar, common: u8) -> ImportedObjectKind {
-        let bits = match common {
+    /// Chooses the kind of object for `key`. Prefers a kind in the bit set `common_kinds`, which
+    /// holds the kinds that are possible for every key.
+    pub(crate) fn resolve_kind(&self, key: &Scalar, common_kinds: u8) -> ImportedObjectKind {
+        // Most histories use only one kind of object. So if a kind is possible for every key, use
+        // it also for keys whose own operations are ambiguous.
+        let bits = match common_kinds {
             0 => self.known.get(key).copied().unwrap_or(self.possible),
-            _ => common,
+            _ => common_kinds,
         };
-        let fits = |object: &ImportedObjectKind| bits & object.bit() != 0;
+        let fits = |object: &ImportedObjectKind| bits & object.bit_mask() != 0;
         ImportedObjectKind::ALL
             .into_iter()
             .find(fits)

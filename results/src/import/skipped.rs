@@ -1,54 +1,54 @@
-//! Counts what an import ignores, to tell the user.
+//! Counts the input that an import skips, so that the user can be warned.
 
 use std::collections::BTreeMap;
 
-use super::entry::{FLAGS, ImportedEvent};
-use crate::history::ignored::{IgnoredFields, counted};
+use super::event::{FLAGS, ImportedEvent};
+use crate::history::ignored::{IgnoredFields, entry_or_overflow};
 
 const UNKNOWN_LISTED_MAX: usize = 5;
 
-/// What of the file is ignored, counted for the notes.
+/// Counts of the skipped parts of a file.
 #[derive(Debug, Default)]
 pub(super) struct SkippedInput {
     unknown: BTreeMap<String, u64>,
     fields: IgnoredFields,
-    /// Events of the nemesis and of other processes that are no clients.
+    /// The number of events of the nemesis and of other processes that are not clients.
     pub(super) non_clients: u64,
 }
 
 impl SkippedInput {
-    pub(super) fn unknown(&mut self, f: &str, count: u64) {
-        *counted(&mut self.unknown, f, || 0) += count;
+    pub(super) fn count_unknown_ops(&mut self, f: &str, count: u64) {
+        *entry_or_overflow(&mut self.unknown, f, || 0) += count;
     }
 
-    pub(super) fn fields(&mut self, entry: &ImportedEvent) {
-        for name in entry
+    pub(super) fn count_ignored_fields(&mut self, event: &ImportedEvent) {
+        for name in event
             .others
             .iter()
             .filter(|name| !FLAGS.contains(&name.as_str()))
         {
-            self.fields.add(name, entry.at);
+            self.fields.count_field(name, event.at);
         }
     }
 
     /// Whether operations of clients were ignored.
-    pub(super) fn is_partial(&self) -> bool {
+    pub(super) fn has_unknown_ops(&self) -> bool {
         !self.unknown.is_empty()
     }
 
-    pub(super) fn notes(&self) -> Vec<String> {
-        let mut notes: Vec<String> = self.unknown_note().into_iter().collect();
-        notes.extend(self.fields.notes());
+    pub(super) fn warning_notes(&self) -> Vec<String> {
+        let mut notes: Vec<String> = self.unknown_ops_note().into_iter().collect();
+        notes.extend(self.fields.warning_notes());
         if self.non_clients > 0 {
             notes.push(format!(
-                "left out events of the nemesis and other non-clients: {}",
+                "skipped events of the nemesis and other non-clients: {}",
                 self.non_clients
             ));
         }
         notes
     }
 
-    fn unknown_note(&self) -> Option<String> {
+    fn unknown_ops_note(&self) -> Option<String> {
         let count: u64 = self.unknown.values().sum();
         let listed = self.unknown.iter().take(UNKNOWN_LISTED_MAX);
         let name = |f: &str| {
@@ -69,8 +69,8 @@ impl SkippedInput {
         };
         (count > 0).then(|| {
             format!(
-                "left out as operations that are not known: {count} ({}{more}); if they change \
-                 what others read, the verdict does not hold",
+                "skipped unknown operations: {count} ({}{more}); the verdict is unreliable if \
+                 they changed values that other operations read",
                 listed.join(", ")
             )
         })

@@ -8,51 +8,52 @@ use super::edn::{EdnForm, EdnValue, OrderedFloat};
 use crate::operation::scalar::DOCUMENT_MARK;
 use crate::{MicroOp, ReadObservation, Reason, Scalar};
 
-/// Splits `[key value]`. `None` if the value has no key, since the file has one object only.
-pub(super) fn keyed(value: &EdnValue) -> Result<Option<(&EdnValue, &EdnValue)>, String> {
+/// Splits a `[key value]` pair. Returns `None` if the value has no key, as in files with only one
+/// object. Fails for a list that is not a pair.
+pub(super) fn split_key(value: &EdnValue) -> Result<Option<(&EdnValue, &EdnValue)>, String> {
     match value {
-        EdnValue::Tagged(tag, _) if !is_tuple(tag) => Ok(None),
-        EdnValue::Vector(_) | EdnValue::List(_) | EdnValue::Tagged(..) => pair(value)
+        EdnValue::Tagged(tag, _) if !is_tuple_tag(tag) => Ok(None),
+        EdnValue::Vector(_) | EdnValue::List(_) | EdnValue::Tagged(..) => as_pair(value)
             .map(Some)
-            .ok_or_else(|| "a list that is not [key value]".into()),
+            .ok_or_else(|| "expected [key value], found a different list".into()),
         _ => Ok(None),
     }
 }
 
 /// Splits a vector or list of two elements, or a tagged tuple (`#jepsen.independent/tuple [k v]`).
-pub(super) fn pair(value: &EdnValue) -> Option<(&EdnValue, &EdnValue)> {
+pub(super) fn as_pair(value: &EdnValue) -> Option<(&EdnValue, &EdnValue)> {
     match value {
         EdnValue::Vector(forms) | EdnValue::List(forms) => match forms.as_slice() {
             [EdnForm { value: a, .. }, EdnForm { value: b, .. }] => Some((a, b)),
             _ => None,
         },
-        EdnValue::Tagged(..) => tuple(value),
+        EdnValue::Tagged(..) => as_tuple(value),
         _ => None,
     }
 }
 
 /// Splits a pair that is tagged as a tuple.
-pub(super) fn tuple(value: &EdnValue) -> Option<(&EdnValue, &EdnValue)> {
+pub(super) fn as_tuple(value: &EdnValue) -> Option<(&EdnValue, &EdnValue)> {
     match value {
-        EdnValue::Tagged(tag, form) if is_tuple(tag) => pair(&form.value),
+        EdnValue::Tagged(tag, form) if is_tuple_tag(tag) => as_pair(&form.value),
         _ => None,
     }
 }
 
-fn is_tuple(tag: &str) -> bool {
+fn is_tuple_tag(tag: &str) -> bool {
     let end = tag.as_bytes().last_chunk::<5>();
     end.is_some_and(|end| end.eq_ignore_ascii_case(b"tuple"))
 }
 
 /// Joins a key and a value to a tagged tuple.
-pub(crate) fn with_key(key: EdnValue, value: EdnValue) -> EdnValue {
-    let pair = EdnValue::Vector([key, value].map(EdnForm::nowhere).into());
-    EdnValue::Tagged("tuple".into(), Box::new(EdnForm::nowhere(pair)))
+pub(crate) fn keyed_tuple(key: EdnValue, value: EdnValue) -> EdnValue {
+    let pair = EdnValue::Vector([key, value].map(EdnForm::unlocated).into());
+    EdnValue::Tagged("tuple".into(), Box::new(EdnForm::unlocated(pair)))
 }
 
-/// Parses a key or a value. A keyword keeps its colon, a text like one gets quotes, and
-/// anything but an integer or a text becomes a document.
-pub(super) fn scalar(value: &EdnValue) -> Result<Scalar, String> {
+/// Parses a key or a value. A keyword keeps its colon, and a string that looks like a keyword is
+/// quoted, so that the two stay distinct. Anything else except an integer becomes a JSON document.
+pub(super) fn parse_scalar(value: &EdnValue) -> Result<Scalar, String> {
     Ok(match value {
         EdnValue::Int(n) => Scalar::Int(*n),
         EdnValue::Keyword(name) => format!(":{name}").into(),
@@ -62,35 +63,37 @@ pub(super) fn scalar(value: &EdnValue) -> Result<Scalar, String> {
         EdnValue::Text(text) => text.as_str().into(),
         EdnValue::Nil => {
             return Err(
-                "nil, which only a register can hold: it says that nothing is there".into(),
+                "nil is allowed only in a register, where it means that the register has no value"
+                    .into(),
             );
         }
         value => Scalar::from_json(&to_json(value)),
     })
 }
 
-/// Like [`scalar`], for the content of a register, which may be nil.
-pub(super) fn register_value(value: &EdnValue) -> Scalar {
-    scalar(value).unwrap_or_else(|_| Scalar::null())
+/// Like [`parse_scalar`], but for the content of a register, which may be nil.
+pub(super) fn parse_register_value(value: &EdnValue) -> Scalar {
+    parse_scalar(value).unwrap_or_else(|_| Scalar::null())
 }
 
-/// Converts a value so that different values stay different. Lists, vectors and sets all become
-/// arrays, since clients convert between them. What JSON lacks becomes `{"#kind": …}`.
+/// Converts an EDN value to JSON, such that different values stay different. The exception is that
+/// lists, vectors and sets all become arrays, since clients convert between them. An EDN type that
+/// has no JSON equivalent becomes an object `{"#kind": …}`.
 pub(super) fn to_json(value: &EdnValue) -> Json {
     match value {
         EdnValue::Nil => Json::Null,
         EdnValue::Bool(flag) => Json::from(*flag),
         EdnValue::Int(_) | EdnValue::Keyword(_) | EdnValue::Text(_) => {
-            register_value(value).to_json()
+            parse_register_value(value).to_json()
         }
         EdnValue::Exact(number) => {
             let digits = number.strip_suffix('N').unwrap_or(number);
-            // `1.50M` equals `1.5M`.
+            // Normalize decimals by dropping trailing zeros, since `1.50M` equals `1.5M`.
             let decimal = digits
                 .strip_suffix('M')
-                .filter(|it| it.contains('.') && !it.contains(['e', 'E']));
-            let decimal =
-                decimal.map(|it| format!("{}M", it.trim_end_matches('0').trim_end_matches('.')));
+                .filter(|text| text.contains('.') && !text.contains(['e', 'E']));
+            let decimal = decimal
+                .map(|text| format!("{}M", text.trim_end_matches('0').trim_end_matches('.')));
             let digits = decimal.as_deref().unwrap_or(digits);
             let unsigned = digits.parse::<u64>();
             unsigned.map_or_else(|_| json!({ "#number": digits }), Json::from)
@@ -106,6 +109,8 @@ pub(super) fn to_json(value: &EdnValue) -> Json {
         EdnValue::Set(values) => values.iter().map(to_json).collect(),
         EdnValue::Map(fields) => {
             let name = |key: &EdnValue| match to_json(key) {
+                // JSON keys must be strings. Convert any other key to a string with the prefix `#`,
+                // so that it cannot collide with a real string key.
                 Json::String(name) if !name.starts_with('#') => name,
                 other => format!("#{other}"),
             };
@@ -119,8 +124,8 @@ pub(super) fn to_json(value: &EdnValue) -> Json {
     }
 }
 
-/// The original text of a value, if it was a text: the inverse of [`scalar`].
-pub(super) fn text_of(scalar: &Scalar) -> Option<&str> {
+/// The original string of a value, if it was one: the inverse of [`parse_scalar`].
+pub(super) fn original_text(scalar: &Scalar) -> Option<&str> {
     match scalar {
         Scalar::Text(text) if text.starts_with('"') => text
             .strip_prefix('"')
@@ -130,14 +135,14 @@ pub(super) fn text_of(scalar: &Scalar) -> Option<&str> {
     }
 }
 
-const fn kind_of(value: &EdnValue) -> &'static str {
+const fn type_name(value: &EdnValue) -> &'static str {
     match value {
         EdnValue::Nil => "nil",
-        EdnValue::Text(_) => "a text",
+        EdnValue::Text(_) => "a string",
         EdnValue::Keyword(_) => "a keyword",
         EdnValue::Bool(_) => "a boolean",
         EdnValue::Float(_) => "a float",
-        EdnValue::Exact(_) => "a number of another kind",
+        EdnValue::Exact(_) => "a ratio, decimal or big integer",
         EdnValue::Char(_) => "a character",
         EdnValue::Symbol(_) => "a symbol",
         EdnValue::Map(_) => "a map",
@@ -146,15 +151,28 @@ const fn kind_of(value: &EdnValue) -> &'static str {
     }
 }
 
-pub(super) fn integer(value: &EdnValue) -> Result<i64, String> {
+/// Returns the name in an EDN keyword, or in a JSON string that stands for one. The string may have
+/// a leading colon.
+pub(super) fn as_name(value: &EdnValue) -> Option<&str> {
     match value {
-        EdnValue::Int(n) => Ok(*n),
-        other => Err(format!("{}, not an integer of 64 bits", kind_of(other))),
+        EdnValue::Keyword(name) => Some(name),
+        EdnValue::Text(name) => Some(name.strip_prefix(':').unwrap_or(name)),
+        _ => None,
     }
 }
 
-/// The elements of a vector, a list or a set; `None` of anything else.
-pub(super) fn elements(value: &EdnValue) -> Option<Vec<&EdnValue>> {
+pub(super) fn parse_integer(value: &EdnValue) -> Result<i64, String> {
+    match value {
+        EdnValue::Int(n) => Ok(*n),
+        other => Err(format!(
+            "expected a 64-bit integer, found {}",
+            type_name(other)
+        )),
+    }
+}
+
+/// The elements of a vector, a list or a set; `None` for any other value.
+pub(super) fn as_elements(value: &EdnValue) -> Option<Vec<&EdnValue>> {
     match value {
         EdnValue::Vector(forms) | EdnValue::List(forms) => {
             Some(forms.iter().map(|f| &f.value).collect())
@@ -164,31 +182,34 @@ pub(super) fn elements(value: &EdnValue) -> Option<Vec<&EdnValue>> {
     }
 }
 
-/// The field of a map whose name is a keyword, or a text in JSON.
-pub(super) fn field<'a>(map: &'a BTreeMap<EdnValue, EdnForm>, name: &str) -> Option<&'a EdnValue> {
+/// Looks up a field by name, as an EDN keyword or a JSON string.
+pub(super) fn get_field<'a>(
+    map: &'a BTreeMap<EdnValue, EdnForm>,
+    name: &str,
+) -> Option<&'a EdnValue> {
     map.get(&EdnValue::Keyword(name.to_owned()))
         .or_else(|| map.get(&EdnValue::Text(name.into())))
         .map(|form| &form.value)
 }
 
-/// Parses a bank's account: a name in a map is a text, even if transfers have an integer.
-pub(super) fn account(name: &EdnValue) -> Result<Scalar, String> {
+/// Parses a bank account. Numeric strings become integers, since JSON map keys are always strings.
+pub(super) fn parse_account(name: &EdnValue) -> Result<Scalar, String> {
     match name {
         EdnValue::Text(text) => match text.parse::<i64>() {
             Ok(n) if n.to_string() == *text => Ok(Scalar::Int(n)),
-            _ => scalar(name),
+            _ => parse_scalar(name),
         },
-        _ => scalar(name),
+        _ => parse_scalar(name),
     }
 }
 
 /// Whether a value is a list such as `[[:r 1 nil] [:append 2 3]]`, or with `:read` and `:write`.
-pub(super) fn is_micros(value: &EdnValue) -> bool {
-    let named = |step: &EdnValue| match step {
+pub(super) fn is_step_list(value: &EdnValue) -> bool {
+    let is_step = |step: &EdnValue| match step {
         EdnValue::Vector(parts) | EdnValue::List(parts) => match parts.as_slice() {
             [name, _] | [name, _, _] => {
                 matches!(
-                    step_name(&name.value),
+                    as_name(&name.value),
                     Some("r" | "read" | "w" | "write" | "append")
                 )
             }
@@ -198,25 +219,21 @@ pub(super) fn is_micros(value: &EdnValue) -> bool {
     };
     match value {
         EdnValue::Vector(steps) | EdnValue::List(steps) => {
-            !steps.is_empty() && steps.iter().all(|step| named(&step.value))
+            !steps.is_empty() && steps.iter().all(|step| is_step(&step.value))
         }
         _ => false,
     }
 }
 
-fn step_name(value: &EdnValue) -> Option<&str> {
-    super::entry::name_of(value)
-}
-
-pub(super) fn micros(value: &EdnValue) -> Result<Vec<MicroOp>, String> {
+pub(super) fn parse_steps(value: &EdnValue) -> Result<Vec<MicroOp>, String> {
     let steps = match value {
         EdnValue::Nil => Vec::new(),
-        value => elements(value).ok_or("the value of a txn must be a list of steps")?,
+        value => as_elements(value).ok_or("the value of a txn must be a list of steps")?,
     };
-    steps.into_iter().map(micro).collect()
+    steps.into_iter().map(parse_step).collect()
 }
 
-fn micro(step: &EdnValue) -> Result<MicroOp, String> {
+fn parse_step(step: &EdnValue) -> Result<MicroOp, String> {
     let parts = match step {
         EdnValue::Vector(parts) | EdnValue::List(parts) => parts.as_slice(),
         _ => &[],
@@ -226,53 +243,56 @@ fn micro(step: &EdnValue) -> Result<MicroOp, String> {
         [name, key, value] => (&name.value, &key.value, &value.value),
         _ => return Err("a step of a txn must be [:r key value], [:w …] or [:append …]".into()),
     };
-    let key = scalar(key).map_err(|e| format!("a step on {e}"))?;
-    match step_name(name) {
+    let key = parse_scalar(key).map_err(|e| format!("invalid key in a txn step: {e}"))?;
+    match as_name(name) {
         Some("r" | "read") => {
-            let seen = seen(value)?;
+            let seen = parse_observation(value)?;
             Ok(MicroOp::Read { key, seen })
         }
         Some("append") => {
-            let value = scalar(value).map_err(|e| format!("a step with {e}"))?;
+            let value =
+                parse_scalar(value).map_err(|e| format!("invalid value in a txn step: {e}"))?;
             Ok(MicroOp::Append { key, value })
         }
         Some("w" | "write") => {
-            let value = register_value(value);
+            let value = parse_register_value(value);
             Ok(MicroOp::Write { key, value })
         }
-        _ => Err("a step of a txn that is neither :r, :w nor :append".into()),
+        _ => Err("unknown txn step; expected :r, :w or :append".into()),
     }
 }
 
-fn seen(value: &EdnValue) -> Result<ReadObservation, String> {
+fn parse_observation(value: &EdnValue) -> Result<ReadObservation, String> {
     Ok(match value {
         EdnValue::Nil => ReadObservation::Nothing,
-        EdnValue::Vector(_) | EdnValue::List(_) => ReadObservation::List(scalars(value)?),
-        value => {
-            ReadObservation::Value(scalar(value).map_err(|e| format!("a step that read {e}"))?)
-        }
+        EdnValue::Vector(_) | EdnValue::List(_) => ReadObservation::List(parse_scalars(value)?),
+        value => ReadObservation::Value(
+            parse_scalar(value).map_err(|e| format!("invalid read result in a txn step: {e}"))?,
+        ),
     })
 }
 
-pub(super) fn scalars(value: &EdnValue) -> Result<Vec<Scalar>, String> {
+pub(super) fn parse_scalars(value: &EdnValue) -> Result<Vec<Scalar>, String> {
     let (EdnValue::Vector(forms) | EdnValue::List(forms)) = value else {
-        let elements = elements(value).ok_or("not a list")?;
-        return Ok(elements.into_iter().map(register_value).collect());
+        let elements = as_elements(value).ok_or("expected a list")?;
+        return Ok(elements.into_iter().map(parse_register_value).collect());
     };
     Ok(forms
         .iter()
-        .map(|form| register_value(&form.value))
+        .map(|form| parse_register_value(&form.value))
         .collect())
 }
 
-/// Checkers take a refusal with this code as an observation of the object.
+/// The failure code for an operation whose precondition did not hold, such as a failed
+/// compare-and-set. Checkers treat such a failure as an observation of the object's state.
 const OBSERVED: &str = "precondition-failed";
 
-/// The reason of a failed or unknown outcome: its error, or a keyword for the value.
+/// Parses the reason of a failed or indeterminate operation from its error, or else from a keyword
+/// value.
 ///
 /// In other tools, a failure says only that there was no effect, and nothing about the state of the
 /// object. So the reason never has the code [`OBSERVED`].
-pub(crate) fn reason(error: &EdnValue, value: &EdnValue, otherwise: &str) -> Reason {
+pub(crate) fn parse_reason(error: &EdnValue, value: &EdnValue, default_code: &str) -> Reason {
     let parts: Vec<&EdnValue> = match (error, value) {
         (EdnValue::Nil, EdnValue::Keyword(_)) => vec![value],
         (EdnValue::List(forms) | EdnValue::Vector(forms), _) => {
@@ -280,42 +300,45 @@ pub(crate) fn reason(error: &EdnValue, value: &EdnValue, otherwise: &str) -> Rea
         }
         _ => vec![error],
     };
-    without_observation(parts_of_reason(&parts, otherwise))
+    with_neutral_code(reason_from_parts(&parts, default_code))
 }
 
-pub(crate) fn without_observation(reason: Reason) -> Reason {
+/// Replaces the code [`OBSERVED`] with `failed`, from which checkers infer nothing about the object.
+pub(crate) fn with_neutral_code(reason: Reason) -> Reason {
     match reason.code == OBSERVED {
         true => Reason::new("failed", reason.text),
         false => reason,
     }
 }
 
-fn parts_of_reason(parts: &[&EdnValue], otherwise: &str) -> Reason {
-    let code = parts.iter().find_map(|part| code_of(part));
+fn reason_from_parts(parts: &[&EdnValue], default_code: &str) -> Reason {
+    let code = parts.iter().find_map(|part| as_error_code(part));
     let texts = parts.iter().filter_map(|part| match part {
         // Jepsen's text logs print the texts in an error without quotes.
-        EdnValue::Text(text) | EdnValue::Symbol(text) if code_of(part).is_none() => {
+        EdnValue::Text(text) | EdnValue::Symbol(text) if as_error_code(part).is_none() => {
             Some(text.as_str())
         }
         _ => None,
     });
     Reason::new(
-        code.unwrap_or(otherwise),
+        code.unwrap_or(default_code),
         texts.collect::<Vec<_>>().join(" "),
     )
 }
 
-/// The code in a keyword, or in a text of JSON that looks like one.
-fn code_of(part: &EdnValue) -> Option<&str> {
+/// Returns the error code in an EDN keyword, or in a JSON string that looks like a keyword.
+fn as_error_code(part: &EdnValue) -> Option<&str> {
     match part {
         EdnValue::Keyword(code) => Some(code),
-        EdnValue::Text(text) => text.strip_prefix(':').filter(|code| is_word(code)),
+        EdnValue::Text(text) => text
+            .strip_prefix(':')
+            .filter(|code| is_portable_keyword(code)),
         _ => None,
     }
 }
 
 /// Whether every EDN parser accepts this text as the name of a keyword.
-pub(crate) fn is_word(text: &str) -> bool {
+pub(crate) fn is_portable_keyword(text: &str) -> bool {
     let part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphabetic())
             && part
@@ -323,7 +346,7 @@ pub(crate) fn is_word(text: &str) -> bool {
                 .all(|c| c.is_ascii_alphanumeric() || "-_.*+!?".contains(c))
     };
     match text.split_once('/') {
-        Some((space, name)) => part(space) && part(name),
+        Some((namespace, name)) => part(namespace) && part(name),
         None => part(text),
     }
 }

@@ -2,17 +2,21 @@
 
 use serde_json::{Map, Value as Json};
 
-/// A poll with more messages of a log than this is described by its offsets alone.
+/// The maximum number of messages per log that the description of a poll lists. If the poll
+/// returned more, only their offsets are shown.
 const MESSAGES_LISTED_MAX: usize = 3;
 
 /// Checks the answer to an operation on logs. Other custom operations may have any answer.
 ///
-/// Null is an empty list or map, since Go writes nil ones so.
-pub(super) fn check_answer(name: &str, argument: &Json, answer: &Json) -> Result<(), String> {
-    let is_message = |it: &Json| it.get(0).is_some_and(Json::is_u64) && it.get(1).is_some();
+/// Null counts as an empty list or map, since Go writes nil slices and maps as null.
+pub(super) fn check_answer_shape(name: &str, argument: &Json, answer: &Json) -> Result<(), String> {
+    let is_message =
+        |message: &Json| message.get(0).is_some_and(Json::is_u64) && message.get(1).is_some();
     let is_log = |log: &Json| log.as_array().is_some_and(|log| log.iter().all(is_message));
     let by_log = |field: &str, is_valid: &dyn Fn(&Json) -> bool| match answer.get(field) {
-        Some(Json::Object(logs)) => logs.values().all(|it| it.is_null() || is_valid(it)),
+        Some(Json::Object(logs)) => logs
+            .values()
+            .all(|value| value.is_null() || is_valid(value)),
         other => other.is_some_and(Json::is_null),
     };
     let has = |field: &str| argument.get(field).is_some();
@@ -40,36 +44,38 @@ pub(super) fn check_answer(name: &str, argument: &Json, answer: &Json) -> Result
     }
 }
 
-/// `send 7 to log a`, `poll log a from 3`; `None` for other custom operations.
+/// Describes an operation, as in `send 7 to log a` or `poll log a from 3`; `None` for other custom
+/// operations.
 pub(super) fn describe_operation(name: &str, argument: &Json) -> Option<String> {
     let offsets = |word: &str| {
-        let logs = only_field(argument, "offsets")?.as_object()?;
-        each_log(logs, |offset| Some(format!(" {word} {offset}")))
+        let logs = sole_field(argument, "offsets")?.as_object()?;
+        describe_logs(logs, |offset| Some(format!(" {word} {offset}")))
     };
     Some(match name {
         "send" => format!(
             "send {} to log {}",
             argument.get("msg")?,
-            plain(argument.get("key")?)
+            format_unquoted(argument.get("key")?)
         ),
         "poll" => format!("poll {}", offsets("from")?),
         "commit-offsets" => format!("commit {}", offsets("up to")?),
         "list-committed-offsets" => {
-            only_field(argument, "keys").map(|_| "list committed offsets".into())?
+            sole_field(argument, "keys").map(|_| "list committed offsets".into())?
         }
-        _ => format!("{name} {}", plain(only_field(argument, "key")?)),
+        _ => format!("{name} {}", format_unquoted(sole_field(argument, "key")?)),
     })
 }
 
-/// `offset 3`, `log a: offsets 3–9, 11`; `None` for other custom answers.
+/// Describes an answer, as in `offset 3` or `log a: offsets 3–9, 11`; `None` for other custom
+/// answers.
 pub(super) fn describe_answer(answer: &Json) -> Option<String> {
-    if let Some(offset) = only_field(answer, "offset") {
+    if let Some(offset) = sole_field(answer, "offset") {
         return Some(format!("offset {offset}"));
     }
-    if let Some(logs) = only_field(answer, "offsets") {
-        return each_log(logs.as_object()?, |offset| Some(format!(" up to {offset}")));
+    if let Some(logs) = sole_field(answer, "offsets") {
+        return describe_logs(logs.as_object()?, |offset| Some(format!(" up to {offset}")));
     }
-    each_log(only_field(answer, "msgs")?.as_object()?, |messages| {
+    describe_logs(sole_field(answer, "msgs")?.as_object()?, |messages| {
         Some(format!(": {}", describe_messages(messages.as_array()?)?))
     })
 }
@@ -81,12 +87,13 @@ fn describe_messages(messages: &[Json]) -> Option<String> {
         return Some("nothing".into());
     }
     if messages.len() <= MESSAGES_LISTED_MAX {
-        let each = messages
+        let descriptions = messages
             .iter()
-            .map(|it| Some(format!("{} at offset {}", it.get(1)?, it.get(0)?)));
-        return Some(each.collect::<Option<Vec<_>>>()?.join(", "));
+            .map(|pair| Some(format!("{} at offset {}", pair.get(1)?, pair.get(0)?)));
+        return Some(descriptions.collect::<Option<Vec<_>>>()?.join(", "));
     }
-    let runs = offsets.chunk_by(|one, next| one.checked_add(1) == Some(*next));
+    // Collapse consecutive offsets into ranges, so that gaps stand out.
+    let runs = offsets.chunk_by(|offset, next| offset.checked_add(1) == Some(*next));
     let runs = runs.map(|run| match run {
         [first, .., last] => format!("{first}–{last}"),
         _ => run.iter().map(u64::to_string).collect(),
@@ -94,28 +101,28 @@ fn describe_messages(messages: &[Json]) -> Option<String> {
     Some(format!("offsets {}", runs.collect::<Vec<_>>().join(", ")))
 }
 
-fn each_log(
+fn describe_logs(
     logs: &Map<String, Json>,
     describe: impl Fn(&Json) -> Option<String>,
 ) -> Option<String> {
     if logs.is_empty() {
         return Some("nothing".into());
     }
-    let each = logs
+    let descriptions = logs
         .iter()
         .map(|(log, value)| Some(format!("log {log}{}", describe(value)?)));
-    Some(each.collect::<Option<Vec<_>>>()?.join("; "))
+    Some(descriptions.collect::<Option<Vec<_>>>()?.join("; "))
 }
 
-fn only_field<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
+fn sole_field<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
     object
         .as_object()
         .filter(|fields| fields.len() == 1)?
         .get(name)
 }
 
-/// A text without its quotes.
-fn plain(value: &Json) -> String {
+/// Formats a value, without quotes if it is a string.
+fn format_unquoted(value: &Json) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
@@ -140,22 +147,22 @@ mod tests {
     #[test]
     fn an_answer_of_the_wrong_shape_is_named_beside_the_right_one() {
         let poll = json!({"offsets": {"a": 0}});
-        for wrong in [
+        for invalid in [
             json!({"a": [[0, 1]]}),
             json!({"msgs": {"a": [1]}}),
             json!([]),
             json!(null),
         ] {
-            let error = check_answer("poll", &poll, &wrong).unwrap_err();
+            let error = check_answer_shape("poll", &poll, &invalid).unwrap_err();
             assert!(error.contains(r#"expected {"msgs": "#), "{error}");
-            assert!(error.ends_with(&format!("found {wrong}")), "{error}");
+            assert!(error.ends_with(&format!("found {invalid}")), "{error}");
         }
-        for right in [
+        for valid in [
             json!({"msgs": null}),
             json!({"msgs": {"a": null, "b": [[0, "x"]]}}),
         ] {
-            assert_eq!(check_answer("poll", &poll, &right), Ok(()));
+            assert_eq!(check_answer_shape("poll", &poll, &valid), Ok(()));
         }
-        assert_eq!(check_answer("poll", &json!(5), &json!(6)), Ok(()));
+        assert_eq!(check_answer_shape("poll", &json!(5), &json!(6)), Ok(()));
     }
 }

@@ -27,7 +27,8 @@ pub enum ReadObservation {
 }
 
 impl ReadObservation {
-    /// The observation as the value of a register: a list is a document, and nothing is null.
+    /// Converts the observation to the value of a register. A list becomes a JSON document, and
+    /// [`Nothing`](Self::Nothing) becomes null.
     pub fn into_value(self) -> Scalar {
         match self {
             Self::Nothing => Scalar::null(),
@@ -41,7 +42,10 @@ impl ReadObservation {
 
 /// A step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "each step says what its fields are")]
+#[expect(
+    missing_docs,
+    reason = "fields need no docs: each variant's doc describes them"
+)]
 pub enum MicroOp {
     /// Read a register or a list.
     Read {
@@ -56,14 +60,14 @@ pub enum MicroOp {
 }
 
 impl MicroOp {
-    /// The register or the list.
+    /// The key of the register or list that this step accesses.
     pub const fn key(&self) -> &Scalar {
         match self {
             Self::Read { key, .. } | Self::Append { key, .. } | Self::Write { key, .. } => key,
         }
     }
 
-    /// The step as it is invoked: a read has no result.
+    /// Returns the step as it appears in an invocation, that is, without the result if it is a read.
     #[must_use]
     pub fn asked(&self) -> Self {
         match self {
@@ -78,20 +82,24 @@ impl MicroOp {
 
 /// What the steps of all kinds of transactions have in common.
 pub(crate) trait TransactionStep: fmt::Display {
-    /// Whether this is the invoked step, apart from the result of a read.
-    fn answers(&self, asked: &Self) -> bool;
+    /// Whether this step equals `invoked`, apart from the result of a read.
+    fn matches_invocation(&self, invoked: &Self) -> bool;
 
-    /// What the step names, without results.
+    /// The step's key and value, without results.
     fn arguments(&self) -> [Option<&Scalar>; 2];
 }
 
 impl TransactionStep for MicroOp {
-    fn answers(&self, asked: &Self) -> bool {
-        match (self, asked) {
-            (Self::Read { key, .. }, Self::Read { key: of, seen }) => {
-                key == of && *seen == ReadObservation::Nothing
-            }
-            _ => self == asked,
+    fn matches_invocation(&self, invoked: &Self) -> bool {
+        match (self, invoked) {
+            (
+                Self::Read { key, .. },
+                Self::Read {
+                    key: invoked_key,
+                    seen,
+                },
+            ) => key == invoked_key && *seen == ReadObservation::Nothing,
+            _ => self == invoked,
         }
     }
 
@@ -104,35 +112,41 @@ impl TransactionStep for MicroOp {
 }
 
 /// Describes the first step in which an answer differs from the invoked transaction, if there is one.
-pub(crate) fn difference<S: TransactionStep>(answered: &[S], asked: &[S]) -> Option<String> {
-    const OTHER: &str = "the answer has other steps than the transaction";
-    if answered.len() != asked.len() {
-        let (is, was) = (answered.len(), asked.len());
-        return Some(format!("{OTHER}: {is}, not {was}"));
+pub(crate) fn describe_mismatch<S: TransactionStep>(
+    completed: &[S],
+    invoked: &[S],
+) -> Option<String> {
+    const MISMATCH: &str = "the result's steps differ from those of the invoked transaction";
+    if completed.len() != invoked.len() {
+        let (actual, expected) = (completed.len(), invoked.len());
+        return Some(format!("{MISMATCH}: {actual}, not {expected}"));
     }
-    let mut pairs = answered.iter().zip(asked);
-    let (step, asked) = pairs.find(|(step, asked)| !step.answers(asked))?;
-    let mut parts = step.arguments().into_iter().zip(asked.arguments());
-    let mistyped = parts.find_map(|(is, was)| {
-        let (is, was) = (is?, was?);
-        (is.of_other_type().as_ref() == Some(was)).then_some((is, was))
+    let mut pairs = completed.iter().zip(invoked);
+    let (step, invoked) = pairs.find(|(step, invoked)| !step.matches_invocation(invoked))?;
+    let mut parts = step.arguments().into_iter().zip(invoked.arguments());
+    // The number `5` and the string `"5"` are displayed identically, so steps that differ only in
+    // such a type need a special message.
+    let mistyped = parts.find_map(|(actual, expected)| {
+        let (actual, expected) = (actual?, expected?);
+        (actual.of_other_type().as_ref() == Some(expected)).then_some((actual, expected))
     });
     Some(match mistyped {
-        Some((is, was)) => format!(
-            "{OTHER}: `{step}` has {}, not {}",
-            is.with_type(),
-            was.with_type()
+        Some((actual, expected)) => format!(
+            "{MISMATCH}: `{step}` has {}, not {}",
+            actual.with_type(),
+            expected.with_type()
         ),
-        None => format!("{OTHER}: `{step}`, not `{asked}`"),
+        None => format!("{MISMATCH}: `{step}`, not `{invoked}`"),
     })
 }
 
-/// Not derived, since the derived implementation would copy every list first.
+/// Implemented by hand, since a derived untagged implementation would first copy every list into a
+/// buffer.
 impl<'de> Deserialize<'de> for ReadObservation {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct MicroOpVisitor;
+        struct ObservationVisitor;
 
-        impl<'de> Visitor<'de> for MicroOpVisitor {
+        impl<'de> Visitor<'de> for ObservationVisitor {
             type Value = ReadObservation;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -172,7 +186,7 @@ impl<'de> Deserialize<'de> for ReadObservation {
             }
         }
 
-        deserializer.deserialize_any(MicroOpVisitor)
+        deserializer.deserialize_any(ObservationVisitor)
     }
 }
 
@@ -207,14 +221,14 @@ impl<'de> Deserialize<'de> for MicroOp {
                 value: value.into_value(),
             }),
             _ => Err(Error::custom(format!(
-                "unknown step {name:?}; there are \"r\", \"append\" and \"w\""
+                "unknown step {name:?}; expected \"r\", \"append\" or \"w\""
             ))),
         }
     }
 }
 
 impl fmt::Display for MicroOp {
-    /// Writes the step for people: `r x → [1, 2]`, `append x 3`, `w y = 4`.
+    /// Formats the step as `r x → [1, 2]`, `append x 3` or `w y = 4`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Read {
@@ -235,16 +249,19 @@ impl fmt::Display for ReadObservation {
             Self::Value(value) => write!(f, "{value}"),
             Self::List(values) => {
                 f.write_str("[")?;
-                separated(f, values)?;
+                write_comma_separated(f, values)?;
                 f.write_str("]")
             }
         }
     }
 }
 
-pub(crate) fn separated(f: &mut fmt::Formatter<'_>, items: &[impl fmt::Display]) -> fmt::Result {
-    for (at, item) in items.iter().enumerate() {
-        let comma = if at == 0 { "" } else { ", " };
+pub(crate) fn write_comma_separated(
+    f: &mut fmt::Formatter<'_>,
+    items: &[impl fmt::Display],
+) -> fmt::Result {
+    for (position, item) in items.iter().enumerate() {
+        let comma = if position == 0 { "" } else { ", " };
         write!(f, "{comma}{item}")?;
     }
     Ok(())

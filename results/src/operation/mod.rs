@@ -1,7 +1,7 @@
 //! The operations of clients, and their outcomes.
 //!
 //! Operations belong to data types, not to workloads. To add one, add a row to `operations!`, and its
-//! JSON form to `form.rs` and `FORMAT.md`.
+//! JSON form to `json.rs` and `FORMAT.md`.
 
 pub mod micro;
 pub mod outcome;
@@ -9,7 +9,7 @@ pub mod scalar;
 pub mod table;
 pub mod test_command;
 
-mod form;
+mod json;
 mod log;
 
 use std::fmt;
@@ -18,15 +18,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::Scalar;
-use crate::operation::micro::{MicroOp, separated};
+use crate::operation::micro::{MicroOp, write_comma_separated};
 pub use crate::operation::outcome::{Answer, LockGrant, Outcome, Reason, TableRow};
 use crate::operation::table::TableStep;
-pub(crate) use form::{EventValue, FastParse};
+pub(crate) use json::{EventValue, FastParse};
 
 earlier_names!(operation);
 
-/// Declares all operations: [`OperationKind`], [`Operation`], and what follows from their fields. Each row
-/// has the field that names the object, the arguments, and the name in suites, histories and reports.
+/// Declares [`OperationKind`], [`Operation`] and their accessors. Each row gives the key field, the
+/// arguments, and the name used in suites, histories and reports.
 macro_rules! operations {
     (@key) => { None };
     (@key $key:ident) => { Some($key) };
@@ -54,7 +54,7 @@ macro_rules! operations {
             }
 
             /// Whether operations of this kind have no argument except their key.
-            pub(crate) const fn is_bare(self) -> bool {
+            pub(crate) const fn has_no_arguments(self) -> bool {
                 match self {
                     $(Self::$kind => <[&str]>::is_empty(&[$($(stringify!($field)),+)?]),)*
                 }
@@ -63,7 +63,7 @@ macro_rules! operations {
 
         /// An operation that a client invokes.
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-        #[allow(missing_docs, reason = "each operation says what its fields are")]
+        #[allow(missing_docs, reason = "fields need no docs: each variant's doc describes them")]
         pub enum Operation {
             $($(#[$doc])* $kind { $($key: Scalar,)? $($($field: $type,)+)? },)*
         }
@@ -95,19 +95,20 @@ operations! {
     Cas(key; from: Scalar, to: Scalar) => "cas",
     /// Join the queue of a lock. Answer: [`Answer::Ticket`].
     Request(lock) => "request",
-    /// Wait for the lock: with the ticket of a request, for that place in the queue; without one, to enter
-    /// a lock again that the client holds. Answer: [`Answer::Grant`].
+    /// Wait for the lock, using the ticket of an earlier request. Without a ticket, re-enter a lock
+    /// that the client already holds. Answer: [`Answer::Grant`].
     Acquire(lock; ticket: Option<u64>) => "acquire",
-    /// Take the lock if it is free and nobody waits; fail at once otherwise. Answer:
+    /// Take the lock if it is free and has no waiters; otherwise fail at once. Answer:
     /// [`Answer::Grant`], or [`Answer::Done`] if it has neither tokens nor leases.
     TryAcquire(lock) => "try-acquire",
-    /// Prolong the lease of the hold with this fencing token; with [`LockGrant::NO_TOKEN`], of what the
-    /// client holds. Answer: [`Answer::Grant`] with the same token.
+    /// Extend the lease of the grant with this fencing token. [`LockGrant::NO_TOKEN`] means the
+    /// client's own grant. Answer: [`Answer::Grant`] with the same token.
     Renew(lock; token: u64) => "renew",
-    /// Give the lock back (once for each time it was entered). The token is that of a renewal.
+    /// Release the lock. A client that re-entered the lock must release it once for each
+    /// acquisition. The token has the same meaning as in `Renew`.
     Release(lock; token: u64) => "release",
-    /// Write to a resource guarded by the lock of the same name, under the token with which the writer
-    /// believes to hold it. The resource must refuse a stale token.
+    /// Write to a resource that is guarded by the lock of the same name, presenting the writer's
+    /// fencing token. The resource must reject a stale token.
     GuardedWrite(key; value: Scalar, token: u64) => "guarded-write",
     /// Append `value` to the list `key`.
     Append(key; value: Scalar) => "append",
@@ -136,24 +137,24 @@ operations! {
     Push(key; value: Scalar) => "push",
     /// Take the top element of the stack `key`. Answer: [`Answer::Value`], `None` if it was empty.
     Pop(key) => "pop",
-    /// Take permits of a semaphore (of a mutex: the only one). Answer: [`Answer::Grant`], or
+    /// Acquire permits of a semaphore; a mutex has one. Answer: [`Answer::Grant`], or
     /// [`Answer::Done`] if it has neither tokens nor leases.
     AcquirePermits(key; permits: u32) => "acquire-permits",
-    /// Give permits of a semaphore back, under the token of their grant if it has one.
+    /// Release permits of a semaphore, with the token of their grant if it has one.
     ReleasePermits(key; permits: u32, token: Option<u64>) => "release-permits",
-    /// Ask for an identifier that nobody else gets. Answer: [`Answer::Value`], never `None`.
+    /// Generate a unique identifier. Answer: [`Answer::Value`], never `None`.
     Generate(key) => "generate",
-    /// Move `amount` from one account of the bank `key` to another; fail if it is not there.
+    /// Move `amount` between two accounts of the bank `key`; fail if funds are insufficient.
     Transfer(key; from: Scalar, to: Scalar, amount: i64) => "transfer",
     /// Read all accounts of the bank `key` at once. Answer: [`Answer::Balances`].
     Balances(key) => "balances",
-    /// Read the largest value of the table `key` and insert one more, in one transaction.
-    /// Answer: [`Answer::Row`], the row as inserted.
+    /// In one transaction, read the largest value in the table `key` and insert a row with that
+    /// value plus one. Answer: [`Answer::Row`], the row as inserted.
     Advance(key) => "advance",
     /// Read the table `key`. Answer: [`Answer::Rows`], in the order of their timestamps.
     Rows(key) => "rows",
-    /// A transaction: its steps take effect together or not at all, in their order. Reads have seen
-    /// nothing yet. Answer: [`Answer::Txn`].
+    /// A transaction, whose steps take effect atomically and in order. The read steps in `micros`
+    /// carry no results; those are in the answer. Answer: [`Answer::Txn`].
     Txn(; micros: Vec<MicroOp>) => "txn",
     /// A transaction that inserts and deletes rows, and selects them by a condition. Answer:
     /// [`Answer::TableTxn`].
@@ -195,7 +196,7 @@ impl fmt::Display for OperationKind {
 }
 
 impl fmt::Display for Operation {
-    /// Writes the operation for people: `write k1 = 5`, `acquire a (ticket 3)`.
+    /// Formats the operation as `write k1 = 5` or `acquire a (ticket 3)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.kind();
         match self {
@@ -227,12 +228,12 @@ impl fmt::Display for Operation {
             } => write!(f, "transfer {amount} from {from} to {to}"),
             Self::Txn { micros } => {
                 f.write_str("txn {")?;
-                separated(f, micros)?;
+                write_comma_separated(f, micros)?;
                 f.write_str("}")
             }
             Self::TableTxn { steps } => {
                 f.write_str("txn {")?;
-                separated(f, steps)?;
+                write_comma_separated(f, steps)?;
                 f.write_str("}")
             }
             Self::Custom { name, value } => match log::describe_operation(name, value) {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::Scalar;
-use crate::operation::micro::{MicroOp, separated};
+use crate::operation::micro::{MicroOp, write_comma_separated};
 use crate::operation::table::TableStep;
 
 earlier_names!(operation::outcome);
@@ -16,14 +16,15 @@ earlier_names!(operation::outcome);
 pub struct LockGrant {
     /// The fencing token, which increases with each grant; [`LockGrant::NO_TOKEN`] if the lock has none.
     pub token: u64,
-    /// The rest of the lease at the time of the answer, in milliseconds.
+    /// The remaining lease at the time of the answer, in milliseconds.
     pub lease_ms: u64,
 }
 
 impl LockGrant {
-    /// The lease of a lock that is held until it is released.
+    /// The value of `lease_ms` for a lock without a lease, which is held until it is released.
     pub const UNLIMITED: u64 = u64::MAX;
-    /// Stands for the token of a lock without tokens, which identifies a holder by its client.
+    /// The value of `token` for a lock without fencing tokens. The holder of such a lock is
+    /// identified by its client instead.
     pub const NO_TOKEN: u64 = u64::MAX;
 
     /// The fencing token, if the lock has them.
@@ -38,9 +39,9 @@ impl LockGrant {
 /// A row of a table that grows by one value at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableRow {
-    /// One more than the largest value before.
+    /// The previous largest value in the table, plus one.
     pub value: i64,
-    /// The time of the insertion by the database, in a unit of its own.
+    /// The database's timestamp of the insertion, in the database's own unit.
     pub timestamp: u64,
 }
 
@@ -51,11 +52,12 @@ pub enum Answer {
     Done,
     /// A value; `None` if the key was absent.
     Value(Option<Scalar>),
-    /// The place in a lock's queue.
+    /// The ticket that identifies the client's position in a lock's wait queue.
     Ticket(u64),
     /// The client holds the lock.
     Grant(LockGrant),
-    /// Whether an element is in a set, or was there before.
+    /// The result of a set operation: whether the element is a member (`contains`), was new
+    /// (`add`), or was present (`remove`).
     Flag(bool),
     /// All elements of a list, a set or a queue.
     Values(Vec<Scalar>),
@@ -73,20 +75,21 @@ pub enum Answer {
     Custom(Json),
 }
 
-/// Why an operation failed, or why nobody knows.
+/// Why an operation failed or is indeterminate.
 #[derive(
     Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
 )]
 pub struct Reason {
-    /// A short, stable word to group by: `timeout`, `refused`, `precondition-failed`, …
+    /// A short, stable code by which errors are grouped: `timeout`, `refused`,
+    /// `precondition-failed`, …
     pub code: String,
-    /// The same in a sentence, for people. May be empty.
+    /// A human-readable description. May be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub text: String,
 }
 
 impl Reason {
-    /// A reason with a code and a sentence.
+    /// Creates a reason from a code and a description.
     pub fn new(code: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             code: code.into(),
@@ -94,7 +97,7 @@ impl Reason {
         }
     }
 
-    /// The reason of a completion without one.
+    /// The placeholder reason for a failed or indeterminate completion that has no `error` field.
     pub(crate) fn unspecified() -> Self {
         Self::new("unspecified", "")
     }
@@ -109,19 +112,19 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The outcome of an operation. Only the target's client decides it, once.
+/// The outcome of an operation. The target's client determines it, and it never changes afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It took effect between its invocation and its completion.
+    /// The operation took effect between its invocation and its completion.
     Ok(Answer),
-    /// It had no effect, and will never have one.
+    /// The operation had no effect, and will never have one.
     Fail(Reason),
-    /// Unknown: it may have taken effect, may take effect later, or never.
+    /// Indeterminate: it may have taken effect, may take effect later, or never will.
     Info(Reason),
 }
 
 impl Outcome {
-    /// Why it failed or is unknown.
+    /// Why the operation failed or is indeterminate.
     pub const fn reason(&self) -> Option<&Reason> {
         match self {
             Self::Ok(_) => None,
@@ -158,22 +161,22 @@ impl fmt::Display for Answer {
             Self::Value(Some(value)) => write!(f, "{value}"),
             Self::Value(None) => f.write_str("nothing"),
             Self::Ticket(ticket) => write!(f, "ticket {ticket}"),
-            Self::Grant(g) => match (g.fencing(), g.lease_ms) {
+            Self::Grant(grant) => match (grant.fencing(), grant.lease_ms) {
                 (None, LockGrant::UNLIMITED) => f.write_str("granted"),
                 (None, lease) => write!(f, "lease {lease} ms"),
                 (Some(token), LockGrant::UNLIMITED) => write!(f, "token {token}"),
                 (Some(token), lease) => write!(f, "token {token}, lease {lease} ms"),
             },
-            Self::Flag(yes) => f.write_str(if *yes { "yes" } else { "no" }),
+            Self::Flag(flag) => f.write_str(if *flag { "yes" } else { "no" }),
             Self::Values(values) => {
                 f.write_str("[")?;
-                separated(f, values)?;
+                write_comma_separated(f, values)?;
                 f.write_str("]")
             }
             Self::Balances(accounts) => {
                 f.write_str("{")?;
-                for (at, (account, balance)) in accounts.iter().enumerate() {
-                    let comma = if at == 0 { "" } else { ", " };
+                for (position, (account, balance)) in accounts.iter().enumerate() {
+                    let comma = if position == 0 { "" } else { ", " };
                     match balance {
                         Some(balance) => write!(f, "{comma}{account}: {balance}")?,
                         None => write!(f, "{comma}{account}: nothing")?,
@@ -184,17 +187,17 @@ impl fmt::Display for Answer {
             Self::Row(row) => write!(f, "{row}"),
             Self::Rows(rows) => {
                 f.write_str("[")?;
-                separated(f, rows)?;
+                write_comma_separated(f, rows)?;
                 f.write_str("]")
             }
             Self::Txn(micros) => {
                 f.write_str("{")?;
-                separated(f, micros)?;
+                write_comma_separated(f, micros)?;
                 f.write_str("}")
             }
             Self::TableTxn(steps) => {
                 f.write_str("{")?;
-                separated(f, steps)?;
+                write_comma_separated(f, steps)?;
                 f.write_str("}")
             }
             Self::Custom(value) => match super::log::describe_answer(value) {

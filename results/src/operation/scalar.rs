@@ -8,11 +8,13 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
-/// Begins the text of a document: a noncharacter, which Unicode reserves for internal use. A text in
-/// a file that begins with it is stored as a document.
+/// The prefix that marks a text as a *document*: a serialized JSON value that is neither an integer
+/// nor a string. The prefix is a Unicode noncharacter, reserved for internal use. An input string
+/// that happens to start with it is itself stored as a document.
 pub(crate) const DOCUMENT_MARK: char = '\u{fdd0}';
 const NULL_DOCUMENT: &str = "\u{fdd0}null";
-/// JSON parsers round integers of this magnitude, so two different ones could compare equal.
+/// JSON parsers round integers of at least this magnitude to floating point, so two different
+/// integers could compare equal.
 const ROUNDED_FROM: f64 = i64::MAX as f64;
 
 /// A key or a value of a data model: an integer or a text, as JSON writes them.
@@ -30,7 +32,7 @@ pub enum Scalar {
 }
 
 impl Scalar {
-    /// The scalar for any JSON value. Equal values give equal scalars.
+    /// Converts any JSON value. Equal values give equal scalars.
     pub fn from_json(value: &Json) -> Self {
         match (value, value.as_i64()) {
             (_, Some(n)) => Self::Int(n),
@@ -45,7 +47,9 @@ impl Scalar {
         match self {
             Self::Int(n) => Json::from(*n),
             Self::Text(text) => {
-                let document = self.document().and_then(|it| serde_json::from_str(it).ok());
+                let document = self
+                    .document()
+                    .and_then(|json| serde_json::from_str(json).ok());
                 document.unwrap_or_else(|| Json::from(&**text))
             }
         }
@@ -59,7 +63,8 @@ impl Scalar {
         }
     }
 
-    /// The content of an absent register, as the argument of a write or a compare-and-set.
+    /// The null value. As the argument of a write or a compare-and-set, it stands for a register
+    /// that has no value.
     pub fn null() -> Self {
         NULL_DOCUMENT.into()
     }
@@ -69,18 +74,20 @@ impl Scalar {
         matches!(self, Self::Text(text) if **text == *NULL_DOCUMENT)
     }
 
-    /// The scalar of the other type with the same text: `"5"` for 5, and 5 for `"5"`.
+    /// Converts between an integer and the string that spells it: returns `"5"` for 5, and 5 for
+    /// `"5"`. Returns `None` for any other string.
     pub fn of_other_type(&self) -> Option<Self> {
         match self {
             Self::Int(n) => Some(n.to_string().into()),
             Self::Text(text) => {
                 let number: i64 = text.parse().ok()?;
+                // `05` and `+5` also parse as 5, so accept only the canonical spelling of the number.
                 (number.to_string() == **text).then_some(Self::Int(number))
             }
         }
     }
 
-    /// The value with its type: `the number 5`, `the text "5"`.
+    /// Describes the value with its type: `the number 5`, `the text "5"`.
     pub fn with_type(&self) -> String {
         match self {
             Self::Int(n) => format!("the number {n}"),
@@ -113,24 +120,25 @@ impl schemars::JsonSchema for Scalar {
 }
 
 /// Converts a parsed JSON value, unless the parser may have rounded an integer in it.
-pub(super) fn exact<E: Error>(value: &Json) -> Result<Scalar, E> {
-    fn is_rounded(value: &Json) -> bool {
+pub(super) fn from_exact_json<E: Error>(value: &Json) -> Result<Scalar, E> {
+    fn may_be_rounded(value: &Json) -> bool {
         match value {
             Json::Number(n) => n.is_f64() && n.as_f64().is_some_and(|n| n.abs() >= ROUNDED_FROM),
-            Json::Array(elements) => elements.iter().any(is_rounded),
-            Json::Object(fields) => fields.values().any(is_rounded),
+            Json::Array(elements) => elements.iter().any(may_be_rounded),
+            Json::Object(fields) => fields.values().any(may_be_rounded),
             _ => false,
         }
     }
-    if is_rounded(value) {
+    if may_be_rounded(value) {
         return Err(E::custom(
-            "a number beyond 64 bits would lose digits; write it as a text",
+            "a number beyond 64 bits would lose digits; write it as a string",
         ));
     }
     Ok(Scalar::from_json(value))
 }
 
-/// Not derived, since the derived implementation would copy every value first.
+/// Implemented by hand, since a derived untagged implementation would first copy every value into a
+/// buffer.
 impl<'de> Deserialize<'de> for Scalar {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct ScalarVisitor;
@@ -151,11 +159,11 @@ impl<'de> Deserialize<'de> for Scalar {
             }
 
             fn visit_f64<E: Error>(self, n: f64) -> Result<Scalar, E> {
-                exact(&n.into())
+                from_exact_json(&n.into())
             }
 
             fn visit_bool<E: Error>(self, flag: bool) -> Result<Scalar, E> {
-                exact(&flag.into())
+                from_exact_json(&flag.into())
             }
 
             fn visit_unit<E: Error>(self) -> Result<Scalar, E> {
@@ -163,16 +171,16 @@ impl<'de> Deserialize<'de> for Scalar {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Scalar, A::Error> {
-                exact(&Json::deserialize(SeqAccessDeserializer::new(list))?)
+                from_exact_json(&Json::deserialize(SeqAccessDeserializer::new(list))?)
             }
 
             fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Scalar, A::Error> {
-                exact(&Json::deserialize(MapAccessDeserializer::new(fields))?)
+                from_exact_json(&Json::deserialize(MapAccessDeserializer::new(fields))?)
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Scalar, E> {
                 if text.starts_with(DOCUMENT_MARK) {
-                    return exact(&text.into());
+                    return from_exact_json(&text.into());
                 }
                 Ok(text.into())
             }

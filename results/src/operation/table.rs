@@ -9,20 +9,23 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Scalar;
-use crate::operation::micro::{TransactionStep, separated};
+use crate::operation::micro::{TransactionStep, write_comma_separated};
 
 /// A step of a transaction on a table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "each step says what its fields are")]
+#[expect(
+    missing_docs,
+    reason = "fields need no docs: each variant's doc describes them"
+)]
 pub enum TableStep {
     /// Insert `row`, which belongs to `class`.
     Insert { class: Scalar, row: Scalar },
-    /// Delete `row` of `class`. Without it, nothing happens.
+    /// Delete `row` of `class`. Does nothing if the row does not exist.
     Delete { class: Scalar, row: Scalar },
     /// Find all rows of `class`.
     Select {
         class: Scalar,
-        /// In any order; `None` in an invocation.
+        /// The rows that were found, in any order; `None` in an invocation.
         rows: Option<Vec<Scalar>>,
     },
 }
@@ -37,7 +40,8 @@ impl TableStep {
         }
     }
 
-    /// The step as it is invoked: a `select` has no result.
+    /// Returns the step as it appears in an invocation, that is, without the result if it is a
+    /// `select`.
     #[must_use]
     pub fn asked(&self) -> Self {
         match self {
@@ -51,12 +55,16 @@ impl TableStep {
 }
 
 impl TransactionStep for TableStep {
-    fn answers(&self, asked: &Self) -> bool {
-        match (self, asked) {
-            (Self::Select { class, .. }, Self::Select { class: of, rows }) => {
-                class == of && rows.is_none()
-            }
-            _ => self == asked,
+    fn matches_invocation(&self, invoked: &Self) -> bool {
+        match (self, invoked) {
+            (
+                Self::Select { class, .. },
+                Self::Select {
+                    class: invoked_class,
+                    rows,
+                },
+            ) => class == invoked_class && rows.is_none(),
+            _ => self == invoked,
         }
     }
 
@@ -78,12 +86,12 @@ impl Serialize for TableStep {
     }
 }
 
-/// What a step inserts, deletes or has found.
+/// The row that a step inserts or deletes, or the rows that it selected.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StepRows {
     Unknown(()),
-    // Before `One`, since a list is also a scalar.
+    // Must precede `One`, since a list also deserializes as a scalar.
     All(Vec<Scalar>),
     One(Scalar),
 }
@@ -101,18 +109,20 @@ impl<'de> Deserialize<'de> for TableStep {
                 rows: Some(rows),
             }),
             ("insert" | "delete", _) => Err(Error::custom(format!(
-                "{name:?} needs one row: an integer of 64 bits or a text"
+                "{name:?} needs one row: a 64-bit integer or a string"
             ))),
-            ("select", _) => Err(Error::custom("\"select\" returns a list of rows")),
+            ("select", _) => Err(Error::custom(
+                "the result of \"select\" must be a list of rows",
+            )),
             _ => Err(Error::custom(format!(
-                "unknown step {name:?}; there are \"insert\", \"delete\" and \"select\""
+                "unknown step {name:?}; expected \"insert\", \"delete\" or \"select\""
             ))),
         }
     }
 }
 
 impl fmt::Display for TableStep {
-    /// Writes the step for people: `insert 17 (class a)`, `select class a → [17, 19]`.
+    /// Formats the step as `insert 17 (class a)` or `select class a → [17, 19]`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Insert { class, row } => write!(f, "insert {row} (class {class})"),
@@ -123,7 +133,7 @@ impl fmt::Display for TableStep {
                 rows: Some(rows),
             } => {
                 write!(f, "select class {class} → [")?;
-                separated(f, rows)?;
+                write_comma_separated(f, rows)?;
                 f.write_str("]")
             }
         }

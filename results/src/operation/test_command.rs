@@ -1,5 +1,5 @@
-//! Commands of a project's own tests as operations, in the layout of Antithesis' test templates: the name
-//! of each file says when it may run.
+//! Operations that run a project's own test commands. As in Antithesis test templates, the prefix
+//! of a command's file name determines when it may run.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use serde_json::Value as Json;
 
 use crate::{Answer, Operation};
 
-/// How the files of test commands begin, and when these run.
-const KINDS: [(&str, TestCommandKind); 7] = [
+/// The file name prefix of each kind of test command.
+const PREFIXES: [(&str, TestCommandKind); 7] = [
     ("first_", TestCommandKind::First),
     ("parallel_driver_", TestCommandKind::ParallelDriver),
     ("serial_driver_", TestCommandKind::SerialDriver),
@@ -19,33 +19,33 @@ const KINDS: [(&str, TestCommandKind); 7] = [
     ("finally_", TestCommandKind::Last),
 ];
 
-/// When a test command may run.
+/// The kind of a test command, which determines when it may run. A *driver* is a command that
+/// generates the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TestCommandKind {
-    /// Before all others, without faults. One of them runs.
+    /// Runs before all others, without faults. Only one such command runs.
     First,
-    /// Beside other parallel drivers, also copies of itself.
+    /// May run concurrently with other parallel drivers, including copies of itself.
     ParallelDriver,
-    /// Beside no other driver.
+    /// Never runs concurrently with another driver.
     SerialDriver,
-    /// Once, and no other driver in the whole run.
+    /// Runs once, as the only driver of the run.
     SingletonDriver,
-    /// At any time after the first.
+    /// May run at any time after the `First` command.
     Anytime,
-    /// After all others, without faults. One of them runs.
+    /// Runs after all others, without faults. Only one such command runs.
     Last,
 }
 
 impl TestCommandKind {
-    /// The kind of the command in a file of this name; `None` if it is none, such as `helper_x`.
+    /// The kind of command that a file name denotes; `None` for other files, such as `helper_x`.
     pub fn of(file: &str) -> Option<Self> {
-        let found = KINDS
-            .iter()
-            .find(|(beginning, _)| file.starts_with(beginning));
-        found.map(|(_, kind)| *kind)
+        let entry = PREFIXES.iter().find(|(prefix, _)| file.starts_with(prefix));
+        entry.map(|(_, kind)| *kind)
     }
 
-    /// Whether it runs while there are faults.
+    /// Whether commands of this kind run in the main phase of a run, during which faults are
+    /// injected.
     pub const fn is_load(self) -> bool {
         !matches!(self, Self::First | Self::Last)
     }
@@ -54,18 +54,18 @@ impl TestCommandKind {
 /// One run of a test command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestCommand {
-    /// The name of its file.
+    /// The command's file name.
     pub command: String,
-    /// How long it may take, in milliseconds.
+    /// The timeout, in milliseconds.
     pub within_ms: u64,
 }
 
-/// How a test command ended by itself.
+/// The result of a test command that exited before its timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestCommandEnd {
-    /// Its exit code; `None` if a signal ended it.
+    /// The exit code; `None` if a signal killed the command.
     pub exit: Option<i32>,
-    /// The end of its output, if it failed.
+    /// The tail of the command's output, if it failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub said: String,
 }
@@ -74,7 +74,7 @@ impl TestCommand {
     /// The name of the operation.
     pub const OPERATION: &str = "run-test";
 
-    /// The operation that runs it.
+    /// The operation that runs this command.
     pub fn operation(&self) -> Operation {
         Operation::Custom {
             name: Self::OPERATION.into(),
@@ -82,7 +82,7 @@ impl TestCommand {
         }
     }
 
-    /// The command that an operation runs, if it runs one.
+    /// Parses the command that an operation runs; `None` for other operations.
     pub fn of(operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Custom { name, value } if name == Self::OPERATION => {
@@ -92,19 +92,19 @@ impl TestCommand {
         }
     }
 
-    /// How long it may take.
+    /// The time after which the command times out.
     pub const fn within(&self) -> Duration {
         Duration::from_millis(self.within_ms)
     }
 }
 
 impl TestCommandEnd {
-    /// The answer that says so.
+    /// Encodes this result as an answer.
     pub fn answer(&self) -> Answer {
         Answer::Custom(serde_json::to_value(self).unwrap_or_default())
     }
 
-    /// Reads an answer.
+    /// Parses an answer; `None` if it is not the result of a test command.
     pub fn read(answer: &Json) -> Option<Self> {
         answer.get("exit")?;
         Self::deserialize(answer).ok()

@@ -1,7 +1,7 @@
-//! Formats of single values in suites. Each one parses the value, explains errors, and gives the
+//! Formats of single values in suites. Each format parses a value, describes errors, and provides a
 //! schema.
 //!
-//! A field uses a format by `#[serde(with = "As::<IntegerFormat<1, 50>>")]`.
+//! To apply a format to a field, write `#[serde(with = "As::<IntegerFormat<1, 50>>")]`.
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
@@ -18,7 +18,8 @@ earlier_names!(options::forms);
 
 /// The longest duration that is accepted.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The longest name, in bytes, since names are parts of file names.
+/// The maximum length of a suite or run name, in bytes. It is limited because these names become
+/// parts of file names.
 const NAME_MAX: usize = 100;
 /// The highest rate that is accepted, in operations per second.
 const RATE_MAX: f64 = 1_000_000.0;
@@ -31,29 +32,34 @@ pub trait ValueFormat {
     /// Parses a value.
     ///
     /// # Errors
-    /// What the value must be, as a sentence without its subject, which is the field.
+    /// If the value is invalid. The message is a phrase such as `must be …`, to which the caller
+    /// prepends the field's name.
     fn read(value: &Json) -> Result<Self::Value, String>;
 
     /// The schema of valid values.
     fn schema() -> Schema;
 }
 
-/// Applies a format to a field, for serde and for the schema.
+/// An adapter that applies the value format `F` to a field, both when serde parses it and in the
+/// JSON schema.
 pub struct As<F>(PhantomData<F>);
 
 impl<F: ValueFormat> As<F> {
-    /// Serializes the value by its own type.
-    pub fn serialize<T: Serialize, S: Serializer>(value: &T, s: S) -> Result<S::Ok, S::Error> {
-        value.serialize(s)
+    /// Serializes the value with its own `Serialize` implementation.
+    pub fn serialize<T: Serialize, S: Serializer>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        value.serialize(serializer)
     }
 
-    /// Parses the value by the format.
-    pub fn deserialize<'de, T, D>(d: D) -> Result<T, D::Error>
+    /// Deserializes the value with the format `F`.
+    pub fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where
         T: TryFrom<F::Value>,
         D: Deserializer<'de>,
     {
-        let value = F::read(&Json::deserialize(d)?).map_err(D::Error::custom)?;
+        let value = F::read(&Json::deserialize(deserializer)?).map_err(D::Error::custom)?;
         T::try_from(value).map_err(|_| D::Error::custom("is too large for this machine"))
     }
 }
@@ -91,8 +97,8 @@ impl<const MIN: u64, const MAX: u64> ValueFormat for IntegerFormat<MIN, MAX> {
     fn read(value: &Json) -> Result<u64, String> {
         let number = value.as_u64().filter(|n| (MIN..=MAX).contains(n));
         number.ok_or_else(|| {
-            let found = describe(value);
-            format!("must be a whole number from {MIN} to {MAX}, not {found}")
+            let actual = describe(value);
+            format!("must be a whole number from {MIN} to {MAX}, not {actual}")
         })
     }
 
@@ -110,8 +116,8 @@ impl ValueFormat for RateFormat {
     fn read(value: &Json) -> Result<f64, String> {
         let rate = value.as_f64().filter(|n| *n > 0.0 && *n <= RATE_MAX);
         rate.ok_or_else(|| {
-            let found = describe(value);
-            format!("must be a number greater than 0 and at most {RATE_MAX}, not {found}")
+            let actual = describe(value);
+            format!("must be a number greater than 0 and at most {RATE_MAX}, not {actual}")
         })
     }
 
@@ -120,7 +126,7 @@ impl ValueFormat for RateFormat {
     }
 }
 
-/// A share greater than 0 and at most 1.
+/// The format of a fraction that is greater than 0 and at most 1.
 pub struct ShareFormat;
 
 impl ValueFormat for ShareFormat {
@@ -129,8 +135,8 @@ impl ValueFormat for ShareFormat {
     fn read(value: &Json) -> Result<f64, String> {
         let share = value.as_f64().filter(|n| *n > 0.0 && *n <= 1.0);
         share.ok_or_else(|| {
-            let found = describe(value);
-            format!("must be a number greater than 0 and at most 1, not {found}")
+            let actual = describe(value);
+            format!("must be a number greater than 0 and at most 1, not {actual}")
         })
     }
 
@@ -146,7 +152,7 @@ impl ValueFormat for DurationFormat {
     type Value = HumanDuration;
 
     fn read(value: &Json) -> Result<HumanDuration, String> {
-        bounded(HumanDuration::deserialize(value).map_err(|e| e.to_string())?)
+        round_and_check_duration(HumanDuration::deserialize(value).map_err(|e| e.to_string())?)
     }
 
     fn schema() -> Schema {
@@ -185,15 +191,15 @@ impl ValueFormat for DurationRangeFormat {
 
     fn read(value: &Json) -> Result<DurationRange, String> {
         if !value.is_string() {
-            let found = describe(value);
+            let actual = describe(value);
             return Err(format!(
-                "must be a range of times such as 200ms..600ms, not {found}"
+                "must be a range of times such as 200ms..600ms, not {actual}"
             ));
         }
         let range = DurationRange::deserialize(value).map_err(|e| e.to_string())?;
         Ok(DurationRange {
-            from: bounded(range.from)?,
-            to: bounded(range.to)?,
+            from: round_and_check_duration(range.from)?,
+            to: round_and_check_duration(range.to)?,
         })
     }
 
@@ -202,15 +208,16 @@ impl ValueFormat for DurationRangeFormat {
     }
 }
 
-/// Rounds to microseconds, so that the value does not change when it is written and parsed again.
-fn bounded(time: HumanDuration) -> Result<HumanDuration, String> {
+/// Rounds a duration to microseconds, so that it is unchanged after being printed and parsed again.
+/// Fails if it exceeds [`TIME_MAX`].
+fn round_and_check_duration(time: HumanDuration) -> Result<HumanDuration, String> {
     let micros = time.0.as_nanos().saturating_add(500) / 1000;
-    let whole = HumanDuration(Duration::from_micros(
+    let rounded = HumanDuration(Duration::from_micros(
         u64::try_from(micros).unwrap_or(u64::MAX),
     ));
-    match whole.0 <= TIME_MAX {
-        true => Ok(whole),
-        false => Err(format!("must be at most 24h, not {whole}")),
+    match rounded.0 <= TIME_MAX {
+        true => Ok(rounded),
+        false => Err(format!("must be at most 24h, not {rounded}")),
     }
 }
 
@@ -221,17 +228,17 @@ impl ValueFormat for FileNameFormat {
     type Value = String;
 
     fn read(value: &Json) -> Result<String, String> {
-        let plain = |c: char| c.is_ascii_alphanumeric() || "-_+.".contains(c);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_+.".contains(c);
         let name = value.as_str().filter(|name| {
             name.len() <= NAME_MAX
                 && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-                && name.chars().all(plain)
+                && name.chars().all(is_allowed)
         });
         name.map(str::to_owned).ok_or_else(|| {
-            let found = describe(value);
+            let actual = describe(value);
             format!(
                 "must fit in a file name: up to {NAME_MAX} letters, digits, `-`, `_`, `+` and `.`, \
-                 beginning with a letter or digit, not {found}"
+                 beginning with a letter or digit, not {actual}"
             )
         })
     }

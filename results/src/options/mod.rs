@@ -1,4 +1,4 @@
-//! Parses the options of workloads, targets and faults. Errors name the path of the wrong field.
+//! Parses the options of workloads, targets and faults. Errors give the path of the invalid field.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,18 +12,18 @@ earlier_names!(options);
 
 pub mod forms;
 
-/// A missing, unknown or wrong field.
+/// A missing, unknown or invalid field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct OptionError {
     /// The path within the options, such as `keys` or `links[2]`; empty for the options themselves.
     pub path: String,
-    /// The error in words.
+    /// A description of the error.
     pub message: String,
 }
 
 impl OptionError {
-    /// An error at a path.
+    /// Creates an error for the field at `path`.
     pub fn new(path: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
             path: path.into(),
@@ -35,7 +35,7 @@ impl OptionError {
 /// Parses options; `null` stands for no options.
 ///
 /// # Errors
-/// The first wrong field.
+/// The first invalid field.
 pub fn decode<T: DeserializeOwned>(options: &Json) -> Result<T, OptionError> {
     let empty = Json::Object(serde_json::Map::new());
     let options = if options.is_null() { &empty } else { options };
@@ -61,7 +61,7 @@ impl HumanDuration {
     /// Parses a duration in jiff's [friendly format](jiff::fmt::friendly), with units up to hours.
     ///
     /// # Errors
-    /// Names the valid forms.
+    /// If `text` is not a duration. The message shows valid examples.
     pub fn parse(text: &str) -> Result<Self, String> {
         parse_duration(text.trim()).map(Self).ok_or_else(|| {
             format!("{text:?} is not a length of time; write it as 250ms, 1.5s, 2m or 1m30s")
@@ -70,14 +70,15 @@ impl HumanDuration {
 }
 
 fn parse_duration(text: &str) -> Option<Duration> {
-    // jiff takes a comma for a decimal point, and would read `1,000ms` as one millisecond.
+    // jiff treats a comma as a decimal point, and would read `1,000ms` as one millisecond.
     if text.contains(',') {
         return None;
     }
     let parse = |text: &str| SpanParser::new().parse_unsigned_duration(text).ok();
     let number = text.trim_end_matches(char::is_alphabetic);
-    // Before a single unit, any decimal number is valid. jiff rejects some: `.5s`, `5.s`, and more
-    // than nine decimal places, which scripts produce. Exponents are not valid.
+    // If the duration is one number and one unit, parse the number here, because jiff rejects some
+    // forms that scripts produce: `.5s`, `5.s`, and more than nine decimal places. Exponents are
+    // still not accepted.
     match number.trim_end().parse::<f64>() {
         Ok(factor) if !number.contains(char::is_alphabetic) => {
             let unit = parse(&format!("1{}", text.strip_prefix(number)?))?;
@@ -100,14 +101,14 @@ impl fmt::Display for HumanDuration {
 }
 
 impl Serialize for HumanDuration {
-    fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.collect_str(self)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> Deserialize<'de> for HumanDuration {
-    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        match Json::deserialize(d)? {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Json::deserialize(deserializer)? {
             Json::String(text) => Self::parse(&text).map_err(D::Error::custom),
             Json::Number(n) if n.as_u64() == Some(0) => Ok(Self::default()),
             Json::Number(n) => Err(D::Error::custom(format!(
@@ -123,7 +124,8 @@ impl<'de> Deserialize<'de> for HumanDuration {
 pub struct ByteRate(pub u64);
 
 impl ByteRate {
-    /// The units in bytes per second. `B/s` must be last, since it is a suffix of others.
+    /// Each unit with its value in bytes per second. `B/s` must be last, since it is a suffix of
+    /// other units.
     const UNITS: [(&str, f64); 7] = [
         ("GB/s", 1e9),
         ("MB/s", 1e6),
@@ -137,18 +139,18 @@ impl ByteRate {
     /// Parses a number with a unit.
     ///
     /// # Errors
-    /// Names the valid forms.
+    /// If `text` is not a rate. The message shows valid examples.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a rate; write it as 64kB/s, 1MB/s or 10Mbit/s");
+        let invalid = || format!("{text:?} is not a rate; write it as 64kB/s, 1MB/s or 10Mbit/s");
         let trimmed = text.trim();
         let unit = |(unit, bytes): &(&str, f64)| Some((trimmed.strip_suffix(unit)?, *bytes));
-        let (number, bytes) = Self::UNITS.iter().find_map(unit).ok_or_else(wrong)?;
-        let number: f64 = number.trim().parse().map_err(|_| wrong())?;
+        let (number, bytes) = Self::UNITS.iter().find_map(unit).ok_or_else(invalid)?;
+        let number: f64 = number.trim().parse().map_err(|_| invalid())?;
         let rate = (number * bytes).round();
-        // A double is exact up to 2^53 only.
+        // An `f64` represents integers exactly only up to 2^53.
         match (0.0..=9e15).contains(&rate) {
             true => Ok(Self(rate as u64)),
-            false => Err(wrong()),
+            false => Err(invalid()),
         }
     }
 }
@@ -166,18 +168,18 @@ impl fmt::Display for ByteRate {
 }
 
 impl Serialize for ByteRate {
-    fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.collect_str(self)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> Deserialize<'de> for ByteRate {
-    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        Self::parse(&String::deserialize(d)?).map_err(D::Error::custom)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }
 
-/// A range of durations with both ends, such as `500ms..2s`, or a single duration.
+/// An inclusive range of durations, such as `500ms..2s`, or a single duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DurationRange {
     /// The shortest duration.
@@ -195,10 +197,11 @@ impl DurationRange {
         }
     }
 
-    /// Interpolates between the ends of the range: 0 gives the shortest duration, 1 the longest.
-    pub fn at(&self, share: f64) -> Duration {
+    /// Returns the duration at `fraction` of the way through the range: 0 gives the shortest
+    /// duration, and 1 the longest.
+    pub fn at(&self, fraction: f64) -> Duration {
         let width = self.to.0.saturating_sub(self.from.0);
-        self.from.0 + width.mul_f64(share.clamp(0.0, 1.0))
+        self.from.0 + width.mul_f64(fraction.clamp(0.0, 1.0))
     }
 }
 
@@ -212,19 +215,21 @@ impl fmt::Display for DurationRange {
 }
 
 impl Serialize for DurationRange {
-    fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.collect_str(self)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> Deserialize<'de> for DurationRange {
-    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(d)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
         let (from, to) = text.split_once("..").unwrap_or((&text, &text));
         let from = HumanDuration::parse(from).map_err(D::Error::custom)?;
         let to = HumanDuration::parse(to).map_err(D::Error::custom)?;
         if from > to {
-            return Err(D::Error::custom(format!("{text:?} ends before it begins")));
+            return Err(D::Error::custom(format!(
+                "the range {text:?} ends before it starts"
+            )));
         }
         Ok(Self { from, to })
     }
@@ -274,11 +279,11 @@ mod tests {
 
     #[test]
     fn a_rate_is_read_with_its_unit_and_written_back() {
-        let of = |text: &str| ByteRate::parse(text).map(|rate| rate.0);
-        assert_eq!(of("64kB/s"), Ok(64_000));
-        assert_eq!(of("1.5 MB/s"), Ok(1_500_000));
-        assert_eq!(of("8Mbit/s"), Ok(1_000_000));
-        assert_eq!(of("100B/s"), Ok(100));
+        let parse = |text: &str| ByteRate::parse(text).map(|rate| rate.0);
+        assert_eq!(parse("64kB/s"), Ok(64_000));
+        assert_eq!(parse("1.5 MB/s"), Ok(1_500_000));
+        assert_eq!(parse("8Mbit/s"), Ok(1_000_000));
+        assert_eq!(parse("100B/s"), Ok(100));
         for rate in [
             ByteRate(0),
             ByteRate(1),
@@ -287,8 +292,8 @@ mod tests {
         ] {
             assert_eq!(ByteRate::parse(&rate.to_string()), Ok(rate));
         }
-        for wrong in ["", "64", "64kB", "fast", "-1kB/s", "1e30GB/s", "NaNB/s"] {
-            assert!(of(wrong).unwrap_err().contains("64kB/s"), "{wrong}");
+        for invalid in ["", "64", "64kB", "fast", "-1kB/s", "1e30GB/s", "NaNB/s"] {
+            assert!(parse(invalid).unwrap_err().contains("64kB/s"), "{invalid}");
         }
     }
 }

@@ -4,38 +4,41 @@ use super::text::{count, percent, small_percent};
 use crate::statistics::{MeasuredRate, trials_for};
 use crate::{ResultClass, RunVerdict};
 
-/// The failure rate that further passing runs should exclude.
-const RARE: f64 = 0.01;
+/// The report suggests how many passing runs are needed to show that the failure rate is below this
+/// value.
+const TARGET_FAILURE_RATE: f64 = 0.01;
 
-/// What one run proves, with the assumptions.
-pub(super) fn of(verdict: &RunVerdict) -> Option<String> {
+/// Describes what one run proves, and under which assumptions.
+pub(super) fn describe_run(verdict: &RunVerdict) -> Option<String> {
     match verdict.class {
-        ResultClass::Pass if verdict.expected.is_empty() => Some(clean(verdict)),
-        ResultClass::Violation | ResultClass::Pass if verdict.headline().is_some() => Some(found()),
+        ResultClass::Pass if verdict.expected.is_empty() => Some(describe_pass(verdict)),
+        ResultClass::Violation | ResultClass::Pass if verdict.headline().is_some() => {
+            Some(describe_violation())
+        }
         ResultClass::Inconclusive | ResultClass::Insufficient => {
-            Some("Nothing: neither that the system is correct nor that it has a bug.".into())
+            Some("This run proves neither that the system is correct nor that it has a bug.".into())
         }
         _ => None,
     }
 }
 
-fn clean(verdict: &RunVerdict) -> String {
+fn describe_pass(verdict: &RunVerdict) -> String {
     let total = verdict.evidence.total;
     let answered = total.ok;
     let bound = MeasuredRate::of(0, answered).below();
     format!(
-        "No contradiction in {} operations that took effect. If each were wrong with the same \
-         independent probability, this probability would be below {} at 95 % confidence. One seed \
+        "No anomaly in {} operations that took effect. Assuming that operations go wrong \
+         independently, the probability per operation is below {} at 95 % confidence. One seed \
          covers few of the possible schedules: {} passing runs with different seeds would show \
          that fewer than {} of all runs fail.",
         count(answered),
         small_percent(bound),
-        count(trials_for(RARE)),
-        percent(RARE),
+        count(trials_for(TARGET_FAILURE_RATE)),
+        percent(TARGET_FAILURE_RATE),
     )
 }
 
-/// What a number of runs with a verdict proves, given how many of them failed.
+/// Describes what several runs prove, given how many of them failed.
 pub fn of_runs(failed: MeasuredRate) -> String {
     let MeasuredRate { hits, trials, .. } = failed;
     let runs = format!("{} of {} runs failed", count(hits), count(trials));
@@ -59,11 +62,12 @@ pub fn interval(rate: MeasuredRate) -> String {
     )
 }
 
-fn found() -> String {
+fn describe_violation() -> String {
     let rate = MeasuredRate::of(1, 1);
     format!(
-        "One contradiction is a proof: no correct execution gives these answers. How often the \
-         bug appears is unknown: 1 of 1 runs means {:.0}–{:.0} % of all runs at 95 % confidence.",
+        "One anomaly proves a bug: no correct execution gives these results. How often the \
+         bug appears is unknown: one failure in one run is consistent with {:.0}–{:.0} % of all \
+         runs failing, at 95 % confidence.",
         rate.low * 100.0,
         rate.high * 100.0
     )

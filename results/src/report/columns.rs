@@ -1,8 +1,9 @@
 //! The operations of a run as compact columns for the page's script: compressed JSON in base64.
 //!
-//! The size is limited. From a long history, the page gets the operations around contradictions
-//! first, then those that overlap faults, then an even sample of the rest.
+//! The size is limited. For a long history, the page gets the operations around anomalies first,
+//! then those that overlap faults, then an even sample of the rest.
 
+use std::borrow::Cow;
 use std::io::Write as _;
 
 use base64::Engine as _;
@@ -12,44 +13,72 @@ use flate2::write::GzEncoder;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use super::contradiction::calls_of;
-use super::holding::AnomalyHolds;
+use super::contradiction::{anomaly_calls, anomaly_span};
+use super::holds::AnomalyHolds;
 use super::logs::{self, NodeLogLines};
-use super::passages::{self, TransmissionColumns};
 use super::performance::{self, PerformanceSeries};
 use super::text::clip;
-use super::window::{TimelineOperation, lane_count};
-use super::{ReportError, RunReport};
+use super::transmissions::{self, TransmissionColumns};
+use super::{NODE_MAX, ReportError, RunReport, TEXT_MAX};
 use crate::assertion::AssertionLine;
 use crate::history::fault::{FaultSpan, LeaderEvent, MachineStall, NodeEvent};
 use crate::history::journal::index::NameInterner;
 use crate::{Anomaly, Call, Nanos, OperationKind, Verdict};
 
 const CALLS_MAX: usize = 200_000;
-/// The most that the embedded data may take, in bytes of base64.
+/// The maximum size of the embedded data, in bytes of base64.
 const BYTES_MAX: usize = 3_000_000;
 pub(super) const FAULTS_MAX: usize = 2_000;
 const STATES_MAX: usize = 10_000;
 const STALLS_MAX: usize = 2_000;
-/// What SDKs write for themselves.
-const ABOUT_ASSERTIONS: [&str; 2] = ["antithesis_sdk", "antithesis_guidance"];
-/// The most calls of one contradiction that are marked in the timeline.
-const FRAMES_MAX: usize = 1_000;
-/// The longest text of one operation, in characters.
-pub(super) const TEXT_MAX: usize = 240;
-/// The most links of one fault that are embedded.
+/// Fields that the Antithesis SDKs write for their own use.
+const SDK_METADATA_FIELDS: [&str; 2] = ["antithesis_sdk", "antithesis_guidance"];
+/// The maximum number of calls per anomaly that the timeline marks.
+const MARKED_CALLS_MAX: usize = 1_000;
+/// The maximum number of embedded links per fault.
 const LINKS_MAX: usize = 100;
-/// The longest name of a node, in characters.
-pub(super) const NODE_MAX: usize = 40;
+
+/// The maximum number of lanes (rows of operations) in the timeline. If there are more clients,
+/// several share a lane.
+pub const LANES_MAX: u64 = 128;
+
+/// One operation, in the form that the timeline's JavaScript code expects.
+#[derive(Clone, Debug, Default)]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
+pub struct TimelineOperation<'a> {
+    pub index: u64,
+    /// Index of the completion, if there is one.
+    pub returned: Option<u64>,
+    pub from: Nanos,
+    /// The time of the completion, or of the end of the record.
+    pub until: Nanos,
+    /// The outcome of the operation: 0 for ok, 1 for fail, 2 for info.
+    pub outcome: u8,
+    /// The kind as a [`kind_number`].
+    pub kind: u8,
+    /// The lane in which it is drawn, from 0.
+    pub lane: u64,
+    pub process: u64,
+    /// The node that the operation was sent to. This field and the following text fields may be
+    /// empty.
+    pub node: Cow<'a, str>,
+    pub key: Cow<'a, str>,
+    pub asked: Cow<'a, str>,
+    pub ended: Cow<'a, str>,
+    pub reason: Cow<'a, str>,
+}
 
 pub(super) struct EmbeddedData {
     /// Base64 of compressed JSON.
     pub base64: String,
-    /// How many operations it holds.
+    /// The number of operations that it contains.
     pub shown: usize,
 }
 
-/// Everything that the script draws.
+/// All the data that the report page's JavaScript code needs to draw the timeline and the charts.
 #[derive(Serialize)]
 pub(super) struct PageData<'a> {
     end: Nanos,
@@ -61,7 +90,7 @@ pub(super) struct PageData<'a> {
     faults: Vec<Json>,
     states: Vec<Json>,
     leaders: Vec<Json>,
-    /// What nodes told of themselves, besides assertions.
+    /// Events that nodes reported through an SDK, other than assertions.
     notes: Vec<Json>,
     stalls: Vec<Json>,
     anomalies: Vec<Json>,
@@ -71,21 +100,22 @@ pub(super) struct PageData<'a> {
     messages: Option<&'a TransmissionColumns<'a>>,
 }
 
-/// One entry a call in each column. Texts are numbers of `texts`; 0 is the empty text.
+/// The calls in columns, with one entry per call. Indexes and times are delta-encoded, so that they
+/// compress well. Texts are indexes into `texts`; 0 is the empty text.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct CallColumns {
-    /// Index and time of the invocation of the last call.
+    /// The invocation index and time of the previous call.
     #[serde(skip)]
-    last: (u64, Nanos),
-    /// Index of the invocation, less that of the call before.
+    previous: (u64, Nanos),
+    /// The invocation index, relative to the previous call.
     index: Vec<u64>,
-    /// Index of the completion, less that of the invocation; 0 if there is none.
+    /// The completion index, relative to the invocation; 0 if there is no completion.
     returned: Vec<u64>,
-    /// Time of the invocation, less that of the call before.
+    /// The invocation time, relative to the previous call.
     time: Vec<Nanos>,
     /// Nanoseconds from invocation to completion, or to the end of the record.
     took: Vec<Nanos>,
-    /// 0 ok, 1 fail, 2 info.
+    /// The outcome of each call: 0 for ok, 1 for fail, 2 for info.
     outcome: Vec<u8>,
     kind: Vec<u8>,
     lane: Vec<u64>,
@@ -97,58 +127,68 @@ pub(super) struct CallColumns {
     reason: Vec<u32>,
 }
 
-pub(super) fn embed(
+pub(super) fn encode_page_data(
     report: &RunReport<'_>,
     spans: &[FaultSpan],
 ) -> Result<EmbeddedData, ReportError> {
-    let series = performance::over_time(report.history);
-    let logs = logs::of(report);
-    let messages = passages::of(report);
+    let series = performance::series_over_time(report.history);
+    let logs = logs::node_log_tails(report);
+    let messages = transmissions::message_columns(report);
     let mut max = CALLS_MAX;
-    let mut fitted = false;
+    let mut has_estimated = false;
     loop {
-        let calls = chosen(report, spans, max);
+        let calls = select_calls(report, spans, max);
         let data = PageData {
             messages: messages.as_ref(),
-            ..data(report, spans, &calls, &series, &logs)
+            ..build_page_data(report, spans, &calls, &series, &logs)
         };
-        let base64 = STANDARD.encode(compress(&serde_json::to_vec(&data)?)?);
+        let base64 = STANDARD.encode(gzip_bytes(&serde_json::to_vec(&data)?)?);
         if base64.len() <= BYTES_MAX || max == 0 {
             let shown = calls.len();
             return Ok(EmbeddedData { base64, shown });
         }
-        // Estimates from the size how many fit; if that is too many, tries half as many.
-        max = match fitted {
+        // The data is too large. On the first retry, estimate from its size how many calls fit. On
+        // further retries, halve the number of calls.
+        max = match has_estimated {
             false => calls.len() * (BYTES_MAX / 100 * 95) / base64.len(),
             true => calls.len() / 2,
         };
-        fitted = true;
+        has_estimated = true;
     }
 }
 
-fn compress(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
+fn gzip_bytes(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(bytes)?;
     encoder.finish()
 }
 
-/// At most `max` calls in the order of invocation: all if they fit.
-fn chosen<'a>(report: &RunReport<'a>, spans: &[FaultSpan], max: usize) -> Vec<&'a Call> {
+/// Selects at most `max` calls to embed in the page, and returns them in invocation order. Calls
+/// near anomalies are preferred, then calls that overlap faults.
+fn select_calls<'a>(report: &RunReport<'a>, spans: &[FaultSpan], max: usize) -> Vec<&'a Call> {
     let calls = report.history.calls();
     if calls.len() <= max {
         return calls.iter().collect();
     }
-    let anomalies: Vec<_> = report.anomalies().map(|(_, told)| told).collect();
+    let anomalies: Vec<_> = report
+        .shown_anomalies()
+        .map(|(_, anomaly)| anomaly)
+        .collect();
     let in_anomaly = |call: &Call| {
-        let overlaps = |(from, to): (Nanos, Nanos)| call.invoked.time <= to && end_of(call) >= from;
+        let overlaps =
+            |(from, to): (Nanos, Nanos)| call.invoked.time <= to && completion_time(call) >= from;
         anomalies
             .iter()
             .any(|a| a.calls.contains(&call.invoked.index) || overlaps(a.span))
     };
     let in_fault = |call: &Call| {
-        let mut done = spans.iter().filter(|span| span.skipped.is_none());
-        done.any(|s| call.invoked.time <= s.to.unwrap_or(Nanos::MAX) && end_of(call) >= s.from)
+        let mut injected = spans.iter().filter(|span| span.skipped.is_none());
+        injected.any(|s| {
+            call.invoked.time <= s.to.unwrap_or(Nanos::MAX) && completion_time(call) >= s.from
+        })
     };
+    // Take all calls of each priority tier in turn. The first tier that does not fit completely is
+    // sampled, and later tiers get no room.
     let mut tiers: [Vec<&Call>; 3] = Default::default();
     for call in calls {
         let tier = match call {
@@ -160,24 +200,24 @@ fn chosen<'a>(report: &RunReport<'a>, spans: &[FaultSpan], max: usize) -> Vec<&'
     }
     let mut kept = Vec::with_capacity(max);
     for tier in &tiers {
-        let room = max - kept.len();
-        kept.extend(evenly(tier, room));
+        let remaining = max - kept.len();
+        kept.extend(sample_evenly(tier, remaining));
     }
     kept.sort_by_key(|call| call.invoked.index);
     kept
 }
 
-/// At most `max` of the items, evenly spread.
-fn evenly<'a, T: Copy>(items: &'a [T], max: usize) -> impl Iterator<Item = T> + 'a {
+/// Picks at most `max` evenly spaced items.
+fn sample_evenly<'a, T: Copy>(items: &'a [T], max: usize) -> impl Iterator<Item = T> + 'a {
     let count = items.len().min(max);
     (0..count).filter_map(move |n| items.get(n * items.len() / count).copied())
 }
 
-fn end_of(call: &Call) -> Nanos {
+fn completion_time(call: &Call) -> Nanos {
     call.completed.map_or(Nanos::MAX, |stamp| stamp.time)
 }
 
-pub(super) fn data<'a>(
+pub(super) fn build_page_data<'a>(
     report: &RunReport<'a>,
     spans: &'a [FaultSpan],
     calls: &[&Call],
@@ -187,8 +227,8 @@ pub(super) fn data<'a>(
     let end = report.history.end().map_or(0, |stamp| stamp.time);
     let mut texts = NameInterner::default();
     let lanes = lane_count(report.info.clients, calls.iter().map(|call| call.process));
-    let calls = columns(calls, end, lanes, &mut texts);
-    let done = spans.iter().filter(|span| span.skipped.is_none());
+    let calls = encode_call_columns(calls, end, lanes, &mut texts);
+    let injected = spans.iter().filter(|span| span.skipped.is_none());
     PageData {
         end,
         lanes,
@@ -196,17 +236,17 @@ pub(super) fn data<'a>(
         kinds: OperationKind::ALL.map(OperationKind::name).to_vec(),
         texts,
         calls,
-        faults: done
+        faults: injected
             .take(FAULTS_MAX)
-            .map(|span| fault(report, span))
+            .map(|span| fault_json(report, span))
             .collect(),
-        states: states(report),
-        leaders: leaders(report),
-        notes: notes(report),
-        stalls: stalls(report),
+        states: node_states_json(report),
+        leaders: leaders_json(report),
+        notes: sdk_events_json(report),
+        stalls: stalls_json(report),
         anomalies: report
-            .anomalies()
-            .map(|(verdict, told)| contradiction(report, verdict, told))
+            .shown_anomalies()
+            .map(|(verdict, anomaly)| anomaly_json(report, verdict, anomaly))
             .collect(),
         series,
         logs,
@@ -214,16 +254,34 @@ pub(super) fn data<'a>(
     }
 }
 
-fn columns(calls: &[&Call], end: Nanos, lanes: u64, texts: &mut NameInterner) -> CallColumns {
+/// Returns the number of lanes (rows) in the timeline. Each client has one lane, even if its
+/// process number changes. If `clients` is 0, meaning unknown, each process number has one. The
+/// result is at most [`LANES_MAX`].
+pub fn lane_count(clients: usize, processes: impl Iterator<Item = u64>) -> u64 {
+    let processes = processes.max().unwrap_or(0).saturating_add(1);
+    let clients = match clients as u64 {
+        0 => processes,
+        clients => clients.min(processes),
+    };
+    clients.clamp(1, LANES_MAX)
+}
+
+fn encode_call_columns(
+    calls: &[&Call],
+    end: Nanos,
+    lanes: u64,
+    texts: &mut NameInterner,
+) -> CallColumns {
     let mut columns = CallColumns::default();
     for call in calls {
-        columns.push(&entry(call, end, lanes), texts);
+        columns.push(&timeline_operation(call, end, lanes), texts);
     }
     columns
 }
 
-/// A call in the script's format. One that never completed extends to the end of the record.
-fn entry<'a>(call: &'a Call, end: Nanos, lanes: u64) -> TimelineOperation<'a> {
+/// Converts a call to the script's format. A call that never completed extends to the end of the
+/// record.
+fn timeline_operation<'a>(call: &'a Call, end: Nanos, lanes: u64) -> TimelineOperation<'a> {
     let reason = call.outcome.reason().map_or("", |reason| &reason.text);
     let key = call.operation.key().map(ToString::to_string);
     TimelineOperation {
@@ -243,17 +301,19 @@ fn entry<'a>(call: &'a Call, end: Nanos, lanes: u64) -> TimelineOperation<'a> {
     }
 }
 
-/// The number of a kind in the script's list of kinds.
-pub(super) fn kind_number(kind: OperationKind) -> u8 {
-    let at = OperationKind::ALL.iter().position(|k| *k == kind);
-    at.and_then(|at| u8::try_from(at).ok()).unwrap_or(0)
+/// The index of a kind of operation in the script's list of kinds.
+pub fn kind_number(kind: OperationKind) -> u8 {
+    let index = OperationKind::ALL.iter().position(|k| *k == kind);
+    index
+        .and_then(|index| u8::try_from(index).ok())
+        .unwrap_or(0)
 }
 
 impl CallColumns {
     /// Adds a call. Calls must be added in the order of invocation.
     pub(super) fn push(&mut self, entry: &TimelineOperation<'_>, texts: &mut NameInterner) {
-        let (index, time) = self.last;
-        self.last = (entry.index, entry.from);
+        let (index, time) = self.previous;
+        self.previous = (entry.index, entry.from);
         self.index.push(entry.index.saturating_sub(index));
         self.time.push(entry.from.saturating_sub(time));
         let returned = entry.returned.unwrap_or(entry.index);
@@ -262,33 +322,33 @@ impl CallColumns {
         self.outcome.push(entry.outcome);
         self.kind.push(entry.kind);
         self.lane.push(entry.lane);
-        let mut number = |text: &str| texts.number(&clip(text, TEXT_MAX));
-        self.process.push(number(&format!("p{}", entry.process)));
-        self.node.push(number(&entry.node));
-        self.key.push(number(&entry.key));
-        self.asked.push(number(&entry.asked));
-        self.ended.push(number(&entry.ended));
-        self.reason.push(number(&entry.reason));
+        let mut intern = |text: &str| texts.number(&clip(text, TEXT_MAX));
+        self.process.push(intern(&format!("p{}", entry.process)));
+        self.node.push(intern(&entry.node));
+        self.key.push(intern(&entry.key));
+        self.asked.push(intern(&entry.asked));
+        self.ended.push(intern(&entry.ended));
+        self.reason.push(intern(&entry.reason));
     }
 }
 
-fn fault(report: &RunReport<'_>, span: &FaultSpan) -> Json {
+fn fault_json(report: &RunReport<'_>, span: &FaultSpan) -> Json {
     let links = span.links.iter().take(LINKS_MAX);
     let links = links.map(|(from, to)| (clip(from, NODE_MAX), clip(to, NODE_MAX)));
     json!({
         "name": clip(&span.fault, TEXT_MAX),
-        "colour": report.colour(&span.fault),
+        "colour": report.fault_colour(&span.fault),
         "from": span.from,
         "to": span.to,
         "what": clip(&span.what, TEXT_MAX),
         "bit": span.bit,
         "links": links.collect::<Vec<_>>(),
-        // Whether it blocks the links completely.
+        // Whether the fault blocks these links completely.
         "cuts": report.cutting.contains(&span.fault.as_str()),
     })
 }
 
-fn states(report: &RunReport<'_>) -> Vec<Json> {
+fn node_states_json(report: &RunReport<'_>) -> Vec<Json> {
     let events = report.history.node_events().iter().take(STATES_MAX);
     let state = |(time, event): &(Nanos, NodeEvent)| {
         let (node, detail) = (clip(&event.node, TEXT_MAX), clip(&event.detail, TEXT_MAX));
@@ -297,7 +357,7 @@ fn states(report: &RunReport<'_>) -> Vec<Json> {
     events.map(state).collect()
 }
 
-fn leaders(report: &RunReport<'_>) -> Vec<Json> {
+fn leaders_json(report: &RunReport<'_>) -> Vec<Json> {
     let events = report.history.leader_events().iter().take(STATES_MAX);
     let leader = |(time, event): &(Nanos, LeaderEvent)| {
         let node = clip(&event.node, TEXT_MAX);
@@ -306,17 +366,17 @@ fn leaders(report: &RunReport<'_>) -> Vec<Json> {
     events.map(leader).collect()
 }
 
-fn notes(report: &RunReport<'_>) -> Vec<Json> {
+fn sdk_events_json(report: &RunReport<'_>) -> Vec<Json> {
     let lines = report.logs.iter().flat_map(|log| {
         let lines = log.lines.iter().filter_map(|line| AssertionLine::of(line));
         lines.map(|line| (&log.node, line))
     });
     let notes = lines.flat_map(|(node, line)| {
-        let told = line
+        let fields = line
             .others
             .into_iter()
-            .filter(|(name, _)| !ABOUT_ASSERTIONS.contains(&name.as_str()));
-        told.map(move |(name, value)| {
+            .filter(|(name, _)| !SDK_METADATA_FIELDS.contains(&name.as_str()));
+        fields.map(move |(name, value)| {
             let text = format!("{name} {value}");
             let text = clip(&text, TEXT_MAX);
             json!({ "node": clip(node, TEXT_MAX), "time": line.time, "text": text })
@@ -325,37 +385,30 @@ fn notes(report: &RunReport<'_>) -> Vec<Json> {
     notes.take(STATES_MAX).collect()
 }
 
-fn stalls(report: &RunReport<'_>) -> Vec<Json> {
-    let all = report.history.machine_stalls().take(STALLS_MAX);
-    let stall = |(end, still): &(Nanos, MachineStall)| {
-        let from = end.saturating_sub(still.lasted);
-        json!({ "from": from, "to": end, "what": clip(&still.what, NODE_MAX) })
+fn stalls_json(report: &RunReport<'_>) -> Vec<Json> {
+    let stalls = report.history.machine_stalls().take(STALLS_MAX);
+    let to_json = |(end, stall): &(Nanos, MachineStall)| {
+        let from = end.saturating_sub(stall.lasted);
+        json!({ "from": from, "to": end, "what": clip(&stall.what, NODE_MAX) })
     };
-    all.map(stall).collect()
+    stalls.map(to_json).collect()
 }
 
-/// When a contradiction is: of a lock, when several hold it, not when they ask for it.
-pub(super) fn span_of(
-    report: &RunReport<'_>,
-    verdict: &Verdict,
-    anomaly: &Anomaly,
-) -> (Nanos, Nanos) {
-    let holding = AnomalyHolds::of(verdict, &calls_of(report, anomaly));
-    holding.too_much().unwrap_or(anomaly.span)
-}
-
-fn contradiction(report: &RunReport<'_>, verdict: &Verdict, anomaly: &Anomaly) -> Json {
-    let holding = AnomalyHolds::of(verdict, &calls_of(report, anomaly));
-    let (from, to) = span_of(report, verdict, anomaly);
-    // A lease may last longer than the record.
+fn anomaly_json(report: &RunReport<'_>, verdict: &Verdict, anomaly: &Anomaly) -> Json {
+    let anomaly_holds = AnomalyHolds::new(verdict, &anomaly_calls(report, anomaly));
+    let (from, to) = anomaly_span(report, verdict, anomaly);
+    // A lease may expire after the history ends, so holds are clipped to the time of the last event.
     let end = report.history.end().map_or(0, |end| end.time);
-    // What clients held, by the call that granted it: from when until when.
-    let holds = holding.all().map(|(at, from, to)| (at, from, to.min(end)));
+    // Encode each period for which a lock or permits were held as the index of the acquiring call,
+    // the start time and the end time.
+    let holds = anomaly_holds
+        .iter()
+        .map(|(index, from, to)| (index, from, to.min(end)));
     json!({
         "sentence": clip(&anomaly.sentence, TEXT_MAX),
         "from": from,
         "to": to.min(end).max(from),
-        "calls": anomaly.calls.get(..FRAMES_MAX).unwrap_or(&anomaly.calls),
+        "calls": anomaly.calls.get(..MARKED_CALLS_MAX).unwrap_or(&anomaly.calls),
         "holds": holds.collect::<Vec<_>>(),
     })
 }
@@ -367,8 +420,8 @@ mod tests {
     #[test]
     fn an_even_sample_begins_with_the_first_and_keeps_the_order() {
         let items: Vec<u32> = (0..10).collect();
-        assert_eq!(evenly(&items, 4).collect::<Vec<_>>(), [0, 2, 5, 7]);
-        assert_eq!(evenly(&items, 99).count(), 10);
-        assert_eq!(evenly(&items, 0).count(), 0);
+        assert_eq!(sample_evenly(&items, 4).collect::<Vec<_>>(), [0, 2, 5, 7]);
+        assert_eq!(sample_evenly(&items, 99).count(), 10);
+        assert_eq!(sample_evenly(&items, 0).count(), 0);
     }
 }

@@ -1,70 +1,71 @@
-//! A contradiction as a small drawing of its calls.
+//! Draws the calls of an anomaly.
 //!
-//! The layout is computed here, and the page's template draws it as SVG, so no script is needed.
-//! The time axis shows the order of all events, but not their distances: the calls of a
-//! contradiction may be microseconds or minutes apart. It is stretched where labels need room.
+//! This module computes the layout and the page's template renders it as SVG, so no script is
+//! needed. The time axis preserves the order of events but not their distances, since the calls of
+//! an anomaly may be microseconds or minutes apart. It is stretched where labels need room.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::RunReport;
 use super::cycle;
-use super::holding::{AnomalyHolds, PermitCurve};
-use super::object::{self, ObjectStrip};
+use super::holds::{AnomalyHolds, PermitCurve};
+use super::object::{self, LastAnswer};
 use super::orders::{self, OrdersDescription};
 use super::scale::{
-    AxisTick, LabelSpace, TimeAxis, as_pixels, fitting, text_width, ticks, wrapped,
+    AxisTick, LabelSpace, TimeAxis, as_pixels, axis_ticks, text_width, truncate_to_width, wrap_text,
 };
 use super::text::{clip, instant};
 use super::totals::{self, TotalCurve};
 use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, Outcome, Scalar, Verdict};
 
 const CALLS_MAX: usize = 40;
-/// The most contradictions with the history of their object.
-const WITH_OBJECT_MAX: usize = 3;
+/// The maximum number of anomalies that are shown with the history of their object.
+const OBJECT_HISTORIES_MAX: usize = 3;
 const FACTS_MAX: usize = 20;
-/// The longest sentence, in characters.
+/// The maximum number of characters shown of the sentence that describes an anomaly.
 const SENTENCE_MAX: usize = 1_000;
 /// The longest title of a fault, in characters.
 const TITLE_MAX: usize = 48;
-/// The layouts: one for a page, one for a phone.
+/// The two layouts in which each anomaly is drawn: one for wide screens and one for phones.
 const LAYOUTS: [DrawingLayout; 2] = [
     DrawingLayout {
         class: "wide",
         lanes: (96.0, 820.0),
-        node: 150.0,
-        line: 215.0,
-        lines: 4,
+        node_width: 150.0,
+        line_width: 215.0,
+        max_lines: 4,
     },
     DrawingLayout {
         class: "narrow",
         lanes: (76.0, 290.0),
-        node: 56.0,
-        line: 100.0,
-        lines: 6,
+        node_width: 56.0,
+        line_width: 100.0,
+        max_lines: 6,
     },
 ];
-/// The widest drawing that a page shows whole, since it may be scaled down a little.
+/// The maximum width of a drawing, in pixels. The browser may scale it down slightly to fit.
 const WIDTH_MAX: f64 = 1280.0;
-/// The space on the right of the lanes, which half of a time takes.
+/// The pixels to the right of the lanes, which leave room for half of the last time label.
 const MARGIN: f64 = 42.0;
 /// The space after the name of a process or a node.
 const NAME_GAP: f64 = 8.0;
-/// Heights in pixels: of a bar, of a row of labels, of a band's title, of the axis.
-const BAR: f64 = 16.0;
+/// Heights in pixels of a call's bar, a row of labels, a fault band's title, and the time axis.
+const BAR_HEIGHT: f64 = 16.0;
 const LABEL_ROW: f64 = 15.0;
 const BAND_ROW: f64 = 18.0;
-const AXIS: f64 = 26.0;
+const AXIS_HEIGHT: f64 = 26.0;
 
 struct DrawingLayout {
     class: &'static str,
-    /// Where the lanes begin and end, unless labels need more room.
+    /// The left and right edges of the lanes, unless labels need more room.
     lanes: (f64, f64),
-    /// How wide the name of a node is at most.
-    node: f64,
-    /// How wide the lines of a label are at most, and how many there are.
-    line: f64,
-    lines: usize,
+    /// The maximum width of a node's name.
+    node_width: f64,
+    /// The maximum width of a line of a label.
+    line_width: f64,
+    /// The maximum number of lines in a label.
+    max_lines: usize,
 }
 
 pub(super) struct AnomalyView<'a> {
@@ -76,17 +77,25 @@ pub(super) struct AnomalyView<'a> {
     pub facts: Vec<String>,
     pub facts_left_out: usize,
     pub cycle: Option<cycle::CycleDrawing>,
-    /// The same in each layout; none if there is no call to draw.
+    /// One drawing per layout; empty if there are no calls to draw.
     pub drawings: Vec<AnomalyDrawing>,
     pub calls_left_out: usize,
     pub orders: Option<OrdersDescription>,
-    /// All calls on the same object around it, with its key.
+    /// The nearby calls on the same object.
     pub object: Option<ObjectStrip>,
-    /// The course of a total that is wrong; only of the first contradiction.
+    /// A plot of a bank's total balance, if a read saw a wrong total. Only the first anomaly has it.
     pub totals: Option<TotalCurve>,
 }
 
-/// Shapes with their places, in pixels.
+/// A drawing of the calls on an anomaly's object shortly before and after the anomaly.
+pub(super) struct ObjectStrip {
+    pub key: String,
+    pub drawings: Vec<AnomalyDrawing>,
+    /// Each node's last answer; empty if fewer than two nodes answered.
+    pub answers: Vec<LastAnswer>,
+}
+
+/// The shapes of a drawing with their positions, in pixels.
 pub(super) struct AnomalyDrawing {
     /// The name of its layout.
     pub class: &'static str,
@@ -95,20 +104,20 @@ pub(super) struct AnomalyDrawing {
     pub lanes: Vec<ProcessLane>,
     pub bars: Vec<OperationBar>,
     pub bands: Vec<FaultBand>,
-    /// Where several clients held the same, and how wide that is.
-    pub both: Option<(f64, f64)>,
+    /// The x position and width of the period in which too many clients held a lock or permits.
+    pub overlap: Option<(f64, f64)>,
     pub permits: Option<PermitCurve>,
     pub ticks: Vec<AxisTick>,
-    /// Where the lanes begin and end, from left to right and from top to bottom.
+    /// The left edge of the lanes. `right`, `top` and `bottom` are their other edges.
     pub left: f64,
-    /// Where the names of processes end. Those of their nodes follow.
+    /// The right edge of the process names. The node names follow.
     pub process_x: f64,
     pub right: f64,
     pub top: f64,
     pub bottom: f64,
 }
 
-/// What a drawing points out. Calls are given by the index of their invocation.
+/// The calls that a drawing highlights, by invocation index.
 struct DrawingMarks<'a> {
     culprit: Option<u64>,
     framed: &'a [u64],
@@ -121,20 +130,21 @@ pub(super) struct ProcessLane {
     pub node: String,
 }
 
-/// One call; or what it was granted, for as long as the client held it.
+/// The bar of one call. If the call acquired a lock or permits, the bar spans the time they were
+/// held.
 pub(super) struct OperationBar {
-    /// Where the call begins whose grant is drawn.
-    pub asked: Option<f64>,
+    /// The x position of the invocation; set only if the bar shows how long something was held.
+    pub invoked_x: Option<f64>,
     pub x: f64,
     pub y: f64,
     pub width: f64,
     pub height: f64,
     pub class: &'static str,
-    /// The lines of its label, each with its height.
+    /// The lines of the label, each with its y position.
     pub label: Vec<(f64, String)>,
-    /// Whether it may take effect after its completion.
+    /// Whether the operation may still take effect after its completion.
     pub open: bool,
-    /// Whether it is the call whose answer fits no order.
+    /// Whether this is the call whose result cannot be explained by any order of the calls.
     pub culprit: bool,
     pub framed: bool,
     /// Index of its invocation.
@@ -151,32 +161,36 @@ pub(super) struct FaultBand {
     pub label_x: f64,
 }
 
-/// Whether the drawings show how long something was held.
-pub(super) fn shows_holds(all: &[AnomalyView<'_>]) -> bool {
-    let drawn = all.iter().filter_map(|one| one.drawings.first());
+/// Whether any drawing shows how long a lock or permits were held.
+pub(super) fn shows_holds(views: &[AnomalyView<'_>]) -> bool {
+    let drawn = views.iter().filter_map(|view| view.drawings.first());
     drawn
         .flat_map(|drawing| &drawing.bars)
-        .any(|bar| bar.asked.is_some())
+        .any(|bar| bar.invoked_x.is_some())
 }
 
-pub(super) fn all<'a>(report: &RunReport<'a>, spans: &[FaultSpan]) -> Vec<AnomalyView<'a>> {
+pub(super) fn anomaly_views<'a>(
+    report: &RunReport<'a>,
+    spans: &[FaultSpan],
+) -> Vec<AnomalyView<'a>> {
     let verdicts = report.verdict.verdicts.iter();
-    let found = verdicts.flat_map(|v| v.anomalies.iter().enumerate().map(move |a| (v, a)));
-    found
+    let anomalies = verdicts.flat_map(|v| v.anomalies.iter().enumerate().map(move |a| (v, a)));
+    anomalies
         .take(super::ANOMALIES_MAX)
         .enumerate()
-        .map(|(at, (verdict, (place, anomaly)))| {
-            let calls = calls_of(report, anomaly);
-            let object = anomaly.key.as_ref().filter(|_| at < WITH_OBJECT_MAX);
-            let object = object.and_then(|key| strip(report, spans, (verdict, anomaly), key));
+        .map(|(at, (verdict, (position, anomaly)))| {
+            let calls = anomaly_calls(report, anomaly);
+            let object = anomaly.key.as_ref().filter(|_| at < OBJECT_HISTORIES_MAX);
+            let object =
+                object.and_then(|key| draw_object_history(report, spans, (verdict, anomaly), key));
             let facts = anomaly.facts.iter().take(FACTS_MAX);
-            let holding = AnomalyHolds::of(verdict, &calls);
-            let orders = orders::of(report.history, &verdict.refuted_orders(place));
+            let holds = AnomalyHolds::new(verdict, &calls);
+            let orders = orders::describe_orders(report.history, &verdict.refuted_orders(position));
             let culprit = orders.as_ref().and_then(|orders| orders.culprit);
-            let proof = verdict.proofs.get(place).and_then(Option::as_ref);
+            let proof = verdict.proofs.get(position).and_then(Option::as_ref);
             let proof = proof.filter(|_| at == 0);
             AnomalyView {
-                totals: proof.and_then(|proof| totals::curve(report.history, proof)),
+                totals: proof.and_then(|proof| totals::plot_total_balance(report.history, proof)),
                 number: at + 1,
                 checker: &verdict.checker,
                 name: &anomaly.name,
@@ -185,15 +199,15 @@ pub(super) fn all<'a>(report: &RunReport<'a>, spans: &[FaultSpan]) -> Vec<Anomal
                 facts: facts.map(|f| clip(f, SENTENCE_MAX).into_owned()).collect(),
                 facts_left_out: anomaly.facts.len().saturating_sub(FACTS_MAX),
                 calls_left_out: anomaly.calls.len().saturating_sub(CALLS_MAX),
-                cycle: cycle::of(report.history, &verdict.cycle(anomaly)),
-                drawings: drawings(
+                cycle: cycle::draw_cycle(report.history, &verdict.cycle(anomaly)),
+                drawings: draw_layouts(
                     report,
                     &calls,
                     spans,
                     &DrawingMarks {
                         culprit,
                         framed: culprit.as_slice(),
-                        holding: &holding,
+                        holding: &holds,
                     },
                 ),
                 orders,
@@ -203,29 +217,30 @@ pub(super) fn all<'a>(report: &RunReport<'a>, spans: &[FaultSpan]) -> Vec<Anomal
         .collect()
 }
 
-/// What happened to the object of a contradiction around it; none if that is nothing else.
-fn strip(
+/// Draws an anomaly together with nearby calls on the same object; `None` if there are none.
+fn draw_object_history(
     report: &RunReport<'_>,
     spans: &[FaultSpan],
     (verdict, anomaly): (&Verdict, &Anomaly),
     key: &Scalar,
 ) -> Option<ObjectStrip> {
-    let calls = calls_of(report, anomaly);
-    let near = object::nearest(report, key, anomaly, &calls);
-    let drawn = |most: usize| {
-        let mut around: Vec<&Call> = near.iter().take(most).copied().collect();
+    let calls = anomaly_calls(report, anomaly);
+    let nearest = object::nearest_calls(report, key, anomaly, &calls);
+    let draw_with = |count: usize| {
+        let mut around: Vec<&Call> = nearest.iter().take(count).copied().collect();
         around.extend(&calls);
         around.sort_by_key(|call| call.invoked);
         let marks = DrawingMarks {
             culprit: None,
             framed: &anomaly.calls,
-            holding: &AnomalyHolds::of(verdict, &around),
+            holding: &AnomalyHolds::new(verdict, &around),
         };
-        drawings(report, &around, spans, &marks)
+        draw_layouts(report, &around, spans, &marks)
     };
-    let fits = |all: &[AnomalyDrawing]| all.iter().all(|it| it.width <= WIDTH_MAX);
-    let mut sizes = object::AROUND.into_iter().map(drawn);
-    let mut drawings = sizes.next().filter(|_| !near.is_empty())?;
+    let fits = |layouts: &[AnomalyDrawing]| layouts.iter().all(|item| item.width <= WIDTH_MAX);
+    // Draw fewer and fewer neighboring calls until the drawing fits the page.
+    let mut sizes = object::NEIGHBOR_COUNTS.into_iter().map(draw_with);
+    let mut drawings = sizes.next().filter(|_| !nearest.is_empty())?;
     while !fits(&drawings)
         && let Some(smaller) = sizes.next()
     {
@@ -234,19 +249,29 @@ fn strip(
     Some(ObjectStrip {
         key: clip(&key.to_string(), TITLE_MAX).into_owned(),
         drawings,
-        answers: object::last_answers(report, key),
+        answers: object::last_reads_by_node(report, key),
     })
 }
 
-/// How many contradictions come before one whose name was there already.
-pub(super) fn kinds(report: &RunReport<'_>) -> usize {
+/// The length of the longest prefix of the run's anomalies in which no two have the same name.
+pub(super) fn distinct_name_prefix_len(report: &RunReport<'_>) -> usize {
     let verdicts = report.verdict.verdicts.iter();
-    let names = verdicts.flat_map(|verdict| verdict.anomalies.iter().map(|it| &it.name));
-    let mut met = BTreeSet::new();
-    names.take_while(|name| met.insert(*name)).count()
+    let names = verdicts.flat_map(|verdict| verdict.anomalies.iter().map(|item| &item.name));
+    let mut seen = BTreeSet::new();
+    names.take_while(|name| seen.insert(*name)).count()
 }
 
-pub(super) fn calls_of<'a>(report: &RunReport<'a>, anomaly: &Anomaly) -> Vec<&'a Call> {
+/// The start and end of an anomaly. For a lock, this is the period in which several clients held it.
+pub(super) fn anomaly_span(
+    report: &RunReport<'_>,
+    verdict: &Verdict,
+    anomaly: &Anomaly,
+) -> (Nanos, Nanos) {
+    let anomaly_holds = AnomalyHolds::new(verdict, &anomaly_calls(report, anomaly));
+    anomaly_holds.violation_span().unwrap_or(anomaly.span)
+}
+
+pub(super) fn anomaly_calls<'a>(report: &RunReport<'a>, anomaly: &Anomaly) -> Vec<&'a Call> {
     let mut calls: Vec<&Call> = anomaly
         .calls
         .iter()
@@ -258,8 +283,8 @@ pub(super) fn calls_of<'a>(report: &RunReport<'a>, anomaly: &Anomaly) -> Vec<&'a
     calls
 }
 
-/// The same calls in each layout.
-fn drawings(
+/// Draws the calls once for each layout.
+fn draw_layouts(
     report: &RunReport<'_>,
     calls: &[&Call],
     spans: &[FaultSpan],
@@ -267,20 +292,20 @@ fn drawings(
 ) -> Vec<AnomalyDrawing> {
     let layouts = LAYOUTS.iter().filter(|_| !calls.is_empty());
     layouts
-        .map(|layout| draw(report, calls, spans, marks, layout))
+        .map(|layout| draw_calls(report, calls, spans, marks, layout))
         .collect()
 }
 
-fn draw(
+fn draw_calls(
     report: &RunReport<'_>,
     calls: &[&Call],
     spans: &[FaultSpan],
     marks: &DrawingMarks<'_>,
     layout: &DrawingLayout,
 ) -> AnomalyDrawing {
-    let (culprit, holding) = (marks.culprit, marks.holding);
-    let held_by = |call: &Call| holding.by(call);
-    // A lease may last longer than the record.
+    let (culprit, holds) = (marks.culprit, marks.holding);
+    let held_by = |call: &Call| holds.hold_interval(call);
+    // A lease may expire after the history ends, so holds are clipped to the last event.
     let end = report.history.end().map_or(0, |end| end.time);
     let times = calls.iter().flat_map(|call| {
         let completed = call.completed.map(|stamp| stamp.time);
@@ -290,48 +315,53 @@ fn draw(
             .into_iter()
             .flatten()
     });
-    let mut lanes = lanes(calls, marks, layout);
+    let mut lanes = group_into_lanes(calls, marks, layout);
     let start = |call: &Call| held_by(call).map_or(call.invoked.time, |(from, _)| from);
     for lane in &mut lanes {
         lane.sort_by_key(|(call, _)| start(call));
     }
-    let labels: Vec<LabelSpace> = lanes.iter().flat_map(|lane| spaces(lane, start)).collect();
-    let (process_x, left) = name_columns(calls, layout);
-    let scale = TimeAxis::with_room(times.collect(), (left, layout.lanes.1), &labels);
-    let mut bands = bands(report, calls, spans, &scale);
-    let top = BAND_ROW * rows(&mut bands) + 8.0;
+    // The labels determine the time axis, so measure them before placing anything.
+    let labels: Vec<LabelSpace> = lanes
+        .iter()
+        .flat_map(|lane| measure_label_spaces(lane, start))
+        .collect();
+    let (process_x, left) = name_column_edges(calls, layout);
+    let scale = TimeAxis::with_label_room(times.collect(), (left, layout.lanes.1), &labels);
+    let mut bands = layout_fault_bands(report, calls, spans, &scale);
+    let top = BAND_ROW * assign_band_rows(&mut bands) + 8.0;
     let mut drawing = AnomalyDrawing {
         class: layout.class,
-        width: scale.right() + MARGIN,
+        width: scale.right_edge() + MARGIN,
         height: 0.0,
         lanes: Vec::new(),
         bars: Vec::new(),
         bands,
-        both: None,
+        overlap: None,
         permits: None,
         ticks: Vec::new(),
         left,
         process_x,
-        right: scale.right(),
+        right: scale.right_edge(),
         top,
         bottom: top,
     };
     for lane in lanes {
         let bars = lane.into_iter().map(|(call, lines)| {
-            let mut bar = bar(call, held_by(call), &scale);
+            let mut bar = operation_bar(call, held_by(call), &scale);
             bar.culprit = culprit == Some(call.invoked.index);
             bar.framed = marks.framed.contains(&call.invoked.index);
             (call, bar, lines)
         });
         add_lane(&mut drawing, bars.collect(), layout);
     }
-    drawing.permits = PermitCurve::below(&mut drawing, holding, &scale);
-    drawing.both = holding.too_much().map(|(from, until)| {
-        let (from, until) = (scale.x(from), scale.x(until));
+    drawing.permits = PermitCurve::draw_below_lanes(&mut drawing.bottom, holds, &scale);
+    drawing.overlap = holds.violation_span().map(|(from, until)| {
+        let (from, until) = (scale.time_to_x(from), scale.time_to_x(until));
+        // Keep even a very short overlap visible.
         (from, (until - from).max(2.0))
     });
-    drawing.ticks = ticks(&scale);
-    drawing.height = drawing.bottom + AXIS;
+    drawing.ticks = axis_ticks(&scale);
+    drawing.height = drawing.bottom + AXIS_HEIGHT;
     drawing
 }
 
@@ -339,13 +369,14 @@ fn process_name(call: &Call) -> String {
     clip(&format!("p{}", call.process), 8).into_owned()
 }
 
-/// Where the names of processes end and where the lanes begin, with the names of nodes between.
-fn name_columns(calls: &[&Call], layout: &DrawingLayout) -> (f64, f64) {
+/// Returns the right edge of the process names and the left edge of the lanes. Node names go between.
+fn name_column_edges(calls: &[&Call], layout: &DrawingLayout) -> (f64, f64) {
     let widest = |name: &dyn Fn(&Call) -> String| {
         let widths = calls.iter().map(|call| text_width(&name(call)));
         widths.fold(0.0, f64::max).ceil()
     };
-    let node = widest(&|call| fitting(call.node.as_deref().unwrap_or(""), layout.node));
+    let node =
+        widest(&|call| truncate_to_width(call.node.as_deref().unwrap_or(""), layout.node_width));
     // Names of processes are drawn larger than `text_width` assumes.
     let process = (widest(&process_name) * 1.1).ceil();
     let left = layout.lanes.0.max(process + node + 2.0 * NAME_GAP + 2.0);
@@ -355,8 +386,11 @@ fn name_columns(calls: &[&Call], layout: &DrawingLayout) -> (f64, f64) {
 /// A call, and the lines of its label.
 type LabelledCall<'a> = (&'a Call, Vec<String>);
 
-/// The room that the labels of a lane need, whose calls are in order of their beginning.
-fn spaces(lane: &[LabelledCall<'_>], start: impl Fn(&Call) -> Nanos) -> Vec<LabelSpace> {
+/// The space that each label of a lane needs. The calls must be sorted by `start`.
+fn measure_label_spaces(
+    lane: &[LabelledCall<'_>],
+    start: impl Fn(&Call) -> Nanos,
+) -> Vec<LabelSpace> {
     let space = |(call, lines): &LabelledCall<'_>| {
         let width = lines.iter().map(|line| text_width(line));
         let mut later = lane.iter().map(|(other, _)| start(other));
@@ -369,8 +403,8 @@ fn spaces(lane: &[LabelledCall<'_>], start: impl Fn(&Call) -> Nanos) -> Vec<Labe
     lane.iter().map(space).collect()
 }
 
-/// The calls of each process. Where several calls are framed, their processes come first.
-fn lanes<'a>(
+/// Groups the calls by process. If no call is marked as the cause, highlighted lanes come first.
+fn group_into_lanes<'a>(
     calls: &[&'a Call],
     marks: &DrawingMarks<'_>,
     layout: &DrawingLayout,
@@ -384,11 +418,11 @@ fn lanes<'a>(
     }
     let lane = |process: u64| {
         let of_process = calls.iter().filter(move |call| call.process == process);
-        let moved = node_of(calls, process).is_none();
+        let has_several_nodes = sole_node(calls, process).is_none();
         let labelled = of_process.map(move |call| {
-            let node = call.node.as_deref().filter(|_| moved);
+            let node = call.node.as_deref().filter(|_| has_several_nodes);
             let is_culprit = culprit == Some(call.invoked.index);
-            (*call, label(call, node, is_culprit, layout))
+            (*call, label_lines(call, node, is_culprit, layout))
         });
         labelled.collect()
     };
@@ -401,28 +435,33 @@ fn lanes<'a>(
 }
 
 /// The node to which all of a client's calls went; `None` if they went to several.
-fn node_of<'a>(calls: &[&'a Call], process: u64) -> Option<&'a str> {
+fn sole_node<'a>(calls: &[&'a Call], process: u64) -> Option<&'a str> {
     let mut nodes = calls.iter().filter(|call| call.process == process);
     let first = nodes.next()?.node.as_deref().unwrap_or("");
     let same = nodes.all(|call| call.node.as_deref().unwrap_or("") == first);
     same.then_some(first)
 }
 
-/// What a call asked and was answered, after the node that it went to if that is to be said.
-fn label(call: &Call, node: Option<&str>, is_culprit: bool, layout: &DrawingLayout) -> Vec<String> {
-    let asked = match &call.outcome {
-        // The answer repeats each step.
+/// Formats a call and its outcome as wrapped lines, prefixed by `node` if given.
+fn label_lines(
+    call: &Call,
+    node: Option<&str>,
+    is_culprit: bool,
+    layout: &DrawingLayout,
+) -> Vec<String> {
+    let description = match &call.outcome {
+        // A transaction's answer repeats all of its steps, so show only the answer.
         Outcome::Ok(answer @ (Answer::Txn(_) | Answer::TableTxn(_))) => format!("txn {answer}"),
         _ => call.to_string(),
     };
-    let sign = if is_culprit { "✗ " } else { "" };
+    let marker = if is_culprit { "✗ " } else { "" };
     let node = node.map(|node| format!("{}: ", clip(node, 12)));
     let text = format!(
-        "{sign}{}{}",
+        "{marker}{}{}",
         node.unwrap_or_default(),
-        clip(&asked, SENTENCE_MAX)
+        clip(&description, SENTENCE_MAX)
     );
-    wrapped(text.trim_end(), layout.line, layout.lines)
+    wrap_text(text.trim_end(), layout.line_width, layout.max_lines)
 }
 
 /// Adds the lane of one process: its labels above its bars.
@@ -431,7 +470,7 @@ fn add_lane(
     calls: Vec<(&Call, OperationBar, Vec<String>)>,
     layout: &DrawingLayout,
 ) {
-    // Of calls that begin at the same time by a coarse clock, one label is above the other.
+    // With a coarse clock, calls may start at the same position. Stack their labels.
     let mut above: Vec<usize> = Vec::new();
     let mut before: Option<(f64, usize)> = None;
     for (_, bar, lines) in &calls {
@@ -443,12 +482,12 @@ fn add_lane(
     let rows = tops.map(|(above, (.., lines))| above + lines.len()).max();
     let bar_y = drawing.bottom + as_pixels(rows.unwrap_or(0)) * LABEL_ROW + 8.0;
     if let Some((first, ..)) = calls.first() {
-        let all: Vec<&Call> = calls.iter().map(|(call, ..)| *call).collect();
-        let node = node_of(&all, first.process).unwrap_or("");
+        let lane_calls: Vec<&Call> = calls.iter().map(|(call, ..)| *call).collect();
+        let node = sole_node(&lane_calls, first.process).unwrap_or("");
         drawing.lanes.push(ProcessLane {
-            y: bar_y + BAR / 2.0,
+            y: bar_y + BAR_HEIGHT / 2.0,
             label: process_name(first),
-            node: fitting(node, layout.node),
+            node: truncate_to_width(node, layout.node_width),
         });
     }
     for ((_, mut bar, lines), above) in calls.into_iter().zip(above) {
@@ -459,23 +498,23 @@ fn add_lane(
         bar.label = heights.zip(lines).collect();
         drawing.bars.push(bar);
     }
-    drawing.bottom = bar_y + BAR + 10.0;
+    drawing.bottom = bar_y + BAR_HEIGHT + 10.0;
 }
 
-fn bar(call: &Call, held: Option<(Nanos, Nanos)>, scale: &TimeAxis) -> OperationBar {
-    let asked_at = scale.x(call.invoked.time);
+fn operation_bar(call: &Call, held: Option<(Nanos, Nanos)>, scale: &TimeAxis) -> OperationBar {
+    let invocation_x = scale.time_to_x(call.invoked.time);
     let end = call
         .completed
-        .map_or(scale.right(), |stamp| scale.x(stamp.time));
-    let (x, end) = held.map_or((asked_at, end), |(from, until)| {
-        (scale.x(from), scale.x(until))
+        .map_or(scale.right_edge(), |stamp| scale.time_to_x(stamp.time));
+    let (x, end) = held.map_or((invocation_x, end), |(from, until)| {
+        (scale.time_to_x(from), scale.time_to_x(until))
     });
-    let asked = clip(&format!("{}", call.operation), SENTENCE_MAX).into_owned();
+    let operation = clip(&format!("{}", call.operation), SENTENCE_MAX).into_owned();
     let until = call
         .completed
         .map_or("the end of the record".into(), |s| instant(s.time));
     let mut title = format!(
-        "{asked} {}, from {} to {until}",
+        "{operation} {}, from {} to {until}",
         call.outcome,
         instant(call.invoked.time)
     );
@@ -483,11 +522,11 @@ fn bar(call: &Call, held: Option<(Nanos, Nanos)>, scale: &TimeAxis) -> Operation
         let _infallible = write!(title, "; held from {} to {}", instant(from), instant(until));
     }
     OperationBar {
-        asked: held.map(|_| asked_at),
+        invoked_x: held.map(|_| invocation_x),
         x,
         y: 0.0,
         width: (end - x).max(3.0),
-        height: BAR,
+        height: BAR_HEIGHT,
         class: call.outcome.event_type().name(),
         label: Vec::new(),
         open: call.is_info(),
@@ -498,8 +537,8 @@ fn bar(call: &Call, held: Option<(Nanos, Nanos)>, scale: &TimeAxis) -> Operation
     }
 }
 
-/// The faults that were active during the calls, without those that took no effect.
-fn bands(
+/// Lays out a band for each fault that was active during the calls, unless it had no effect.
+fn layout_fault_bands(
     report: &RunReport<'_>,
     calls: &[&Call],
     spans: &[FaultSpan],
@@ -520,25 +559,28 @@ fn bands(
     active
         .take(BANDS_MAX)
         .map(|span| {
-            let x = scale.x(span.from);
-            let end = span.to.map_or(scale.right(), |end| scale.x(end));
-            let what = clip(span.description(), TITLE_MAX);
-            let label = fitting(&what, scale.right() + MARGIN - 8.0);
-            let last = scale.right() + MARGIN - text_width(&label);
+            let x = scale.time_to_x(span.from);
+            let end = span
+                .to
+                .map_or(scale.right_edge(), |end| scale.time_to_x(end));
+            let description = clip(span.description(), TITLE_MAX);
+            let label = truncate_to_width(&description, scale.right_edge() + MARGIN - 8.0);
+            let last = scale.right_edge() + MARGIN - text_width(&label);
             FaultBand {
                 label_x: (x + 4.0).min(last).max(4.0),
                 x,
                 width: (end - x).max(2.0),
                 y: 0.0,
-                colour: report.colour(&span.fault).to_owned(),
+                colour: report.fault_colour(&span.fault).to_owned(),
                 label,
             }
         })
         .collect()
 }
 
-/// Puts the titles of bands into rows so that they do not overlap; returns the number of rows.
-fn rows(bands: &mut [FaultBand]) -> f64 {
+/// Assigns each band to the first row in which its title overlaps no other. Returns the number of
+/// rows.
+fn assign_band_rows(bands: &mut [FaultBand]) -> f64 {
     let mut ends: Vec<f64> = Vec::new();
     for band in bands {
         let row = ends

@@ -1,38 +1,38 @@
-//! A cycle of transactions as a drawing: a box for each transaction, and an arrow to the next, round
-//! until the first.
+//! Draws a dependency cycle: a box for each transaction, with an arrow to the next.
 //!
-//! The layout is computed here, and the page's template draws it as SVG. There are two: two columns,
-//! and one for narrow windows.
+//! This module computes the layout and the page's template renders it as SVG. There are two
+//! layouts: two columns, and one column for narrow windows.
 
-use super::scale::{fitting, text_width};
+use super::scale::{text_width, truncate_to_width};
 use super::text::instant;
 use crate::verdict::cycle::{DependencyEdge, Kind};
 use crate::{Answer, Call, History, MicroOp, Operation, Outcome, ReadObservation, Scalar};
 
 const NODES_MAX: usize = 40;
 const STEPS_MAX: usize = 5;
-/// Sizes in pixels: of a box, of the space between columns and between rows, of a line of text.
-const BOX: f64 = 270.0;
+/// Sizes in pixels, in this order: the width of a transaction's box, the gap between columns, the
+/// gap between rows, and the height of a line of text.
+const BOX_WIDTH: f64 = 270.0;
 const COLUMN_GAP: f64 = 180.0;
 const ROW_GAP: f64 = 50.0;
-const LINE: f64 = 17.0;
+const LINE_HEIGHT: f64 = 17.0;
 /// The space between a box and its text, and between a drawing and its margin.
 const PADDING: f64 = 11.0;
 const MARGIN: f64 = 2.0;
-/// How far from the left of its boxes an arrow between rows is.
+/// The distance of a vertical arrow from the left edge of its boxes.
 const INSET: f64 = 34.0;
-/// The room for the key and the versions beside such an arrow, after the kind.
-const LABEL: f64 = 165.0;
-/// The height of a row of two boxes between which arrows lead both ways.
-const BOTH_WAYS: f64 = 124.0;
+/// The width available for the key and the versions beside a vertical arrow.
+const LABEL_WIDTH: f64 = 165.0;
+/// The row height for a cycle of two transactions, whose arrows run both ways.
+const TWO_CYCLE_HEIGHT: f64 = 124.0;
 
 pub(super) struct CycleDrawing {
-    pub rings: [CycleLayout; 2],
-    /// Each kind of edge in it, and what that means.
+    pub layouts: [CycleLayout; 2],
+    /// Each kind of edge in the cycle, with its meaning.
     pub legend: Vec<(&'static str, &'static str)>,
 }
 
-/// One layout: shapes with their places, in pixels.
+/// One layout: shapes with their positions, in pixels.
 pub(super) struct CycleLayout {
     pub class: &'static str,
     pub width: f64,
@@ -48,10 +48,10 @@ pub(super) struct TransactionBox {
     pub width: f64,
     pub height: f64,
     pub class: &'static str,
-    /// The client and the node that it asked.
-    pub who: String,
-    /// When it was called.
-    pub when: String,
+    /// The process and the node that it called.
+    pub client: String,
+    /// The time of the invocation.
+    pub time: String,
     pub steps: Vec<String>,
     /// Index of its invocation.
     pub index: u64,
@@ -60,84 +60,87 @@ pub(super) struct TransactionBox {
 
 pub(super) struct DependencyArrow {
     pub kind: &'static str,
-    /// The key and the versions.
-    pub why: String,
+    /// The arrow's label: the key and the versions that cause the dependency.
+    pub label: String,
     pub line: String,
     pub head: String,
-    /// The position of the label, and the height of its second row if it is centred in two rows.
+    /// The x position of the label; `y` is its vertical position. If the label is centred on two
+    /// rows, `second_y` is the position of the second row.
     pub x: f64,
     pub y: f64,
-    pub second: Option<f64>,
+    pub second_y: Option<f64>,
     pub title: String,
 }
 
 type PixelPoint = (f64, f64);
 
 impl TransactionBox {
-    fn of(call: &Call, keys: &[&Scalar]) -> Self {
+    fn new(call: &Call, keys: &[&Scalar]) -> Self {
         let node = call.node.as_deref().map(|node| format!(" on {node}"));
-        let who = format!("p{}{}", call.process, node.unwrap_or_default());
-        let when = instant(call.invoked.time);
-        let room = BOX - 2.0 * PADDING;
-        let steps = steps(call, keys, room);
+        let client = format!("p{}{}", call.process, node.unwrap_or_default());
+        let time = instant(call.invoked.time);
+        let max_width = BOX_WIDTH - 2.0 * PADDING;
+        let steps = format_step_lines(call, keys, max_width);
         Self {
             x: 0.0,
             y: 0.0,
-            width: BOX,
-            height: PADDING + LINE * (steps.len() as f64 + 1.0) + 6.0,
+            width: BOX_WIDTH,
+            height: PADDING + LINE_HEIGHT * (steps.len() as f64 + 1.0) + 6.0,
             class: call.outcome.event_type().name(),
-            who: fitting(&who, room - text_width(&when) - 10.0),
-            when,
+            client: truncate_to_width(&client, max_width - text_width(&time) - 10.0),
+            time,
             steps,
             index: call.invoked.index,
             title: super::text::clip(&call.to_string(), 1_000).into_owned(),
         }
     }
 
-    fn middle(&self) -> f64 {
+    fn middle_y(&self) -> f64 {
         self.y + self.height / 2.0
     }
 
-    fn bottom(&self) -> f64 {
+    fn bottom_y(&self) -> f64 {
         self.y + self.height
     }
 
-    fn right(&self) -> f64 {
+    fn right_x(&self) -> f64 {
         self.x + self.width
     }
 }
 
-/// The steps of a transaction, a line each; if there are many, those on these keys first.
-fn steps(call: &Call, keys: &[&Scalar], room: f64) -> Vec<String> {
+/// Formats the steps of a transaction, one per line. If there are too many, prefers those on `keys`.
+fn format_step_lines(call: &Call, keys: &[&Scalar], max_width: f64) -> Vec<String> {
     let micros = match (&call.operation, &call.outcome) {
         (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => micros,
         (Operation::Txn { micros }, _) => micros,
-        _ => return vec![fitting(&call.to_string(), room)],
+        _ => return vec![truncate_to_width(&call.to_string(), max_width)],
     };
-    let mut places: Vec<usize> = (0..micros.len()).collect();
+    let mut positions: Vec<usize> = (0..micros.len()).collect();
     if micros.len() > STEPS_MAX {
-        let matters = |at: &usize| micros.get(*at).is_some_and(|m| keys.contains(&m.key()));
-        places.sort_by_key(|at| !matters(at));
-        places.truncate(STEPS_MAX - 1);
-        places.sort_unstable();
+        let is_relevant = |i: &usize| micros.get(*i).is_some_and(|m| keys.contains(&m.key()));
+        positions.sort_by_key(|i| !is_relevant(i));
+        positions.truncate(STEPS_MAX - 1);
+        positions.sort_unstable();
     }
-    let shown = places.iter().filter_map(|at| micros.get(*at));
-    let mut lines: Vec<String> = shown.map(|micro| step(micro, call.is_ok(), room)).collect();
-    if micros.len() > places.len() {
-        lines.push(format!("and {} more", micros.len() - places.len()));
+    let shown = positions.iter().filter_map(|i| micros.get(*i));
+    let mut lines: Vec<String> = shown
+        .map(|micro| format_step(micro, call.is_ok(), max_width))
+        .collect();
+    if micros.len() > positions.len() {
+        lines.push(format!("and {} more", micros.len() - positions.len()));
     }
     lines
 }
 
-fn step(micro: &MicroOp, is_known: bool, room: f64) -> String {
-    // What was read or written says more than the end of a long key.
-    let key = fitting(&micro.key().to_string(), room / 2.0);
+fn format_step(micro: &MicroOp, has_result: bool, max_width: f64) -> String {
+    // Truncate a long key, since the value matters more.
+    let key = truncate_to_width(&micro.key().to_string(), max_width / 2.0);
     let line = match micro {
         MicroOp::Read { seen, .. } => match seen {
-            ReadObservation::Nothing if !is_known => format!("r {key}"),
+            ReadObservation::Nothing if !has_result => format!("r {key}"),
             ReadObservation::List(list) => {
                 let before = format!("r {key} → ");
-                let list = end_of(list, room - text_width(&before));
+                let list = format_list_tail(list, max_width - text_width(&before));
                 format!("{before}{list}")
             }
             seen => format!("r {key} → {seen}"),
@@ -145,15 +148,15 @@ fn step(micro: &MicroOp, is_known: bool, room: f64) -> String {
         MicroOp::Append { value, .. } => format!("append {key} {value}"),
         MicroOp::Write { value, .. } => format!("w {key} = {value}"),
     };
-    fitting(&line, room)
+    truncate_to_width(&line, max_width)
 }
 
-/// A list, or as much of its end as fits: there it grows.
-fn end_of(list: &[Scalar], room: f64) -> String {
-    let mut left = room - text_width("[…, ]");
+/// Formats as much of a list's tail as fits. The tail matters most, since appends go there.
+fn format_list_tail(list: &[Scalar], max_width: f64) -> String {
+    let mut remaining = max_width - text_width("[…, ]");
     let fits = |element: &&Scalar| {
-        left -= text_width(&element.to_string()) + text_width(", ");
-        left >= 0.0
+        remaining -= text_width(&element.to_string()) + text_width(", ");
+        remaining >= 0.0
     };
     let shown = list.iter().rev().take_while(fits).count().max(1);
     let from = list.len().saturating_sub(shown);
@@ -163,87 +166,104 @@ fn end_of(list: &[Scalar], room: f64) -> String {
     format!("[{before}{}]", elements.join(", "))
 }
 
-/// Draws a cycle; `None` if these edges are not one of this history.
-pub(super) fn of(history: &History, edges: &[DependencyEdge]) -> Option<CycleDrawing> {
+/// Draws a cycle; `None` if the edges do not form a cycle in this history.
+pub(super) fn draw_cycle(history: &History, edges: &[DependencyEdge]) -> Option<CycleDrawing> {
     let next = edges.iter().cycle().skip(1);
-    let closes = edges
+    let is_closed = edges
         .iter()
         .zip(next)
         .all(|(edge, next)| edge.to == next.from);
-    if !closes || !(2..=NODES_MAX).contains(&edges.len()) {
+    if !is_closed || !(2..=NODES_MAX).contains(&edges.len()) {
         return None;
     }
+    // Pair each edge with its predecessor: a box should show the keys of both its incoming and its
+    // outgoing edge.
     let before = edges.iter().cycle().skip(edges.len() - 1);
     let nodes = edges.iter().zip(before).map(|(edge, before)| {
         let keys: Vec<&Scalar> = edge.key.iter().chain(&before.key).collect();
-        Some(TransactionBox::of(history.call_at(edge.from)?, &keys))
+        Some(TransactionBox::new(history.call_at(edge.from)?, &keys))
     });
     let nodes: Vec<TransactionBox> = nodes.collect::<Option<_>>()?;
     let kinds = [Kind::Ww, Kind::Wr, Kind::Rw, Kind::Process, Kind::Realtime].into_iter();
     let kinds = kinds.filter(|kind| edges.iter().any(|edge| edge.kind == *kind));
     Some(CycleDrawing {
-        rings: [two_columns(nodes.clone(), edges), one_column(nodes, edges)],
-        legend: kinds.map(|kind| (kind.name(), meaning(kind))).collect(),
+        layouts: [
+            two_column_layout(nodes.clone(), edges),
+            one_column_layout(nodes, edges),
+        ],
+        legend: kinds
+            .map(|kind| (kind.name(), describe_edge_kind(kind)))
+            .collect(),
     })
 }
 
-const fn meaning(kind: Kind) -> &'static str {
+const fn describe_edge_kind(kind: Kind) -> &'static str {
     match kind {
-        Kind::Ww => "wrote a version before the other’s",
+        Kind::Ww => "wrote an earlier version than the other",
         Kind::Wr => "wrote what the other read",
         Kind::Rw => "read a version that the other replaced",
-        Kind::Process => "was called before by the same client",
-        Kind::Realtime => "returned before the other was called",
+        Kind::Process => "was invoked earlier by the same client",
+        Kind::Realtime => "completed before the other was invoked",
     }
 }
 
-/// The first box on the left, the next ones down on the right, and the others up on the left.
-fn two_columns(mut nodes: Vec<TransactionBox>, edges: &[DependencyEdge]) -> CycleLayout {
+/// Lays out the boxes clockwise: the first at the top left, then down the right column and up the
+/// left.
+fn two_column_layout(mut nodes: Vec<TransactionBox>, edges: &[DependencyEdge]) -> CycleLayout {
     let on_left = nodes.len() / 2;
     let rows = nodes.len() - on_left;
-    let place = |at: usize| match at {
+    let cell = |i: usize| match i {
         0 => (0, 0.0),
-        at if at <= rows => (at - 1, BOX + COLUMN_GAP),
-        at => (nodes_up(at, rows, on_left), 0.0),
+        i if i <= rows => (i - 1, BOX_WIDTH + COLUMN_GAP),
+        i => (left_column_row(i, rows, on_left), 0.0),
     };
-    let mut heights = vec![if edges.len() == 2 { BOTH_WAYS } else { 0.0 }; rows];
-    for (at, node) in nodes.iter().enumerate() {
-        if let Some(height) = heights.get_mut(place(at).0) {
+    // Each row is as high as its tallest box, and boxes are centred in it.
+    let mut heights = vec![
+        if edges.len() == 2 {
+            TWO_CYCLE_HEIGHT
+        } else {
+            0.0
+        };
+        rows
+    ];
+    for (i, node) in nodes.iter().enumerate() {
+        if let Some(height) = heights.get_mut(cell(i).0) {
             *height = height.max(node.height);
         }
     }
-    for (at, node) in nodes.iter_mut().enumerate() {
-        let (row, x) = place(at);
+    for (i, node) in nodes.iter_mut().enumerate() {
+        let (row, x) = cell(i);
         let above = heights.iter().take(row).map(|height| height + ROW_GAP);
-        let room = heights.get(row).copied().unwrap_or_default() - node.height;
+        let slack = heights.get(row).copied().unwrap_or_default() - node.height;
         node.x = MARGIN + x;
-        node.y = MARGIN + above.sum::<f64>() + room / 2.0;
+        node.y = MARGIN + above.sum::<f64>() + slack / 2.0;
     }
     let height = heights.iter().sum::<f64>() + ROW_GAP * (rows as f64 - 1.0);
     let next = nodes.iter().cycle().skip(1);
     let pairs = edges.iter().zip(nodes.iter().zip(next));
     let arrows = pairs.map(|(edge, (from, to))| match edges.len() {
-        2 => bent(edge, from, to),
-        _ if from.x == to.x => upright(edge, from, to),
-        _ => across(edge, from, to),
+        2 => curved_arrow(edge, from, to),
+        _ if from.x == to.x => vertical_arrow(edge, from, to),
+        _ => arrow_between_columns(edge, from, to),
     });
     CycleLayout {
         class: "wide",
-        width: 2.0 * (BOX + MARGIN) + COLUMN_GAP,
+        width: 2.0 * (BOX_WIDTH + MARGIN) + COLUMN_GAP,
         height: height + 2.0 * MARGIN,
         arrows: arrows.collect(),
         nodes,
     }
 }
 
-/// The row of a box on the way up on the left.
-const fn nodes_up(at: usize, rows: usize, on_left: usize) -> usize {
-    (on_left + rows).saturating_sub(at)
+/// Returns the row of the box at position `box_index` in the cycle, which must be in the left
+/// column. The left column has `left_count` boxes.
+const fn left_column_row(box_index: usize, rows: usize, left_count: usize) -> usize {
+    (left_count + rows).saturating_sub(box_index)
 }
 
 /// All boxes in a column, with an arrow beside them from the last to the first.
-fn one_column(mut nodes: Vec<TransactionBox>, edges: &[DependencyEdge]) -> CycleLayout {
-    const BESIDE: f64 = 26.0;
+fn one_column_layout(mut nodes: Vec<TransactionBox>, edges: &[DependencyEdge]) -> CycleLayout {
+    const RETURN_OFFSET: f64 = 26.0;
     let mut y = MARGIN;
     for node in &mut nodes {
         (node.x, node.y) = (MARGIN, y);
@@ -251,24 +271,24 @@ fn one_column(mut nodes: Vec<TransactionBox>, edges: &[DependencyEdge]) -> Cycle
     }
     let pairs = edges.iter().zip(nodes.iter().zip(nodes.iter().skip(1)));
     let mut arrows: Vec<DependencyArrow> = pairs
-        .map(|(edge, (from, to))| upright(edge, from, to))
+        .map(|(edge, (from, to))| vertical_arrow(edge, from, to))
         .collect();
     if let (Some(edge), Some(first), Some(last)) = (edges.last(), nodes.first(), nodes.last()) {
-        let (x, below) = (last.x + INSET, last.bottom() + 32.0);
-        let beside = first.right() + BESIDE;
+        let (x, below) = (last.x + INSET, last.bottom_y() + 32.0);
+        let beside = first.right_x() + RETURN_OFFSET;
         let line = [
-            (x, last.bottom()),
+            (x, last.bottom_y()),
             (x, below),
             (beside, below),
-            (beside, first.middle()),
-            (first.right(), first.middle()),
+            (beside, first.middle_y()),
+            (first.right_x(), first.middle_y()),
         ];
-        let label = (x + 10.0, last.bottom() + 20.0);
-        arrows.push(arrow(edge, &line, label, LABEL));
+        let label = (x + 10.0, last.bottom_y() + 20.0);
+        arrows.push(arrow_along_points(edge, &line, label, LABEL_WIDTH));
     }
     CycleLayout {
         class: "narrow",
-        width: BOX + BESIDE + 2.0 * MARGIN,
+        width: BOX_WIDTH + RETURN_OFFSET + 2.0 * MARGIN,
         height: y - ROW_GAP + 36.0,
         nodes,
         arrows,
@@ -276,68 +296,85 @@ fn one_column(mut nodes: Vec<TransactionBox>, edges: &[DependencyEdge]) -> Cycle
 }
 
 /// An arrow between boxes of one column, with its label on the right.
-fn upright(edge: &DependencyEdge, from: &TransactionBox, to: &TransactionBox) -> DependencyArrow {
+fn vertical_arrow(
+    edge: &DependencyEdge,
+    from: &TransactionBox,
+    to: &TransactionBox,
+) -> DependencyArrow {
     let x = from.x + INSET;
     let (start, end) = match from.y < to.y {
-        true => (from.bottom(), to.y),
-        false => (from.y, to.bottom()),
+        true => (from.bottom_y(), to.y),
+        false => (from.y, to.bottom_y()),
     };
     let label = (x + 10.0, f64::midpoint(start, end) + 4.0);
-    arrow(edge, &[(x, start), (x, end)], label, LABEL)
+    arrow_along_points(edge, &[(x, start), (x, end)], label, LABEL_WIDTH)
 }
 
-/// An arrow from one column to the other, level or round a corner up to a box.
-fn across(edge: &DependencyEdge, from: &TransactionBox, to: &TransactionBox) -> DependencyArrow {
+/// Draws an arrow from a box in one column to a box in the other. It is either horizontal, or turns
+/// a corner and ends at the bottom of a box.
+fn arrow_between_columns(
+    edge: &DependencyEdge,
+    from: &TransactionBox,
+    to: &TransactionBox,
+) -> DependencyArrow {
     let to_right = from.x < to.x;
-    let start = if to_right { from.right() } else { from.x };
-    let y = from.middle();
-    let is_level = (to.y..=to.bottom()).contains(&y);
+    let start = if to_right { from.right_x() } else { from.x };
+    let y = from.middle_y();
+    let is_level = (to.y..=to.bottom_y()).contains(&y);
     let corner = to.x + INSET;
     let (line, end) = match (is_level, to_right) {
         (true, true) => (vec![(start, y), (to.x, y)], to.x),
-        (true, false) => (vec![(start, y), (to.right(), y)], to.right()),
-        (false, _) => (vec![(start, y), (corner, y), (corner, to.bottom())], corner),
+        (true, false) => (vec![(start, y), (to.right_x(), y)], to.right_x()),
+        (false, _) => (
+            vec![(start, y), (corner, y), (corner, to.bottom_y())],
+            corner,
+        ),
     };
-    let room = (end - start).abs() - 24.0;
+    let max_width = (end - start).abs() - 24.0;
     let label = (f64::midpoint(start, end), y - 7.0);
     DependencyArrow {
-        second: Some(y + 16.0),
-        ..arrow(edge, &line, label, room)
+        second_y: Some(y + 16.0),
+        ..arrow_along_points(edge, &line, label, max_width)
     }
 }
 
-/// One of two arrows between two boxes: bent up to the right, down to the left.
-fn bent(edge: &DependencyEdge, from: &TransactionBox, to: &TransactionBox) -> DependencyArrow {
+/// One of the two arrows of a two-transaction cycle: curved up if it points right, and down
+/// otherwise.
+fn curved_arrow(
+    edge: &DependencyEdge,
+    from: &TransactionBox,
+    to: &TransactionBox,
+) -> DependencyArrow {
     let (start, end, side) = match from.x < to.x {
-        true => (from.right(), to.x, -1.0),
-        false => (from.x, to.right(), 1.0),
+        true => (from.right_x(), to.x, -1.0),
+        false => (from.x, to.right_x(), 1.0),
     };
-    let (y, middle) = (from.middle() + 10.0 * side, f64::midpoint(start, end));
+    let (y, middle) = (from.middle_y() + 10.0 * side, f64::midpoint(start, end));
     let peak = (middle, y + 24.0 * side);
-    // The label is outside the bow.
-    let (first, second) = if side < 0.0 {
+    // Place the label outside the curve.
+    let (first, second_y) = if side < 0.0 {
         (-35.0, -20.0)
     } else {
         (27.0, 42.0)
     };
     let label = (middle, y + first);
     DependencyArrow {
-        second: Some(y + second),
+        second_y: Some(y + second_y),
         line: format!(
             "M{start:.1} {y:.1}Q{:.1} {:.1} {end:.1} {y:.1}",
             peak.0, peak.1
         ),
-        head: head(peak, (end, y)),
-        ..arrow(edge, &[], label, COLUMN_GAP - 16.0)
+        head: arrowhead_path(peak, (end, y)),
+        ..arrow_along_points(edge, &[], label, COLUMN_GAP - 16.0)
     }
 }
 
-/// An arrow along these points. The key and the versions in its label must fit into `room` pixels.
-fn arrow(
+/// An arrow along these points. The key and the versions in its label must fit into `max_width` pixels.
+fn arrow_along_points(
     edge: &DependencyEdge,
     line: &[PixelPoint],
     (x, y): PixelPoint,
-    room: f64,
+    max_width: f64,
 ) -> DependencyArrow {
     let values = edge.values.iter().map(|value| match value {
         Some(value) => value.to_string(),
@@ -347,25 +384,28 @@ fn arrow(
     let values = values.join(" → ");
     let key = edge.key.as_ref().map(Scalar::to_string).unwrap_or_default();
     let kind = edge.kind.name();
-    // The versions say more than the end of a long key.
-    let room_of_key = (room - text_width(&values) - 5.0).max(room / 3.0);
-    let why = format!("{} {values}", fitting(&key, room_of_key));
+    // Truncate a long key, since the versions matter more.
+    let key_width = (max_width - text_width(&values) - 5.0).max(max_width / 3.0);
+    let label = format!("{} {values}", truncate_to_width(&key, key_width));
     let ends = line
         .iter()
         .rev()
         .take(2)
         .copied()
         .collect::<Vec<PixelPoint>>();
-    let title = format!("{kind} {key} {values}: the first {}", meaning(edge.kind));
+    let title = format!(
+        "{kind} {key} {values}: the first {}",
+        describe_edge_kind(edge.kind)
+    );
     DependencyArrow {
         kind,
-        why: fitting(why.trim(), room),
-        line: path(line),
+        label: truncate_to_width(label.trim(), max_width),
+        line: rounded_path(line),
         head: match ends[..] {
-            [end, before] => head(before, end),
+            [end, before] => arrowhead_path(before, end),
             _ => String::new(),
         },
-        second: None,
+        second_y: None,
         x,
         y,
         title: super::text::clip(&title, 1_000).into_owned(),
@@ -373,21 +413,22 @@ fn arrow(
 }
 
 /// A line through these points, with round corners.
-fn path(points: &[PixelPoint]) -> String {
-    const ROUND: f64 = 9.0;
-    let near = |(x, y): PixelPoint, (to_x, to_y): PixelPoint| {
+fn rounded_path(points: &[PixelPoint]) -> String {
+    const RADIUS: f64 = 9.0;
+    let towards = |(x, y): PixelPoint, (to_x, to_y): PixelPoint| {
         let length = (to_x - x).hypot(to_y - y).max(1.0);
-        let part = (ROUND / length).min(0.5);
-        (x + (to_x - x) * part, y + (to_y - y) * part)
+        // Use at most half of a segment, so that adjacent corners do not overlap.
+        let fraction = (RADIUS / length).min(0.5);
+        (x + (to_x - x) * fraction, y + (to_y - y) * fraction)
     };
     let mut path = String::new();
-    for (at, &(x, y)) in points.iter().enumerate() {
-        let before = at.checked_sub(1).and_then(|at| points.get(at));
-        path += &match (before, points.get(at + 1)) {
+    for (i, &(x, y)) in points.iter().enumerate() {
+        let before = i.checked_sub(1).and_then(|i| points.get(i));
+        path += &match (before, points.get(i + 1)) {
             (None, _) => format!("M{x:.1} {y:.1}"),
             (_, None) => format!("L{x:.1} {y:.1}"),
             (Some(&before), Some(&after)) => {
-                let (from, to) = (near((x, y), before), near((x, y), after));
+                let (from, to) = (towards((x, y), before), towards((x, y), after));
                 format!(
                     "L{:.1} {:.1}Q{x:.1} {y:.1} {:.1} {:.1}",
                     from.0, from.1, to.0, to.1
@@ -399,13 +440,13 @@ fn path(points: &[PixelPoint]) -> String {
 }
 
 /// The head of an arrow, as an SVG path.
-fn head(from: PixelPoint, (x, y): PixelPoint) -> String {
+fn arrowhead_path(from: PixelPoint, (x, y): PixelPoint) -> String {
     const LENGTH: f64 = 9.0;
-    const HALF: f64 = 4.5;
+    const HALF_WIDTH: f64 = 4.5;
     let length = (x - from.0).hypot(y - from.1).max(1.0);
     let (along, up) = ((x - from.0) / length, (y - from.1) / length);
     let (back_x, back_y) = (x - LENGTH * along, y - LENGTH * up);
-    let side = (HALF * up, -HALF * along);
+    let side = (HALF_WIDTH * up, -HALF_WIDTH * along);
     format!(
         "M{x:.1} {y:.1}L{:.1} {:.1}L{:.1} {:.1}Z",
         back_x + side.0,

@@ -3,121 +3,148 @@
 use crate::statistics::percentile;
 use crate::{FaultSpan, History, Nanos, Outcome};
 
-/// The shortest and the longest interval that is measured before and after a fault.
-const STRETCH: (Nanos, Nanos) = (50_000_000, 1_000_000_000);
-/// The interval over which the rate is measured to detect that it has recovered.
+/// Performance during a fault is compared with an interval before it and an interval after it.
+/// These are the minimum and maximum length of those intervals, in nanoseconds.
+const MARGIN_RANGE: (Nanos, Nanos) = (50_000_000, 1_000_000_000);
+/// The sliding window over which throughput is measured to detect recovery.
 const RECOVERY_WINDOW: Nanos = 100_000_000;
 const RECOVERY_STEP: Nanos = 10_000_000;
-/// How long after the healing the recovery is searched for.
+/// How long after healing to search for recovery.
 const RECOVERY_MAX: Nanos = 60_000_000_000;
-/// The share of the earlier rate that counts as recovered.
+/// The system counts as recovered once its throughput reaches this fraction of the throughput
+/// before the fault.
 const RECOVERY_SHARE: f64 = 0.8;
-/// The number of operations before a fault that are needed to measure the recovery.
+/// The minimum number of successful operations before a fault that is needed to measure recovery.
 const OPERATIONS_MIN: usize = 5;
-/// The highest number of completions that are examined, for all faults together.
-const WORK_MAX: usize = 8_000_000;
+/// The maximum number of completions that are examined, over all faults.
+const COMPLETIONS_MAX: usize = 8_000_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct IntervalPerformance {
-    /// Operations that ended ok, per second.
+    /// Successful operations per second.
     pub rate: f64,
     /// The 99th percentile of their latency; `None` if there were none.
     pub p99: Option<Nanos>,
-    /// The share of operations that failed or ended unknown, from 0 to 1.
-    pub other: f64,
+    /// The fraction of operations that failed or are indeterminate, from 0 to 1.
+    pub error_share: f64,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FaultEffect {
-    /// The place of the fault among the spans.
+    /// The index of the fault in the list of spans.
     pub span: usize,
     pub before: IntervalPerformance,
     pub during: IntervalPerformance,
     pub after: IntervalPerformance,
-    /// From the healing until the rate is four fifths of the former; `None` if that is unknown.
+    /// The time from healing until throughput is back at 80 % of its earlier rate, if known.
     pub recovered: Option<Nanos>,
     /// Whether there were enough operations before the fault to measure the recovery.
     pub measured: bool,
 }
 
-/// A completion: when, after how long, and whether it was ok.
+/// A completion: its time, its latency, and whether it was ok.
 type CompletionSample = (Nanos, Nanos, bool);
 
-/// The effects of the injected faults, in order; fewer if there are too many operations.
-pub(super) fn of(history: &History, spans: &[FaultSpan]) -> Vec<FaultEffect> {
+/// Measures the effect of each injected fault on clients, in the order of injection. Later faults
+/// are omitted once [`COMPLETIONS_MAX`] completions have been examined.
+pub(super) fn measure_fault_effects(history: &History, spans: &[FaultSpan]) -> Vec<FaultEffect> {
     let end = history.end().map_or(0, |stamp| stamp.time);
     let calls = history.calls().iter();
-    let mut ended: Vec<CompletionSample> = calls
+    let mut completions: Vec<CompletionSample> = calls
         .filter_map(|call| {
             let completed = call.completed?;
-            let took = completed.time.saturating_sub(call.invoked.time);
+            let latency = completed.time.saturating_sub(call.invoked.time);
             let ok = matches!(call.outcome, Outcome::Ok(_));
-            Some((completed.time, took, ok))
+            Some((completed.time, latency, ok))
         })
         .collect();
-    ended.sort_unstable_by_key(|(time, ..)| *time);
-    let ok: Vec<Nanos> = ended.iter().filter(|e| e.2).map(|e| e.0).collect();
-    let mut work = WORK_MAX;
-    let done = spans
+    completions.sort_unstable_by_key(|(time, ..)| *time);
+    let ok: Vec<Nanos> = completions
+        .iter()
+        .filter(|sample| sample.2)
+        .map(|sample| sample.0)
+        .collect();
+    let mut budget = COMPLETIONS_MAX;
+    let injected = spans
         .iter()
         .enumerate()
         .filter(|(_, s)| s.skipped.is_none());
-    done.map_while(|(at, span)| {
-        let to = span.to.unwrap_or(end).max(span.from);
-        let stretch = (to - span.from).clamp(STRETCH.0, STRETCH.1);
-        let windows = [
-            (span.from.saturating_sub(stretch), span.from),
-            (span.from, to),
-            (to, to.saturating_add(stretch).min(end)),
-        ];
-        let [before, during, after] = windows.map(|(from, to)| within(&ended, from, to));
-        work = work.checked_sub(before.len() + during.len() + after.len() + 1)?;
-        let widths = windows.map(|(from, to)| to.saturating_sub(from));
-        let was = measure_interval(before, widths[0]);
-        let measured = before.iter().filter(|e| e.2).count() >= OPERATIONS_MIN && span.to.is_some();
-        Some(FaultEffect {
-            span: at,
-            recovered: measured
-                .then(|| recovery_time(&ok, to, end, was.rate))
-                .flatten(),
-            before: was,
-            during: measure_interval(during, widths[1]),
-            after: measure_interval(after, widths[2]),
-            measured,
+    injected
+        .map_while(|(index, span)| {
+            let to = span.to.unwrap_or(end).max(span.from);
+            let margin = (to - span.from).clamp(MARGIN_RANGE.0, MARGIN_RANGE.1);
+            let windows = [
+                (span.from.saturating_sub(margin), span.from),
+                (span.from, to),
+                (to, to.saturating_add(margin).min(end)),
+            ];
+            let [before, during, after] =
+                windows.map(|(from, to)| completions_between(&completions, from, to));
+            // Overlapping faults scan the same completions again, so bound the total work.
+            budget = budget.checked_sub(before.len() + during.len() + after.len() + 1)?;
+            let widths = windows.map(|(from, to)| to.saturating_sub(from));
+            let baseline = measure_interval(before, widths[0]);
+            let measured = before.iter().filter(|sample| sample.2).count() >= OPERATIONS_MIN
+                && span.to.is_some();
+            Some(FaultEffect {
+                span: index,
+                recovered: measured
+                    .then(|| recovery_time(&ok, to, end, baseline.rate))
+                    .flatten(),
+                before: baseline,
+                during: measure_interval(during, widths[1]),
+                after: measure_interval(after, widths[2]),
+                measured,
+            })
         })
-    })
-    .collect()
+        .collect()
 }
 
-fn within(ended: &[CompletionSample], from: Nanos, to: Nanos) -> &[CompletionSample] {
-    let first = ended.partition_point(|(time, ..)| *time < from);
-    let last = ended.partition_point(|(time, ..)| *time < to);
-    ended.get(first..last).unwrap_or_default()
+fn completions_between(
+    completions: &[CompletionSample],
+    from: Nanos,
+    to: Nanos,
+) -> &[CompletionSample] {
+    let first = completions.partition_point(|(time, ..)| *time < from);
+    let last = completions.partition_point(|(time, ..)| *time < to);
+    completions.get(first..last).unwrap_or_default()
 }
 
-fn measure_interval(ended: &[CompletionSample], width: Nanos) -> IntervalPerformance {
-    let mut took: Vec<Nanos> = ended.iter().filter(|e| e.2).map(|e| e.1).collect();
-    if ended.is_empty() || width == 0 {
+fn measure_interval(completions: &[CompletionSample], duration: Nanos) -> IntervalPerformance {
+    let mut latencies: Vec<Nanos> = completions
+        .iter()
+        .filter(|sample| sample.2)
+        .map(|sample| sample.1)
+        .collect();
+    if completions.is_empty() || duration == 0 {
         return IntervalPerformance::default();
     }
-    took.sort_unstable();
-    let ok = took.len();
+    latencies.sort_unstable();
+    let ok = latencies.len();
     IntervalPerformance {
-        rate: ok as f64 / (width as f64 / 1e9),
-        p99: percentile(&took, 99),
-        other: (ended.len() - ok) as f64 / ended.len() as f64,
+        rate: ok as f64 / (duration as f64 / 1e9),
+        p99: percentile(&latencies, 99),
+        error_share: (completions.len() - ok) as f64 / completions.len() as f64,
     }
 }
 
-/// The time from the healing until the rate has recovered, by the times of `ok` answers.
-fn recovery_time(ok: &[Nanos], cure: Nanos, end: Nanos, rate: f64) -> Option<Nanos> {
-    let enough = rate * RECOVERY_SHARE * (RECOVERY_WINDOW as f64 / 1e9);
-    let until = end.min(cure.saturating_add(RECOVERY_MAX));
-    let before = |time: Nanos| ok.partition_point(|at| *at < time);
-    let mut from = cure;
+/// Returns the time from `healed_at` until throughput is back near `rate_before` operations per
+/// second; `None` if that does not happen soon enough. `ok_times` holds the sorted times of all
+/// successful completions.
+fn recovery_time(
+    ok_times: &[Nanos],
+    healed_at: Nanos,
+    history_end: Nanos,
+    rate_before: f64,
+) -> Option<Nanos> {
+    let required = rate_before * RECOVERY_SHARE * (RECOVERY_WINDOW as f64 / 1e9);
+    let until = history_end.min(healed_at.saturating_add(RECOVERY_MAX));
+    let count_before = |time: Nanos| ok_times.partition_point(|ok_time| *ok_time < time);
+    let mut from = healed_at;
+    // Slide a window forward from the healing until it holds enough successful operations.
     while from.saturating_add(RECOVERY_WINDOW) <= until {
-        if (before(from + RECOVERY_WINDOW) - before(from)) as f64 >= enough {
-            return Some(from - cure);
+        if (count_before(from + RECOVERY_WINDOW) - count_before(from)) as f64 >= required {
+            return Some(from - healed_at);
         }
         from += RECOVERY_STEP;
     }
@@ -131,27 +158,27 @@ mod tests {
     const MS: Nanos = 1_000_000;
 
     /// One operation each millisecond, none from 100 ms to 230 ms.
-    fn ended() -> Vec<CompletionSample> {
-        let quiet = |ms: &u64| !(100..230).contains(ms);
+    fn sample_completions() -> Vec<CompletionSample> {
+        let is_active = |ms: &u64| !(100..230).contains(ms);
         (0..500)
-            .filter(quiet)
+            .filter(is_active)
             .map(|ms| (ms * MS, 2 * MS, true))
             .collect()
     }
 
     #[test]
-    fn the_rate_is_back_when_four_fifths_of_it_are() {
-        let ended = ended();
-        let before = measure_interval(within(&ended, 0, 100 * MS), 100 * MS);
+    fn recovery_needs_80_percent_of_the_earlier_rate() {
+        let completions = sample_completions();
+        let before = measure_interval(completions_between(&completions, 0, 100 * MS), 100 * MS);
         assert_eq!(
             before,
             IntervalPerformance {
                 rate: 1_000.0,
                 p99: Some(2 * MS),
-                other: 0.0
+                error_share: 0.0
             }
         );
-        let ok: Vec<Nanos> = ended.iter().map(|e| e.0).collect();
+        let ok: Vec<Nanos> = completions.iter().map(|sample| sample.0).collect();
         assert_eq!(
             recovery_time(&ok, 200 * MS, 500 * MS, before.rate),
             Some(10 * MS)
@@ -160,8 +187,11 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_no_rate_and_no_latency() {
+    fn empty_interval_has_no_rate_and_no_latency() {
         assert_eq!(measure_interval(&[], 100), IntervalPerformance::default());
-        assert_eq!(measure_interval(&[(1, 1, false)], 1_000_000_000).other, 1.0);
+        assert_eq!(
+            measure_interval(&[(1, 1, false)], 1_000_000_000).error_share,
+            1.0
+        );
     }
 }

@@ -1,4 +1,6 @@
-//! The share of a run's futures that fail, by the instant from which they are different ones.
+//! Finds the moment at which a run's failure became likely. A *fork* repeats the run up to a given
+//! instant and then diverges from it. The failure became likely where the fraction of forks that
+//! fail rises sharply. Names in this module call a fork a *future*.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,22 +10,24 @@ use crate::statistics::MeasuredRate;
 
 /// Width and height of the curve, without its labels.
 const SIZE: (f64, f64) = (960.0, 160.0);
-/// The rise of the share that decides a failure.
-const DECISIVE: f64 = 0.4;
+/// The interval between two fork instants counts as decisive for the failure if the fraction of
+/// forks that fail rises by at least this much across it.
+const DECISIVE_RISE: f64 = 0.4;
 
-/// How many futures that began at one instant fail.
+/// How many of the forks made at one instant fail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FutureShare {
     /// The instant, in nanoseconds since the run's origin.
     pub at: Nanos,
-    /// How many failed like the run.
+    /// The number of forks that failed in the same way as the run.
     pub failed: u64,
-    /// How many there were.
+    /// The total number of forks.
     pub futures: u64,
 }
 
 impl FutureShare {
-    /// The run itself, at the instant when it failed: no other future is possible.
+    /// Creates the final data point, for the time `at` of the run's own failure. It counts as one
+    /// fork that failed, so its failure rate is 1.
     pub const fn failure(at: Nanos) -> Self {
         Self {
             at,
@@ -32,22 +36,22 @@ impl FutureShare {
         }
     }
 
-    /// The share with its interval.
+    /// The fraction of the forks that failed, with its confidence interval.
     pub fn rate(&self) -> MeasuredRate {
         MeasuredRate::of(self.failed, self.futures)
     }
 
-    /// The share itself, from 0 to 1.
+    /// The fraction of the forks that failed, from 0 to 1.
     pub fn share(&self) -> f64 {
         self.failed as f64 / self.futures.max(1) as f64
     }
 }
 
-/// Said if no instant is decisive.
+/// The message that is shown if the fraction of failing forks does not rise sharply at any instant.
 pub const NOWHERE: &str =
-    "None of these instants decided it: the share of futures that fail rises nowhere by much.";
+    "No decisive instant was found: the share of failing forks never rises sharply.";
 
-/// The two neighbours between which the share rises most.
+/// Returns the two consecutive data points between which the fraction of failing forks rises most.
 pub fn steepest(shares: &[FutureShare]) -> Option<(FutureShare, FutureShare)> {
     let pairs = shares.windows(2).filter_map(|pair| match pair {
         [before, after] => Some((*before, *after)),
@@ -57,12 +61,13 @@ pub fn steepest(shares: &[FutureShare]) -> Option<(FutureShare, FutureShare)> {
     pairs.max_by(|a, b| rise(a).total_cmp(&rise(b)))
 }
 
-/// The two neighbours between which the failure was decided; `None` if the share rises nowhere so much.
+/// The two adjacent points between which the failure became likely; `None` if no rise is steep
+/// enough.
 pub fn decisive(shares: &[FutureShare]) -> Option<(FutureShare, FutureShare)> {
-    steepest(shares).filter(|(before, after)| after.share() - before.share() >= DECISIVE)
+    steepest(shares).filter(|(before, after)| after.share() - before.share() >= DECISIVE_RISE)
 }
 
-/// The curve, as the page draws it.
+/// A plot of the fraction of failing forks over time, laid out for the report page.
 pub(super) struct FutureCurve {
     pub(super) line: String,
     pub(super) points: Vec<CurvePoint>,
@@ -78,8 +83,9 @@ pub(super) struct CurvePoint {
     pub(super) label: String,
 }
 
-/// The last share is that of the failure itself. `None` without futures.
-pub(super) fn curve(shares: &[FutureShare]) -> Option<FutureCurve> {
+/// Lays out the plot of failing forks over time. The last element of `shares` must be the data
+/// point of the run's own failure. Returns `None` if `shares` is empty.
+pub(super) fn layout_fork_curve(shares: &[FutureShare]) -> Option<FutureCurve> {
     let (first, last) = (shares.first()?, shares.last()?);
     let length = last.at.saturating_sub(first.at).max(1) as f64;
     let height = |share: f64| SIZE.1 * (1.0 - share);
@@ -110,7 +116,7 @@ pub(super) fn curve(shares: &[FutureShare]) -> Option<FutureCurve> {
         points,
         sentence: match decisive(shares) {
             Some((before, after)) => format!(
-                "Of the futures that began at {}, {} failed; at {}, {}.",
+                "Of the forks made at {}, {} failed; of those made at {}, {} failed.",
                 instant(before.at),
                 percent(before.share()),
                 instant(after.at),
@@ -134,13 +140,13 @@ mod tests {
         };
         let shares = [share(0, 1), share(500, 2), share(750, 9), share(1_000, 10)];
         assert_eq!(steepest(&shares), Some((shares[1], shares[2])));
-        let curve = curve(&shares).unwrap();
+        let curve = layout_fork_curve(&shares).unwrap();
         assert_eq!(curve.line, "0.0,144.0 480.0,128.0 720.0,16.0 960.0,0.0");
         assert!(
             curve.sentence.contains("0.500 s, 20 %"),
             "{}",
             curve.sentence
         );
-        assert_eq!(super::curve(&shares[2..]).unwrap().sentence, NOWHERE);
+        assert_eq!(layout_fork_curve(&shares[2..]).unwrap().sentence, NOWHERE);
     }
 }

@@ -1,7 +1,7 @@
 //! One self-contained page about one run.
 //!
 //! The page needs no network, and its content security policy forbids any. The summary,
-//! contradictions and tables work without scripts. Scripts add the timeline and the charts, from
+//! anomalies and tables work without scripts. Scripts add the timeline and the charts, from
 //! data in the page. All text from outside is escaped by the template, and limited in length.
 
 use askama::Template;
@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::contradiction::AnomalyView;
 use super::effects::{self, FaultEffect, IntervalPerformance};
-use super::exchange::{self, MessageDiagram};
 use super::futures::{self, FutureCurve};
+use super::message_diagram::{self, MessageDiagram};
 use super::nodes::{self, NodeView};
 use super::performance::{self, KindLatency};
 use super::text::{clip, count, duration, evidence_line, instant, listed, percent};
@@ -20,19 +20,20 @@ use crate::verdict::{cycle, held, refuted};
 use crate::{FaultSpan, Validity, Verdict};
 
 const ROWS_MAX: usize = 500;
-/// The most checkers, and figures of each.
+/// The maximum number of checkers that the page lists, and also of statistics that it lists for
+/// each checker.
 const CHECKERS_MAX: usize = 60;
 const FIGURES_MAX: usize = 30;
-/// The contradictions that are open at first, if there are not more kinds.
-const CARDS_MIN: usize = 3;
+/// The minimum number of anomalies that are expanded initially.
+const EXPANDED_MIN: usize = 3;
 /// The longest text in a table, in characters.
 const CELL_MAX: usize = 600;
-/// The most of the plan that is shown, in characters.
+/// The maximum length of the plan, in characters.
 const PLAN_MAX: usize = 60_000;
 
-/// How pages look.
+/// The style sheet of all pages.
 pub const STYLE: &str = include_str!("../../templates/report.css");
-/// The page's scripts, in the order in which they build on each other.
+/// The page's scripts, in dependency order.
 pub(super) const SCRIPTS: [&str; 9] = [
     include_str!("../../templates/script/data.js"),
     include_str!("../../templates/script/view.js"),
@@ -45,15 +46,15 @@ pub(super) const SCRIPTS: [&str; 9] = [
     include_str!("../../templates/script/main.js"),
 ];
 
-/// Makes the page.
+/// Renders the HTML report of a run.
 pub fn render(report: &RunReport<'_>) -> Result<String, ReportError> {
     let spans = report.history.fault_spans();
     let once = report.verdict.once();
-    let told = RunReport {
+    let deduplicated = RunReport {
         verdict: &once.verdict,
         ..*report
     };
-    let embedded = columns::embed(&told, &spans)?;
+    let embedded = columns::encode_page_data(&deduplicated, &spans)?;
     let total = report.history.calls().len();
     let page = ReportPage {
         style: STYLE,
@@ -61,18 +62,18 @@ pub fn render(report: &RunReport<'_>) -> Result<String, ReportError> {
         report,
         class: report.verdict.class.name(),
         sign: text::sign(report.verdict.class),
-        headline: capitalised(&clip(&report.verdict.claim, 2_000)),
-        claim: claim::of(report.verdict),
-        run: run_facts(report),
-        tiles: tiles(report),
+        headline: capitalize(&clip(&report.verdict.claim, 2_000)),
+        claim: claim::describe_run(report.verdict),
+        run: run_summary_fields(report),
+        tiles: evidence_tiles(report),
         evidence: clip(&evidence_line(&report.verdict.evidence), 2_000).into_owned(),
-        phases: phases(report),
-        overhead: milliseconds(report.info.overhead_ms),
-        open: contradiction::kinds(&told).max(CARDS_MIN),
-        contradictions: contradiction::all(&told, &spans),
+        phases: phase_bars(report),
+        overhead: format_milliseconds(report.info.overhead_ms),
+        open: contradiction::distinct_name_prefix_len(&deduplicated).max(EXPANDED_MIN),
+        contradictions: contradiction::anomaly_views(&deduplicated, &spans),
         common: common::of(&once.verdict, report.history)
-            .map(|line| capitalised(&clip(&line, CELL_MAX))),
-        found: told
+            .map(|line| capitalize(&clip(&line, CELL_MAX))),
+        anomalies_total: deduplicated
             .verdict
             .verdicts
             .iter()
@@ -82,24 +83,24 @@ pub fn render(report: &RunReport<'_>) -> Result<String, ReportError> {
         shown: count(embedded.shown as u64),
         total: count(total as u64),
         sampled: embedded.shown < total,
-        futures: futures::curve(report.futures),
-        exchanges: exchange::all(&told),
-        traffic: traffic(report),
-        effects: effects::of(report.history, &spans)
+        futures: futures::layout_fork_curve(report.futures),
+        exchanges: message_diagram::message_diagrams(&deduplicated),
+        traffic: describe_traffic(report),
+        effects: effects::measure_fault_effects(report.history, &spans)
             .iter()
             .take(ROWS_MAX)
             .filter_map(|effect| Some(effect_row(report, spans.get(effect.span)?, effect)))
             .collect(),
-        latencies: performance::by_kind(report.history)?,
+        latencies: performance::latencies_by_kind(report.history)?,
         faults: spans
             .iter()
             .take(ROWS_MAX)
             .map(|s| fault_row(report, s))
             .collect(),
         faults_left_out: spans.len().saturating_sub(ROWS_MAX),
-        legend: legend(report, &spans),
+        legend: fault_legend(report, &spans),
         has_leaders: !report.history.leader_events().is_empty(),
-        nodes: nodes::all(report),
+        nodes: nodes::node_views(report),
         plan: &clip(report.plan_yaml, PLAN_MAX),
         data: &embedded.base64,
     };
@@ -117,17 +118,18 @@ struct ReportPage<'a> {
     headline: String,
     claim: Option<String>,
     run: Vec<(&'static str, String)>,
-    /// Figures of the evidence: label, figure and note.
+    /// The summary tiles that show how thoroughly the run exercised the system. Each has a label, a
+    /// value and a note.
     tiles: Vec<(&'static str, String, String)>,
     evidence: String,
     phases: Vec<PhaseBar>,
     overhead: String,
-    /// How many contradictions are shown, before those with the same names.
+    /// The number of anomalies that are expanded initially.
     open: usize,
     contradictions: Vec<AnomalyView<'a>>,
     once: &'a DeduplicatedVerdict,
     common: Option<String>,
-    found: u64,
+    anomalies_total: u64,
     shown: String,
     total: String,
     sampled: bool,
@@ -145,8 +147,8 @@ struct ReportPage<'a> {
     data: &'a str,
 }
 
-/// A sentence with a capital letter; names such as `paxos-kv` stay as they are.
-fn capitalised(text: &str) -> String {
+/// Capitalizes a sentence, unless it starts with a name such as `paxos-kv`.
+fn capitalize(text: &str) -> String {
     let word = text.split(' ').next().unwrap_or_default();
     let is_name = !word.chars().all(char::is_alphabetic);
     let mut chars = text.chars();
@@ -157,8 +159,8 @@ fn capitalised(text: &str) -> String {
     }
 }
 
-/// Names and values.
-fn run_facts(report: &RunReport<'_>) -> Vec<(&'static str, String)> {
+/// The name and value of each fact in the run's summary.
+fn run_summary_fields(report: &RunReport<'_>) -> Vec<(&'static str, String)> {
     let info = report.info;
     let target = match &info.bug {
         Some(bug) => format!("{} with planted bug {bug}", info.target),
@@ -172,7 +174,7 @@ fn run_facts(report: &RunReport<'_>) -> Vec<(&'static str, String)> {
         ("Nodes", info.nodes.len().to_string()),
         ("Clients", info.clients.to_string()),
         ("Seed", info.seed.to_string()),
-        ("Started", in_words(&info.started)),
+        ("Started", format_timestamp(&info.started)),
         ("Recorded", instant(end)),
     ];
     facts
@@ -180,8 +182,8 @@ fn run_facts(report: &RunReport<'_>) -> Vec<(&'static str, String)> {
         .into()
 }
 
-/// `2026-03-01T09:30:00.123Z` as `2026-03-01 09:30:00 UTC`; any other text as it is.
-fn in_words(instant: &str) -> String {
+/// Formats `2026-03-01T09:30:00.123Z` as `2026-03-01 09:30:00 UTC`. Other texts are unchanged.
+fn format_timestamp(instant: &str) -> String {
     match instant.split_once('T') {
         Some((day, time)) if time.ends_with('Z') => {
             let end = |c: char| c == '.' || c == 'Z';
@@ -192,12 +194,12 @@ fn in_words(instant: &str) -> String {
     }
 }
 
-fn tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)> {
+fn evidence_tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)> {
     let evidence = &report.verdict.evidence;
     let tile =
         |label, figure: String, note: String| (label, figure, clip(&note, CELL_MAX).into_owned());
     let total = evidence.total;
-    let bitten: u64 = evidence.faults_bitten.values().sum();
+    let effective: u64 = evidence.faults_bitten.values().sum();
     let by_name = evidence.faults_bitten.iter();
     let mut faults: Vec<String> = by_name.map(|(name, n)| format!("{n} {name}")).collect();
     let idle: u64 = evidence.faults_idle.values().sum();
@@ -207,10 +209,14 @@ fn tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)> {
     if report.info.faults.is_empty() && faults.is_empty() {
         faults.push("no faults planned".into());
     }
-    let unclear = format!("{} fail · {} info", count(total.fail), count(total.info));
+    let other_outcomes = format!("{} fail · {} info", count(total.fail), count(total.info));
     vec![
-        tile("Operations ok", count(total.ok), unclear),
-        tile("Faults that took effect", count(bitten), faults.join(" · ")),
+        tile("Operations ok", count(total.ok), other_outcomes),
+        tile(
+            "Faults that took effect",
+            count(effective),
+            faults.join(" · "),
+        ),
         tile(
             "Overlapped a fault",
             percent(evidence.overlap),
@@ -224,7 +230,7 @@ fn tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)> {
         tile(
             "Cross-client reads",
             count(evidence.cross_observations),
-            "answers that show another client’s effect".into(),
+            "results that show another client’s effect".into(),
         ),
         tile(
             "Final reads",
@@ -234,7 +240,7 @@ fn tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)> {
     ]
 }
 
-/// One phase of the run, drawn as its share of the whole.
+/// One phase of the run, drawn as a bar whose width is proportional to the phase's duration.
 struct PhaseBar {
     name: String,
     time: String,
@@ -242,18 +248,18 @@ struct PhaseBar {
     width: f64,
 }
 
-fn phases(report: &RunReport<'_>) -> Vec<PhaseBar> {
-    let positive = |ms: f64| if ms.is_finite() { ms.max(0.0) } else { 0.0 };
+fn phase_bars(report: &RunReport<'_>) -> Vec<PhaseBar> {
+    let sanitize = |ms: f64| if ms.is_finite() { ms.max(0.0) } else { 0.0 };
     let phases = report.info.phases.iter().take(20);
-    let total: f64 = phases.clone().map(|(_, ms)| positive(*ms)).sum();
+    let total: f64 = phases.clone().map(|(_, ms)| sanitize(*ms)).sum();
     let mut x = 0.0;
     phases
         .map(|(name, ms)| {
-            let width = positive(*ms) / total.max(1e-9) * 100.0;
+            let width = sanitize(*ms) / total.max(1e-9) * 100.0;
             x += width;
             PhaseBar {
                 name: clip(name, 40).into_owned(),
-                time: milliseconds(*ms),
+                time: format_milliseconds(*ms),
                 x: x - width,
                 width,
             }
@@ -261,50 +267,51 @@ fn phases(report: &RunReport<'_>) -> Vec<PhaseBar> {
         .collect()
 }
 
-fn milliseconds(ms: f64) -> String {
+fn format_milliseconds(ms: f64) -> String {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "the cast saturates, and three digits are shown"
+        reason = "a lossy cast is fine: it saturates, and only three digits are shown"
     )]
     let ns = (ms * 1e6).max(0.0) as u64;
     duration(ns)
 }
 
-/// One fault: what was requested, what was done, and the proof.
+/// A row of the table of faults: which fault was injected, when, and the evidence that it took
+/// effect.
 struct FaultRow<'a> {
     id: u64,
     fault: &'a str,
     colour: &'a str,
-    asked: String,
+    description: String,
     from: String,
-    /// Its interval for the address of the timeline.
+    /// The time range, for a link to the timeline.
     link: String,
     lasted: String,
-    /// `yes`, `no`, `skipped` or `unknown`.
+    /// Whether the fault took effect: `yes`, `no`, `skipped` or `unknown`.
     bit: &'static str,
     proof: String,
 }
 
 fn fault_row<'a>(report: &RunReport<'a>, span: &'a FaultSpan) -> FaultRow<'a> {
     let proof = match &span.skipped {
-        Some(why) => why.clone(),
+        Some(reason) => reason.clone(),
         None => {
             let proofs: Vec<String> = span.proof.iter().map(text::proof).collect();
             proofs.join(" → healed: ")
         }
     };
-    let asked = match span.what.as_str() {
+    let description = match span.what.as_str() {
         "" => format!("{} {}", span.fault, span.nodes.join(", ")),
-        what => what.to_owned(),
+        text => text.to_owned(),
     };
     FaultRow {
         id: span.id,
         fault: &span.fault,
-        colour: report.colour(&span.fault),
-        asked: clip(&asked, CELL_MAX).into_owned(),
+        colour: report.fault_colour(&span.fault),
+        description: clip(&description, CELL_MAX).into_owned(),
         from: instant(span.from),
-        link: link(span),
+        link: format_timeline_range(span),
         lasted: match span.to {
             Some(to) => duration(to.saturating_sub(span.from)),
             None => "to the end".into(),
@@ -320,17 +327,17 @@ fn fault_row<'a>(report: &RunReport<'a>, span: &'a FaultSpan) -> FaultRow<'a> {
 }
 
 /// The interval of a fault, with some time before and after, as `1.2s..1.4s`.
-fn link(span: &FaultSpan) -> String {
+fn format_timeline_range(span: &FaultSpan) -> String {
     let to = span.to.unwrap_or(span.from).max(span.from);
-    let room = ((to - span.from) / 4).max(10_000_000);
+    let margin = ((to - span.from) / 4).max(10_000_000);
     let seconds = |time: u64| {
         let ms = time / 1_000_000;
         format!("{}.{:03}s", ms / 1_000, ms % 1_000)
     };
     format!(
         "{}..{}",
-        seconds(span.from.saturating_sub(room)),
-        seconds(to.saturating_add(room))
+        seconds(span.from.saturating_sub(margin)),
+        seconds(to.saturating_add(margin))
     )
 }
 
@@ -339,26 +346,27 @@ struct EffectRow<'a> {
     fault: String,
     colour: &'a str,
     link: String,
-    /// Operations per second.
+    /// The throughput before, during and after the fault, in operations per second.
     rates: [String; 3],
     p99: [String; 3],
-    /// The share that failed or ended unknown.
-    other: [String; 3],
-    back: String,
+    /// The fraction of operations that failed or are indeterminate, before, during and after the
+    /// fault.
+    error_shares: [String; 3],
+    recovery: String,
 }
 
 fn effect_row<'a>(report: &RunReport<'a>, span: &FaultSpan, effect: &FaultEffect) -> EffectRow<'a> {
-    let all = [effect.before, effect.during, effect.after];
-    let rate = |fared: IntervalPerformance| count(fared.rate.round() as u64);
-    let p99 = |fared: IntervalPerformance| fared.p99.map_or("–".into(), duration);
+    let intervals = [effect.before, effect.during, effect.after];
+    let rate = |interval: IntervalPerformance| count(interval.rate.round() as u64);
+    let p99 = |interval: IntervalPerformance| interval.p99.map_or("–".into(), duration);
     EffectRow {
         fault: clip(span.description(), 120).into_owned(),
-        colour: report.colour(&span.fault),
-        link: link(span),
-        rates: all.map(rate),
-        p99: all.map(p99),
-        other: all.map(|fared| percent(fared.other)),
-        back: match (effect.measured, effect.recovered) {
+        colour: report.fault_colour(&span.fault),
+        link: format_timeline_range(span),
+        rates: intervals.map(rate),
+        p99: intervals.map(p99),
+        error_shares: intervals.map(|interval| percent(interval.error_share)),
+        recovery: match (effect.measured, effect.recovered) {
             (false, _) => "–".into(),
             (true, None) => "not recovered".into(),
             (true, Some(0)) => "at once".into(),
@@ -367,8 +375,8 @@ fn effect_row<'a>(report: &RunReport<'a>, span: &FaultSpan, effect: &FaultEffect
     }
 }
 
-/// The number of messages, if they were recorded.
-fn traffic(report: &RunReport<'_>) -> Option<String> {
+/// Describes how many messages were sent and lost; `None` if messages were not recorded.
+fn describe_traffic(report: &RunReport<'_>) -> Option<String> {
     use crate::history::message::MessageAction;
     let messages = report.messages?;
     let sent = messages.events.iter();
@@ -383,10 +391,10 @@ fn traffic(report: &RunReport<'_>) -> Option<String> {
     ))
 }
 
-fn legend<'a>(report: &RunReport<'a>, spans: &'a [FaultSpan]) -> Vec<(&'a str, &'a str)> {
+fn fault_legend<'a>(report: &RunReport<'a>, spans: &'a [FaultSpan]) -> Vec<(&'a str, &'a str)> {
     let mut legend: Vec<(&str, &str)> = Vec::new();
     for span in spans.iter().take(columns::FAULTS_MAX) {
-        let entry = (span.fault.as_str(), report.colour(&span.fault));
+        let entry = (span.fault.as_str(), report.fault_colour(&span.fault));
         if !legend.contains(&entry) && legend.len() < 32 {
             legend.push(entry);
         }
@@ -395,7 +403,7 @@ fn legend<'a>(report: &RunReport<'a>, spans: &'a [FaultSpan]) -> Vec<(&'a str, &
 }
 
 /// `valid`, `unknown` or `invalid`.
-const fn validity(verdict: &Verdict) -> &'static str {
+const fn validity_name(verdict: &Verdict) -> &'static str {
     match verdict.validity {
         Validity::Valid => "valid",
         Validity::Unknown => "unknown",
@@ -403,20 +411,22 @@ const fn validity(verdict: &Verdict) -> &'static str {
     }
 }
 
-/// The figures of a checker, without those that are drawn where the contradiction is.
-fn figures(verdict: &Verdict) -> impl Iterator<Item = (String, String)> {
+/// The names and formatted values of a checker's statistics, for its table. Omits the entries of
+/// `figures` that only hold data for the drawings of anomalies.
+fn table_figures(verdict: &Verdict) -> impl Iterator<Item = (String, String)> {
     let drawn = [refuted::FIGURE, held::FIGURE, held::PERMITS, cycle::FIGURE];
     let figures = verdict.figures.iter();
     let figures = figures.filter(move |(name, _)| !drawn.contains(&name.as_str()));
     figures
         .take(FIGURES_MAX)
-        .map(|(name, value)| figure(name, value))
+        .map(|(name, value)| format_figure(name, value))
 }
 
-/// The schema has no count of skipped cases at the root.
-fn figure(name: &str, value: &Value) -> (String, String) {
-    if let Some(told) = text::quantity(name, value) {
-        return told;
+/// Formats one of a checker's statistics according to its name and type. Returns the label and the
+/// value to display.
+fn format_figure(name: &str, value: &Value) -> (String, String) {
+    if let Some(formatted) = text::quantity(name, value) {
+        return formatted;
     }
     let is_share = name == "overlap" || name.ends_with("-fraction");
     let shown = match (value, value.as_f64(), value.as_u64()) {

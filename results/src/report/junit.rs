@@ -10,7 +10,7 @@ use super::text::{evidence_line, listed};
 use crate::run::RunInfo;
 use crate::{ResultClass, RunVerdict};
 
-/// The JUnit file about these runs.
+/// Renders the JUnit XML for these runs.
 ///
 /// Results about the system (violation, inconclusive, insufficient) are failures; results about
 /// Tribunal (harness error, interrupted) are errors. The `type` names the result class. A violation
@@ -25,51 +25,53 @@ pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> Result<String, ReportError> {
         let suite = suites
             .entry(name.clone())
             .or_insert_with(|| TestSuite::new(name.clone()));
-        suite.add_test_case(case(&name, info, verdict));
-        for (property, value) in properties(info, verdict) {
+        suite.add_test_case(test_case(&name, info, verdict));
+        for (property, value) in run_properties(info, verdict) {
             let property = format!("{}.{property}", case_name(info));
             suite.add_property((property.as_str(), value.as_str()));
         }
-        let time = suite.time.unwrap_or_default() + time(info);
+        let time = suite.time.unwrap_or_default() + run_duration(info);
         suite.set_time(time);
-        total += self::time(info);
+        total += run_duration(info);
     }
     let mut report = Report::new("tribunal");
     report.set_time(total);
     report.add_test_suites(suites.into_values());
-    // The schema has no count of skipped cases at the root. Two characters that are invalid in XML
-    // get through.
+    // The JUnit schema allows no `skipped` count on the root. quick-junit also lets through U+FFFE
+    // and U+FFFF, which are invalid in XML.
     let known = runs.iter().filter(|(_, verdict)| !verdict.known.is_empty());
     let skipped = format!(" skipped=\"{}\"", known.count());
     let xml = report.to_string()?.replacen(&skipped, "", 1);
     Ok(xml.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
 }
 
-/// Runs without a profile are named after their suite.
+/// Returns the name of the JUnit test suite: `workload × profile`. If the run has no profile, the
+/// name of its Tribunal suite is used in place of the profile.
 fn suite_name(info: &RunInfo) -> String {
-    let part = info.profile.as_ref().unwrap_or(&info.suite);
-    format!("{} × {part}", info.workload)
+    let label = info.profile.as_ref().unwrap_or(&info.suite);
+    format!("{} × {label}", info.workload)
 }
 
-/// The run within its suite: scenario and seed.
+/// The name of a run within its suite: plan and seed.
 fn case_name(info: &RunInfo) -> String {
     format!("{}@{}", info.plan, info.seed)
 }
 
-fn case(suite: &str, info: &RunInfo, verdict: &RunVerdict) -> TestCase {
-    let mut case = TestCase::new(case_name(info), status(info, verdict));
+fn test_case(suite: &str, info: &RunInfo, verdict: &RunVerdict) -> TestCase {
+    let mut case = TestCase::new(case_name(info), test_status(info, verdict));
     case.set_classname(suite);
-    case.set_time(time(info));
-    // The schema of CI servers allows no properties of cases.
-    let told = properties(info, verdict).map(|(name, value)| format!("{name}: {value}"));
-    case.set_system_out(told.join("\n"));
+    case.set_time(run_duration(info));
+    // Jenkins' schema allows no properties on cases, so repeat them as output.
+    let lines = run_properties(info, verdict).map(|(name, value)| format!("{name}: {value}"));
+    case.set_system_out(lines.join("\n"));
     case
 }
 
-/// The facts about each run: where it is, how to repeat it, and its evidence.
-fn properties(info: &RunInfo, verdict: &RunVerdict) -> [(&'static str, String); 15] {
+/// The JUnit properties of a run, as names and values. They say where the run is stored, how to
+/// repeat it, and how thoroughly it exercised the system.
+fn run_properties(info: &RunInfo, verdict: &RunVerdict) -> [(&'static str, String); 15] {
     let evidence = &verdict.evidence;
-    let bitten: u64 = evidence.faults_bitten.values().sum();
+    let effective: u64 = evidence.faults_bitten.values().sum();
     [
         ("seed", info.seed.to_string()),
         ("bundle", info.directory.clone()),
@@ -83,15 +85,16 @@ fn properties(info: &RunInfo, verdict: &RunVerdict) -> [(&'static str, String); 
         ("operations.ok", evidence.total.ok.to_string()),
         ("operations.fail", evidence.total.fail.to_string()),
         ("operations.info", evidence.total.info.to_string()),
-        ("faults.bitten", bitten.to_string()),
+        ("faults.bitten", effective.to_string()),
         ("overlap", format!("{:.3}", evidence.overlap)),
         ("reproduce", info.reproduce.clone()),
     ]
 }
 
-fn status(info: &RunInfo, verdict: &RunVerdict) -> TestCaseStatus {
+fn test_status(info: &RunInfo, verdict: &RunVerdict) -> TestCaseStatus {
     if !verdict.known.is_empty() {
-        // Neither passed nor failed; the message says what was found.
+        // A known issue is reported as skipped, since it neither passed nor is a new failure. The
+        // message says what was found.
         let mut status = TestCaseStatus::skipped();
         let tickets = verdict.known.join(", ");
         status.set_message(format!("known issue {tickets}: {}", verdict.claim));
@@ -122,7 +125,7 @@ fn status(info: &RunInfo, verdict: &RunVerdict) -> TestCaseStatus {
     status
 }
 
-fn time(info: &RunInfo) -> Duration {
+fn run_duration(info: &RunInfo) -> Duration {
     let ms: f64 = info.phases.iter().map(|(_, ms)| ms).sum();
     Duration::try_from_secs_f64(ms / 1_000.0).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! A few calls drawn for a terminal: a line for each client, each call between its two events.
+//! Draws a few calls for a terminal: one line per client, and one bar per call.
 //!
 //! ```text
 //! p1 ├─ write x = 1 ─┤├─ write x = 2 ─┤
@@ -13,26 +13,27 @@ use crate::Call;
 
 const CALLS_MAX: usize = 40;
 
-/// The drawing by lines; `None` if it would be too wide, or has too many calls.
+/// Draws the calls as lines of text; `None` if the result is wider than `width`, or there are too
+/// many calls.
 pub fn draw(calls: &[&Call], width: usize) -> Option<Vec<String>> {
     if calls.len() > CALLS_MAX {
         return None;
     }
-    let bars = place(calls);
+    let bars = lay_out_bars(calls);
     let mut lanes: BTreeMap<u64, Vec<&TextBar>> = BTreeMap::new();
     for bar in &bars {
         lanes.entry(bar.process).or_default().push(bar);
     }
     let name = |process: u64| format!("p{process}");
-    let names = lanes.keys().map(|process| name(*process).len()).max()?;
+    let name_width = lanes.keys().map(|process| name(*process).len()).max()?;
     let lines = lanes.iter().map(|(process, bars)| {
-        let mut line = format!("{:<names$} ", name(*process));
+        let mut line = format!("{:<name_width$} ", name(*process));
         let start = line.chars().count();
         for bar in bars {
             let at = start + bar.from;
             let gap = at.saturating_sub(line.chars().count());
             line.push_str(&" ".repeat(gap));
-            line.push_str(&bar.text());
+            line.push_str(&bar.render());
         }
         line
     });
@@ -51,7 +52,7 @@ struct TextBar {
 }
 
 impl TextBar {
-    fn text(&self) -> String {
+    fn render(&self) -> String {
         let room = (self.to + 1).saturating_sub(self.from + 2);
         let line = room.saturating_sub(self.label.chars().count() + 2);
         let (left, right) = (line / 2, line - line / 2);
@@ -61,13 +62,14 @@ impl TextBar {
     }
 }
 
-/// Gives each event a column: later events stand further right, and each call is wide enough.
-fn place(calls: &[&Call]) -> Vec<TextBar> {
+/// Assigns a column to each event, so that later events are further right and each bar fits its
+/// label.
+fn lay_out_bars(calls: &[&Call]) -> Vec<TextBar> {
     let mut events: Vec<(u64, usize, bool)> = Vec::new();
-    for (nth, call) in calls.iter().enumerate() {
-        events.push((call.invoked.index, nth, false));
+    for (position, call) in calls.iter().enumerate() {
+        events.push((call.invoked.index, position, false));
         // Calls that never returned extend to the end.
-        events.push((call.returned().unwrap_or(u64::MAX), nth, true));
+        events.push((call.returned().unwrap_or(u64::MAX), position, true));
     }
     events.sort_unstable();
     let mut bars: Vec<TextBar> = calls
@@ -81,12 +83,12 @@ fn place(calls: &[&Call]) -> Vec<TextBar> {
         })
         .collect();
     let mut column = 0;
-    for (_, nth, is_return) in events {
-        let Some(bar) = bars.get_mut(nth) else {
+    for (_, position, is_completion) in events {
+        let Some(bar) = bars.get_mut(position) else {
             continue;
         };
-        if is_return {
-            // Both ends, a dash and a blank on either side of the words.
+        if is_completion {
+            // Leave room for both ends, and for a dash and a space on each side of the label.
             column = column.max(bar.from + bar.label.chars().count() + 5);
             bar.to = column;
         } else {
@@ -101,7 +103,7 @@ fn place(calls: &[&Call]) -> Vec<TextBar> {
 mod tests {
     use crate::history::journal;
 
-    fn drawn(events: &str, width: usize) -> Option<Vec<String>> {
+    fn draw_events(events: &str, width: usize) -> Option<Vec<String>> {
         let header = r#"{"format":"tribunal-history","version":1,"nodes":["n1"]}"#;
         let text = format!("{header}\n{events}");
         let read = journal::read(text.as_bytes()).expect("a history");
@@ -116,12 +118,12 @@ mod tests {
 "#;
 
     #[test]
-    fn what_overlaps_in_time_overlaps_in_the_drawing() {
-        let lines = drawn(EVENTS, 100).expect("a drawing");
-        let column = |line: usize, sign: char, nth: usize| {
+    fn concurrent_calls_overlap_in_the_drawing() {
+        let lines = draw_events(EVENTS, 100).expect("a drawing");
+        let column = |line: usize, symbol: char, position: usize| {
             let mut at = lines[line].chars().enumerate();
-            let mut hits = at.by_ref().filter(|(_, c)| *c == sign);
-            hits.nth(nth).map(|(at, _)| at).expect("a sign")
+            let mut hits = at.by_ref().filter(|(_, c)| *c == symbol);
+            hits.nth(position).map(|(at, _)| at).expect("a sign")
         };
         assert_eq!(lines.len(), 2, "{lines:#?}");
         assert!(column(1, '├', 0) > column(0, '├', 0), "{lines:#?}");
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_wide_is_not_drawn() {
-        assert_eq!(drawn(EVENTS, 20), None);
+    fn too_wide_drawing_is_omitted() {
+        assert_eq!(draw_events(EVENTS, 20), None);
     }
 }

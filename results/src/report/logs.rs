@@ -1,18 +1,19 @@
-//! The logs of nodes, with their timestamps, so that the page can show what an operation met.
+//! The nodes' logs with parsed timestamps, so that the page can show the lines around an operation.
 
 use super::RunReport;
 use super::text::clip;
 use crate::Nanos;
 
-/// The highest number of lines that are embedded for a node.
+/// The maximum number of embedded lines per node.
 const LINES_MAX: usize = 4_000;
-/// The highest number of characters that are embedded for all nodes together.
+/// The maximum number of embedded characters, over all nodes.
 const CHARS_MAX: usize = 400_000;
 const LINE_MAX: usize = 400;
-/// Timestamps are searched for within this number of bytes at the beginning of a line.
-const TIME_WITHIN: usize = 40;
-/// Timestamps further outside the record are ignored.
-const OUTSIDE: Nanos = 60_000_000_000;
+/// A timestamp must start within this many bytes of the start of its line.
+const TIMESTAMP_OFFSET_MAX: usize = 40;
+/// A log timestamp is ignored if it is more than this many nanoseconds before the start or after
+/// the end of the history.
+const TIME_TOLERANCE: Nanos = 60_000_000_000;
 
 /// A line, with its time since the run's origin if it has a timestamp.
 pub(super) type LogLine = (Option<Nanos>, String);
@@ -24,44 +25,49 @@ pub(super) struct NodeLogLines<'a> {
 }
 
 /// The last lines of each node, within the limits.
-pub(super) fn of<'a>(report: &RunReport<'a>) -> Vec<NodeLogLines<'a>> {
-    let room = CHARS_MAX / report.logs.len().max(1);
+pub(super) fn node_log_tails<'a>(report: &RunReport<'a>) -> Vec<NodeLogLines<'a>> {
+    let chars_max = CHARS_MAX / report.logs.len().max(1);
     let logs = report.logs.iter();
     logs.map(|log| NodeLogLines {
         node: &log.node,
-        lines: last(report, &log.lines, LINES_MAX, room),
+        lines: log_tail(report, &log.lines, LINES_MAX, chars_max),
     })
     .collect()
 }
 
-/// The last lines, at most `lines_max`, and `room` characters.
-pub(super) fn last(
+/// The last lines of a log, up to `lines_max` lines and `chars_max` characters.
+pub(super) fn log_tail(
     report: &RunReport<'_>,
-    all: &[String],
+    log_lines: &[String],
     lines_max: usize,
-    room: usize,
+    chars_max: usize,
 ) -> Vec<LogLine> {
-    let origin = instant(&report.info.started);
+    let origin = find_timestamp(&report.info.started);
     let end = report.history.end().map_or(0, |stamp| stamp.time);
-    let mut left = room;
+    let mut remaining = chars_max;
     let mut lines = Vec::new();
-    for line in all.iter().rev().take(lines_max) {
+    // Go backwards, so that the limits drop the oldest lines.
+    for line in log_lines.iter().rev().take(lines_max) {
         let text = clip(line, LINE_MAX).into_owned();
-        let Some(rest) = left.checked_sub(text.chars().count() + 1) else {
+        let Some(rest) = remaining.checked_sub(text.chars().count() + 1) else {
             break;
         };
-        left = rest;
-        lines.push((origin.and_then(|origin| since(origin, line, end)), text));
+        remaining = rest;
+        lines.push((
+            origin.and_then(|origin| time_since_origin(origin, line, end)),
+            text,
+        ));
     }
     lines.reverse();
     lines
 }
 
-/// The time of a line since the origin, if it lies within the record.
-fn since(origin: i128, line: &str, end: Nanos) -> Option<Nanos> {
-    let time = instant(line)? - origin;
-    let within = -i128::from(OUTSIDE)..=i128::from(end) + i128::from(OUTSIDE);
-    within
+/// Returns a log line's timestamp in nanoseconds since the run's origin. Returns `None` if it has
+/// none, or if it is more than [`TIME_TOLERANCE`] outside the history.
+fn time_since_origin(origin: i128, line: &str, end: Nanos) -> Option<Nanos> {
+    let time = find_timestamp(line)? - origin;
+    let accepted = -i128::from(TIME_TOLERANCE)..=i128::from(end) + i128::from(TIME_TOLERANCE);
+    accepted
         .contains(&time)
         .then(|| u64::try_from(time).unwrap_or(0))
 }
@@ -69,36 +75,39 @@ fn since(origin: i128, line: &str, end: Nanos) -> Option<Nanos> {
 /// The first timestamp near the beginning of a text, in nanoseconds since 1970. The format is ISO
 /// 8601; a space instead of the T, slashes instead of dashes, and a decimal comma are allowed.
 /// Without an offset, it is UTC.
-fn instant(text: &str) -> Option<i128> {
+fn find_timestamp(text: &str) -> Option<i128> {
     let bytes = text.as_bytes();
-    (0..bytes.len().min(TIME_WITHIN)).find_map(|at| parse(bytes.get(at..)?))
+    (0..bytes.len().min(TIMESTAMP_OFFSET_MAX)).find_map(|at| parse_timestamp(bytes.get(at..)?))
 }
 
-fn parse(text: &[u8]) -> Option<i128> {
-    const FORM: &[u8] = b"dddd-dd-ddTdd:dd:dd";
-    let head = text.get(..FORM.len())?;
-    let fits = head.iter().zip(FORM).all(|(have, form)| match form {
-        b'd' => have.is_ascii_digit(),
-        b'-' => matches!(have, b'-' | b'/'),
-        b'T' => matches!(have, b'T' | b' '),
-        _ => have == form,
-    });
+fn parse_timestamp(text: &[u8]) -> Option<i128> {
+    const PATTERN: &[u8] = b"dddd-dd-ddTdd:dd:dd";
+    let head = text.get(..PATTERN.len())?;
+    let is_match = head
+        .iter()
+        .zip(PATTERN)
+        .all(|(byte, expected)| match expected {
+            b'd' => byte.is_ascii_digit(),
+            b'-' => matches!(byte, b'-' | b'/'),
+            b'T' => matches!(byte, b'T' | b' '),
+            _ => byte == expected,
+        });
     let number = |from: usize, to: usize| {
         let digits = head.get(from..to).unwrap_or_default().iter();
         digits.fold(0, |n, digit| n * 10 + i128::from(digit - b'0'))
     };
-    if !fits {
+    if !is_match {
         return None;
     }
-    let days = days(number(0, 4), number(5, 7), number(8, 10))?;
+    let days = days_since_epoch(number(0, 4), number(5, 7), number(8, 10))?;
     let seconds = days * 86_400 + number(11, 13) * 3_600 + number(14, 16) * 60 + number(17, 19);
-    let rest = text.get(FORM.len()..).unwrap_or_default();
-    let (nanos, rest) = fraction(rest);
-    Some((seconds - offset(rest)) * 1_000_000_000 + nanos)
+    let rest = text.get(PATTERN.len()..).unwrap_or_default();
+    let (nanos, rest) = parse_fraction(rest);
+    Some((seconds - parse_utc_offset(rest)) * 1_000_000_000 + nanos)
 }
 
 /// Days since 1970-01-01 of a day of the Gregorian calendar.
-fn days(year: i128, month: i128, day: i128) -> Option<i128> {
+fn days_since_epoch(year: i128, month: i128, day: i128) -> Option<i128> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
     }
@@ -109,16 +118,19 @@ fn days(year: i128, month: i128, day: i128) -> Option<i128> {
         (year - 1, month + 9)
     };
     let leaps = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+    // `(153 * month + 2) / 5` is the number of days before this month, and 719,468 is the number of
+    // days from 0000-03-01 to 1970-01-01.
     Some(year * 365 + leaps + (153 * month + 2) / 5 + day - 1 - 719_468)
 }
 
-/// The fraction of a second, in nanoseconds, and what follows it.
-fn fraction(text: &[u8]) -> (i128, &[u8]) {
+/// Parses an optional fraction of a second. Returns it in nanoseconds, with the remaining text.
+fn parse_fraction(text: &[u8]) -> (i128, &[u8]) {
     let Some((b'.' | b',', digits)) = text.split_first() else {
         return (0, text);
     };
     let count = digits.iter().take_while(|b| b.is_ascii_digit()).count();
     let (digits, rest) = digits.split_at(count);
+    // Pad or truncate to exactly nine digits.
     let padded = digits
         .iter()
         .copied()
@@ -128,8 +140,8 @@ fn fraction(text: &[u8]) -> (i128, &[u8]) {
     (nanos, rest)
 }
 
-/// The offset from UTC, in seconds: `+02:00`, `-0730`; none of anything else.
-fn offset(text: &[u8]) -> i128 {
+/// Parses a UTC offset such as `+02:00` or `-0730` into seconds. Returns 0 for anything else.
+fn parse_utc_offset(text: &[u8]) -> i128 {
     let Some((&sign @ (b'+' | b'-'), rest)) = text.split_first() else {
         return 0;
     };
@@ -160,26 +172,29 @@ mod tests {
             "2026-11-23T13:22:02.34+02:00 INFO",
             "I 2026-11-23T09:52:02.340-0130 up",
         ] {
-            assert_eq!(instant(text), Some(at), "{text}");
+            assert_eq!(find_timestamp(text), Some(at), "{text}");
         }
-        assert_eq!(instant("1970-01-01T00:00:00Z"), Some(0));
+        assert_eq!(find_timestamp("1970-01-01T00:00:00Z"), Some(0));
         assert_eq!(
-            instant("2024-02-29T00:00:00Z"),
+            find_timestamp("2024-02-29T00:00:00Z"),
             Some(1_709_164_800_000_000_000)
         );
         for text in ["", "link to n2 is up", "2026-13-01T00:00:00Z", "2026-11-23"] {
-            assert_eq!(instant(text), None, "{text}");
+            assert_eq!(find_timestamp(text), None, "{text}");
         }
     }
 
     #[test]
     fn a_time_far_outside_the_record_is_none() {
-        let origin = instant("2026-11-23T11:22:02Z").unwrap();
+        let origin = find_timestamp("2026-11-23T11:22:02Z").unwrap();
         assert_eq!(
-            since(origin, "2026-11-23T11:22:03Z x", 5),
+            time_since_origin(origin, "2026-11-23T11:22:03Z x", 5),
             Some(1_000_000_000)
         );
-        assert_eq!(since(origin, "2026-11-23T11:22:01Z x", 5), Some(0));
-        assert_eq!(since(origin, "2026-11-23T13:22:02Z x", 5), None);
+        assert_eq!(
+            time_since_origin(origin, "2026-11-23T11:22:01Z x", 5),
+            Some(0)
+        );
+        assert_eq!(time_since_origin(origin, "2026-11-23T13:22:02Z x", 5), None);
     }
 }

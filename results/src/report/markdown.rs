@@ -6,66 +6,70 @@ use super::text::{clip, counted, evidence_line, listed};
 use crate::run::RunInfo;
 use crate::{ResultClass, RunVerdict};
 
-/// The maximum length of a summary, in bytes. GitHub allows 1 MiB per step.
+/// The maximum length of a summary, in bytes. GitHub Actions allows 1 MiB of summary per job step.
 const BYTES_MAX: usize = 190_000;
 const TABLE_BYTES_MAX: usize = 90_000;
 /// The longest quoted text, in characters.
 const QUOTE_MAX: usize = 600;
-/// The most signatures that are listed for one run.
+/// The maximum number of signatures listed per run.
 const SIGNATURES_MAX: usize = 8;
 
-/// A table of these runs, then each that did not pass. It says how many had no room.
+/// Renders a table of the runs, and a section for each that did not pass. Runs beyond the size
+/// limit are only counted.
 pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> String {
-    let mut out = format!("## Tribunal: {}\n\n", tally(runs));
+    let mut out = format!("## Tribunal: {}\n\n", describe_class_counts(runs));
     if runs.is_empty() {
         return out;
     }
     out.push_str("| | run | seed | target | faults | result |\n|---|---|---|---|---|---|\n");
-    let table = bounded(&mut out, TABLE_BYTES_MAX, runs, |row, (info, verdict)| {
-        write!(row, "{}", SummaryRow(info, verdict))
-    });
-    left_out(&mut out, table, "runs");
+    let omitted_rows =
+        write_items_within(&mut out, TABLE_BYTES_MAX, runs, |row, (info, verdict)| {
+            write!(row, "{}", SummaryRow(info, verdict))
+        });
+    write_omitted_count(&mut out, omitted_rows, "runs");
     let failing: Vec<_> = runs
         .iter()
         .filter(|(_, verdict)| verdict.class != ResultClass::Pass)
         .copied()
         .collect();
-    let told = bounded(&mut out, BYTES_MAX, &failing, |part, (info, verdict)| {
-        write!(part, "{}", FailedRunSection(info, verdict))
-    });
-    left_out(&mut out, told, "runs that did not pass");
+    let omitted_sections =
+        write_items_within(&mut out, BYTES_MAX, &failing, |part, (info, verdict)| {
+            write!(part, "{}", FailedRunSection(info, verdict))
+        });
+    write_omitted_count(&mut out, omitted_sections, "runs that did not pass");
     out
 }
 
 /// Writes items while the text stays within `max` bytes; returns how many were left out.
-fn bounded<T: Copy>(
+fn write_items_within<T: Copy>(
     out: &mut String,
     max: usize,
     items: &[T],
     write: impl Fn(&mut String, T) -> fmt::Result,
 ) -> usize {
-    for (at, item) in items.iter().enumerate() {
-        let whole = out.len();
+    for (i, item) in items.iter().enumerate() {
+        let length = out.len();
         if write(out, *item).is_err() || out.len() > max {
-            out.truncate(whole);
-            return items.len() - at;
+            // Roll back the partial item, so that the Markdown stays well-formed.
+            out.truncate(length);
+            return items.len() - i;
         }
     }
     0
 }
 
-fn left_out(out: &mut String, count: usize, what: &str) {
+fn write_omitted_count(out: &mut String, count: usize, noun: &str) {
     if count > 0 {
-        out.push_str(&format!("\n… and {count} more {what}\n"));
+        out.push_str(&format!("\n… and {count} more {noun}\n"));
     }
 }
 
 /// The number of runs in each result class, the most severe first.
-fn tally(runs: &[(&RunInfo, &RunVerdict)]) -> String {
-    let of = |class| runs.iter().filter(|(_, v)| v.class == class).count();
+fn describe_class_counts(runs: &[(&RunInfo, &RunVerdict)]) -> String {
+    let count_class = |class| runs.iter().filter(|(_, v)| v.class == class).count();
     let parts: Vec<String> = ResultClass::BY_WEIGHT
         .into_iter()
-        .filter_map(|class| match of(class) {
+        .filter_map(|class| match count_class(class) {
             0 => None,
             n => Some(format!("{n} {}", class.name())),
         })
@@ -76,7 +80,7 @@ fn tally(runs: &[(&RunInfo, &RunVerdict)]) -> String {
     }
 }
 
-const fn sign(class: ResultClass) -> &'static str {
+const fn class_emoji(class: ResultClass) -> &'static str {
     match class {
         ResultClass::Pass => "✅",
         ResultClass::Violation => "❌",
@@ -102,7 +106,7 @@ impl fmt::Display for SummaryRow<'_> {
             known => format!("{} (known: {})", verdict.reason, known.join(", ")),
         };
         let sign = match verdict.known.is_empty() {
-            true => sign(verdict.class),
+            true => class_emoji(verdict.class),
             false => "🔕",
         };
         writeln!(
@@ -127,7 +131,7 @@ impl fmt::Display for FailedRunSection<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(info, verdict) = self;
         let (suite, plan) = (cell(&info.suite), cell(&info.plan));
-        let sign = sign(verdict.class);
+        let sign = class_emoji(verdict.class);
         writeln!(f, "\n### {sign} {suite} / {plan} @ {}\n", info.seed)?;
         writeln!(f, "{}\n", cell(&verdict.claim))?;
         if let Some(anomaly) = verdict.headline() {
@@ -139,13 +143,13 @@ impl fmt::Display for FailedRunSection<'_> {
             };
             writeln!(f, "- **{name}**{label}: {sentence}")?;
         }
-        let found = verdict
+        let totals = verdict
             .verdicts
             .iter()
             .map(|verdict| verdict.anomalies_total);
-        let more = found.fold(0, u64::saturating_add).saturating_sub(1);
+        let more = totals.fold(0, u64::saturating_add).saturating_sub(1);
         if more > 0 {
-            writeln!(f, "- and {}", counted(more, "more contradiction"))?;
+            writeln!(f, "- and {}", counted(more, "more violation"))?;
         }
         if let Some(error) = &info.error {
             writeln!(f, "- **error**: {}", cell(error))?;
@@ -170,7 +174,7 @@ impl fmt::Display for FailedRunSection<'_> {
     }
 }
 
-/// A text as one line that Markdown and HTML take literally, also within a table.
+/// Escapes a text as one line that Markdown and HTML show literally, even in a table.
 pub fn cell(text: &str) -> String {
     let mut out = String::new();
     for c in clip(text, QUOTE_MAX).chars() {
@@ -182,7 +186,7 @@ pub fn cell(text: &str) -> String {
                 out.push('\\');
                 out.push(c);
             }
-            // A zero-width word joiner prevents that `@name` notifies a user.
+            // A zero-width word joiner keeps `@name` from notifying a user.
             '@' => out.push_str("@\u{2060}"),
             c if c.is_control() => out.push(' '),
             c => out.push(c),
@@ -191,7 +195,7 @@ pub fn cell(text: &str) -> String {
     out
 }
 
-/// A text as a code span, fenced by more backticks than it holds in a row.
+/// Formats a text as a code span, with a fence longer than any run of backticks in it.
 pub fn code(text: &str) -> String {
     let line: String = clip(text, QUOTE_MAX)
         .chars()

@@ -6,7 +6,7 @@
 //! | module | what it makes |
 //! |---|---|
 //! | [`claim`] | what runs prove, statistically |
-//! | [`common`] | what all contradictions of a run have in common |
+//! | [`common`] | what all anomalies of a run have in common |
 //! | [`html`] | one self-contained page about one run |
 //! | [`junit`] | one XML file about many runs |
 //! | [`markdown`] | one short summary of many runs |
@@ -15,30 +15,30 @@
 //! | [`lanes`] | a few calls drawn for a terminal |
 //! | [`text`] | numbers, times and evidence in words, the same everywhere |
 
+mod causal_past;
 pub mod claim;
 mod columns;
 pub mod common;
-mod cone;
 mod contradiction;
 mod cycle;
 mod effects;
-mod exchange;
 pub mod futures;
-mod holding;
+mod holds;
 pub mod html;
 pub mod junit;
 pub mod lanes;
 mod logs;
 pub mod markdown;
+mod message_diagram;
 mod nodes;
 mod object;
 mod orders;
-mod passages;
 mod performance;
 pub mod proof;
 mod scale;
 pub mod text;
 mod totals;
+mod transmissions;
 pub mod window;
 
 use std::collections::BTreeMap;
@@ -52,7 +52,10 @@ earlier_names!(report);
 
 /// The data for the page about a run.
 #[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct RunReport<'a> {
     pub info: &'a RunInfo,
     pub verdict: &'a RunVerdict,
@@ -66,39 +69,50 @@ pub struct RunReport<'a> {
     pub colours: &'a BTreeMap<String, String>,
     /// The names of the faults that block links completely.
     pub cutting: &'a [&'a str],
-    /// How many futures of the run fail, if that was tried.
+    /// For each instant at which the run was forked, how many of the forks failed. Empty if the run
+    /// was not forked.
     pub futures: &'a [FutureShare],
 }
 
-/// The most contradictions that a page shows in full.
+/// The maximum number of anomalies that a page shows in full.
 const ANOMALIES_MAX: usize = 32;
+/// The maximum length of an embedded text, in characters.
+const TEXT_MAX: usize = 240;
+/// The maximum length of a node's name, in characters.
+const NODE_MAX: usize = 40;
 /// The colour of a fault that has none of its own.
 const COLOUR_UNKNOWN: &str = "#8a929c";
 
 impl<'a> RunReport<'a> {
-    /// The contradictions that the page shows, by checker, each with what that one said.
-    fn anomalies(&self) -> impl Iterator<Item = (&'a Verdict, &'a Anomaly)> {
+    /// The anomalies that the page shows, each with the verdict that lists it.
+    fn shown_anomalies(&self) -> impl Iterator<Item = (&'a Verdict, &'a Anomaly)> {
         let verdicts = self.verdict.verdicts.iter();
-        let all = verdicts.flat_map(|verdict| verdict.anomalies.iter().map(move |a| (verdict, a)));
-        all.take(ANOMALIES_MAX)
+        let anomalies =
+            verdicts.flat_map(|verdict| verdict.anomalies.iter().map(move |a| (verdict, a)));
+        anomalies.take(ANOMALIES_MAX)
     }
 
-    /// The colour of a fault. Invalid colours are ignored.
-    fn colour(&self, fault: &str) -> &'a str {
+    /// Returns a fault's colour as `#rrggbb`, or grey if it has no valid one.
+    fn fault_colour(&self, fault: &str) -> &'a str {
         let colour = self.colours.get(fault).map(String::as_str);
-        colour.filter(|c| is_colour(c)).unwrap_or(COLOUR_UNKNOWN)
+        colour
+            .filter(|c| is_hex_colour(c))
+            .unwrap_or(COLOUR_UNKNOWN)
     }
 }
 
-fn is_colour(text: &str) -> bool {
+fn is_hex_colour(text: &str) -> bool {
     let digits = text.strip_prefix('#').unwrap_or_default();
     digits.len() == 6 && digits.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say what happened")]
+#[expect(
+    missing_docs,
+    reason = "variants need no docs: their error messages describe them"
+)]
 pub enum ReportError {
-    #[error("cannot fill in the report's template: {0}")]
+    #[error("cannot render the report's template: {0}")]
     Template(#[from] askama::Error),
     #[error("cannot embed the operations in the report: {0}")]
     Json(#[from] serde_json::Error),

@@ -1,86 +1,83 @@
-//! The history of the object that a contradiction is about: the operations on it that are closest,
-//! and what each node answered last.
+//! The history of an anomaly's object: the nearest operations on it, and each node's last answer.
 
 use std::collections::BTreeMap;
 
 use super::RunReport;
-use super::contradiction::AnomalyDrawing;
 use super::text::{clip, instant};
 use crate::history::EventStamp;
 use crate::{Anomaly, Call, Operation, Outcome, Scalar};
 
-/// How many other calls are drawn; fewer if these are too wide for a page.
-pub(super) const AROUND: [usize; 4] = [22, 16, 10, 6];
-/// The most nodes whose last answer is listed.
+/// Candidates for how many neighboring calls to draw around an anomaly. They are tried in order
+/// until the drawing fits the page.
+pub(super) const NEIGHBOR_COUNTS: [usize; 4] = [22, 16, 10, 6];
+/// The maximum number of nodes whose last answer is listed.
 const NODES_MAX: usize = 12;
-/// The longest answer, in characters.
+/// The maximum number of characters shown of a node's answer.
 const ANSWER_MAX: usize = 60;
-
-/// The history of an object, as far as it is drawn.
-pub(super) struct ObjectStrip {
-    pub key: String,
-    pub drawings: Vec<AnomalyDrawing>,
-    /// Of several nodes, what each answered last; empty if only one was asked.
-    pub answers: Vec<LastAnswer>,
-}
 
 pub(super) struct LastAnswer {
     pub node: String,
     pub answer: String,
     pub at: String,
-    /// Whether another node answered something else last.
+    /// Whether the nodes' last answers disagree.
     pub differs: bool,
 }
 
-fn is_on(operation: &Operation, key: &Scalar) -> bool {
+fn touches_key(operation: &Operation, key: &Scalar) -> bool {
     match operation {
         Operation::Txn { micros } => micros.iter().any(|micro| micro.key() == key),
         other => other.key() == Some(key),
     }
 }
 
-/// The other calls on the object of a contradiction, as many as are drawn at most: the closest to the
-/// moment when it showed come first. One of unknown end may still take effect at any time.
-pub(super) fn nearest<'a>(
+/// The other calls on an anomaly's object, nearest to the anomaly first. An indeterminate update
+/// may take effect at any later time, so it counts as still running.
+pub(super) fn nearest_calls<'a>(
     report: &RunReport<'a>,
     key: &Scalar,
     anomaly: &Anomaly,
     calls: &[&'a Call],
 ) -> Vec<&'a Call> {
-    let (_, moment) = anomaly.span;
-    let last = calls.iter().map(|call| end(call).index).max().unwrap_or(0);
+    let (_, anomaly_time) = anomaly.span;
+    let last = calls
+        .iter()
+        .map(|call| last_event_stamp(call).index)
+        .max()
+        .unwrap_or(0);
     let distance = |call: &&Call| {
-        let is_open = call.operation.kind().mutates() && matches!(call.outcome, Outcome::Info(_));
-        let since = if is_open {
+        let may_still_apply =
+            call.operation.kind().mutates() && matches!(call.outcome, Outcome::Info(_));
+        let since = if may_still_apply {
             0
         } else {
-            moment.saturating_sub(end(call).time)
+            anomaly_time.saturating_sub(last_event_stamp(call).time)
         };
-        let apart = since.max(call.invoked.time.saturating_sub(moment));
-        // Records without times have the order of events.
-        (apart, end(call).index.abs_diff(last))
+        let gap = since.max(call.invoked.time.saturating_sub(anomaly_time));
+        // Break ties by event order, which also works for records without times.
+        (gap, last_event_stamp(call).index.abs_diff(last))
     };
-    let all = report.history.calls().iter();
+    let all_calls = report.history.calls().iter();
     let is_other = |call: &&Call| !calls.iter().any(|own| own.invoked == call.invoked);
-    let others = all
-        .filter(|call| is_on(&call.operation, key))
+    let others = all_calls
+        .filter(|call| touches_key(&call.operation, key))
         .filter(is_other);
-    let mut near: Vec<&Call> = others.collect();
-    let [most, ..] = AROUND;
-    if near.len() > most {
-        near.select_nth_unstable_by_key(most, distance);
-        near.truncate(most);
+    let mut nearest: Vec<&Call> = others.collect();
+    let [count_max, ..] = NEIGHBOR_COUNTS;
+    if nearest.len() > count_max {
+        // Select in linear time, and sort only the few calls that remain.
+        nearest.select_nth_unstable_by_key(count_max, distance);
+        nearest.truncate(count_max);
     }
-    near.sort_by_key(distance);
-    near
+    nearest.sort_by_key(distance);
+    nearest
 }
 
-fn end(call: &Call) -> EventStamp {
+fn last_event_stamp(call: &Call) -> EventStamp {
     call.completed.unwrap_or(call.invoked)
 }
 
-/// What each node answered to the last read of an object that was sent to it.
-pub(super) fn last_answers(report: &RunReport<'_>, key: &Scalar) -> Vec<LastAnswer> {
+/// Each node's answer to the last successful read of `key` that it received.
+pub(super) fn last_reads_by_node(report: &RunReport<'_>, key: &Scalar) -> Vec<LastAnswer> {
     let mut last = BTreeMap::new();
     for call in report.history.calls() {
         let is_read = !call.operation.kind().mutates() && call.operation.key() == Some(key);

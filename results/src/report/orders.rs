@@ -1,4 +1,4 @@
-//! Explains why no order of an anomaly's calls explains their answers.
+//! Explains why no order of an anomaly's calls is consistent with their answers.
 
 use super::text::{clip, duration};
 use crate::verdict::refuted::RefutedOrder;
@@ -6,73 +6,80 @@ use crate::{Call, History};
 
 const ORDERS_MAX: usize = 24;
 const CALLS_MAX: usize = 8;
-/// The longest name of a call, and the longest reason, in characters.
+/// The maximum lengths of a reason and of a call's description, in characters.
 const TEXT_MAX: usize = 240;
 const NAME_MAX: usize = 80;
 
 pub(super) struct OrdersDescription {
-    /// The orders that real time fixes, in one sentence each.
+    /// The real-time constraints that every order of the calls must respect, one sentence each.
     pub fixed: Vec<String>,
-    /// The remaining orders.
+    /// The orders that satisfy these constraints, each with the reason why it fails.
     pub tried: Vec<RefutedOrderDescription>,
-    /// The index of the call at which all orders fail, if it is the same one.
+    /// If every order fails at the same call, the index of that call's invocation.
     pub culprit: Option<u64>,
 }
 
 pub(super) struct RefutedOrderDescription {
-    /// The calls before the failing one.
+    /// Descriptions of the calls in this order whose answers are still consistent, up to the call
+    /// at which the order fails.
     pub fitting: Vec<String>,
     pub failing: String,
-    pub why: String,
+    pub reason: String,
 }
 
 /// Describes refuted orders; `None` if there are none, or if they do not belong to this history.
-pub(super) fn of(history: &History, refuted: &[RefutedOrder]) -> Option<OrdersDescription> {
+pub(super) fn describe_orders(
+    history: &History,
+    refuted: &[RefutedOrder],
+) -> Option<OrdersDescription> {
     let mut tried = Vec::new();
     let mut calls: Vec<&Call> = Vec::new();
     for order in refuted.iter().take(ORDERS_MAX) {
-        let places = order.calls.iter().take(CALLS_MAX);
-        let of_order: Vec<&Call> = places
+        let indexes = order.calls.iter().take(CALLS_MAX);
+        let order_calls: Vec<&Call> = indexes
             .map(|index| history.call_at(*index))
             .collect::<Option<_>>()?;
-        let (failing, fitting) = of_order.split_last()?;
+        let (failing, fitting) = order_calls.split_last()?;
         tried.push(RefutedOrderDescription {
-            fitting: fitting.iter().map(|call| name(call)).collect(),
-            failing: name(failing),
-            why: clip(&order.why, TEXT_MAX).into_owned(),
+            fitting: fitting.iter().map(|call| describe_call(call)).collect(),
+            failing: describe_call(failing),
+            reason: clip(&order.why, TEXT_MAX).into_owned(),
         });
-        calls.extend(of_order);
+        calls.extend(order_calls);
     }
     let culprit = refuted.first()?.calls.last();
-    let is_one = refuted.iter().all(|order| order.calls.last() == culprit);
+    let is_shared = refuted.iter().all(|order| order.calls.last() == culprit);
     calls.sort_by_key(|call| call.invoked);
     calls.dedup_by_key(|call| call.invoked);
     Some(OrdersDescription {
-        fixed: fixed(&calls),
+        fixed: describe_real_time_order(&calls),
         tried,
-        culprit: culprit.copied().filter(|_| is_one),
+        culprit: culprit.copied().filter(|_| is_shared),
     })
 }
 
-fn name(call: &Call) -> String {
+fn describe_call(call: &Call) -> String {
     clip(&format!("p{} {call}", call.process), NAME_MAX).into_owned()
 }
 
-/// The real-time order of calls: each pair without another call between them.
-fn fixed(calls: &[&Call]) -> Vec<String> {
-    let before = |a: &Call, b: &Call| a.returned().is_some_and(|r| r < b.invoked.index);
+/// Describes the transitive reduction of the calls' real-time order, one sentence per pair.
+fn describe_real_time_order(calls: &[&Call]) -> Vec<String> {
+    let precedes = |a: &Call, b: &Call| a.returned().is_some_and(|r| r < b.invoked.index);
     let mut sentences = Vec::new();
     for a in calls {
-        for b in calls.iter().filter(|b| before(a, b)) {
-            let between = |c: &&&Call| before(a, c) && before(c, b);
-            let Some(returned) = a.completed.filter(|_| !calls.iter().any(|c| between(&c))) else {
+        for b in calls.iter().filter(|b| precedes(a, b)) {
+            let is_between = |c: &&&Call| precedes(a, c) && precedes(c, b);
+            let Some(returned) = a
+                .completed
+                .filter(|_| !calls.iter().any(|c| is_between(&c)))
+            else {
                 continue;
             };
             let gap = duration(b.invoked.time.saturating_sub(returned.time));
             sentences.push(format!(
-                "“{}” had returned {gap} before “{}” began.",
-                name(a),
-                name(b)
+                "“{}” completed {gap} before “{}” was invoked.",
+                describe_call(a),
+                describe_call(b)
             ));
         }
     }

@@ -15,23 +15,23 @@ use crate::{Call, History, Nanos, Outcome};
 const BUCKETS: u64 = 120;
 /// The largest latency of the histogram: one hour, in nanoseconds.
 const LATENCY_MAX: u64 = 3_600_000_000_000;
-/// The name of the row and series of all kinds together.
+/// The name of the table row and of the time series that combine all kinds of operations.
 pub(super) const ALL: &str = "all";
 
-/// Latencies of one kind of operation, of those that were answered `ok`.
+/// The outcome counts of one kind of operation, and the latencies of those that succeeded.
 pub(super) struct KindLatency {
     /// The kind, or [`ALL`].
     pub kind: String,
-    /// Operations that were ok, failed, and ended unknown.
+    /// The numbers of ok, failed and indeterminate operations.
     pub counts: [String; 3],
-    /// The 50th, 90th, 99th percentile and the largest; empty if none was ok.
+    /// The 50th, 90th and 99th percentiles and the maximum; empty if no operation succeeded.
     pub quantiles: Vec<String>,
 }
 
 #[derive(Serialize)]
 pub(super) struct PerformanceSeries {
     width: Nanos,
-    /// By kind, and of [`ALL`].
+    /// One series per kind, and one for [`ALL`].
     kinds: BTreeMap<String, KindSeries>,
 }
 
@@ -48,15 +48,15 @@ struct KindSeries {
 }
 
 /// The latencies of all operations together, then of each kind that occurs.
-pub(super) fn by_kind(history: &History) -> Result<Vec<KindLatency>, ReportError> {
-    let kinds = grouped(history);
+pub(super) fn latencies_by_kind(history: &History) -> Result<Vec<KindLatency>, ReportError> {
+    let kinds = group_by_kind(history);
     let mut rows = Vec::with_capacity(kinds.len());
     for (kind, calls) in kinds {
         let mut histogram = Histogram::<u64>::new_with_bounds(1, LATENCY_MAX, 3)?;
         let mut counts = OutcomeCounts::default();
         for call in calls {
-            tally(&mut counts, call);
-            if let Some(latency) = latency(call) {
+            count_outcome(&mut counts, call);
+            if let Some(latency) = ok_latency(call) {
                 histogram.saturating_record(latency);
             }
         }
@@ -74,10 +74,11 @@ pub(super) fn by_kind(history: &History) -> Result<Vec<KindLatency>, ReportError
     Ok(rows)
 }
 
-pub(super) fn over_time(history: &History) -> PerformanceSeries {
+pub(super) fn series_over_time(history: &History) -> PerformanceSeries {
     let end = history.end().map_or(0, |stamp| stamp.time);
+    // Round up, so that the last event falls into the last bucket and the width is never zero.
     let width = end / BUCKETS + 1;
-    let kinds = grouped(history).into_iter();
+    let kinds = group_by_kind(history).into_iter();
     let kinds = kinds.map(|(kind, calls)| (kind, kind_series(&calls, width)));
     PerformanceSeries {
         width,
@@ -103,8 +104,10 @@ fn kind_series(calls: &[&Call], width: Nanos) -> KindSeries {
     };
     for bucket in buckets {
         let mut counts = OutcomeCounts::default();
-        bucket.iter().for_each(|call| tally(&mut counts, call));
-        let mut latencies: Vec<Nanos> = bucket.into_iter().filter_map(latency).collect();
+        bucket
+            .iter()
+            .for_each(|call| count_outcome(&mut counts, call));
+        let mut latencies: Vec<Nanos> = bucket.into_iter().filter_map(ok_latency).collect();
         latencies.sort_unstable();
         series.ok.push(counts.ok);
         series.fail.push(counts.fail);
@@ -117,8 +120,9 @@ fn kind_series(calls: &[&Call], width: Nanos) -> KindSeries {
     series
 }
 
-/// All calls, then those of each kind, in the order of reports.
-fn grouped(history: &History) -> Vec<(String, Vec<&Call>)> {
+/// Groups the calls by kind of operation, in the order in which reports list the kinds. The first
+/// group is [`ALL`], which contains every call.
+fn group_by_kind(history: &History) -> Vec<(String, Vec<&Call>)> {
     let calls = history.calls();
     if calls.is_empty() {
         return Vec::new();
@@ -136,12 +140,12 @@ fn grouped(history: &History) -> Vec<(String, Vec<&Call>)> {
         .collect()
 }
 
-fn latency(call: &Call) -> Option<Nanos> {
+fn ok_latency(call: &Call) -> Option<Nanos> {
     let completed = call.completed.filter(|_| call.is_ok())?;
     Some(completed.time - call.invoked.time)
 }
 
-fn tally(counts: &mut OutcomeCounts, call: &Call) {
+fn count_outcome(counts: &mut OutcomeCounts, call: &Call) {
     match call.outcome {
         Outcome::Ok(_) => counts.ok += 1,
         Outcome::Fail(_) => counts.fail += 1,

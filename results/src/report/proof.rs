@@ -12,14 +12,17 @@ use crate::statistics::proof::{
 
 const MISSES_MAX: usize = 200;
 
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct DetectionRow {
     pub target: String,
     pub bug: String,
     pub sign: &'static str,
-    /// `19 of 20`.
+    /// In how many trials the bug was found, such as `19 of 20`.
     pub rate: String,
-    /// `76–99 %`.
+    /// The 95 % confidence interval of the detection rate, such as `76–99 %`.
     pub interval: String,
     pub median: String,
     pub slowest: String,
@@ -27,14 +30,17 @@ pub struct DetectionRow {
     pub anomalies: String,
 }
 
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct ControlRow {
     pub target: String,
     pub run: String,
     pub sign: &'static str,
-    /// `0 of 20`.
+    /// In how many trials a false alarm occurred, such as `0 of 20`.
     pub rate: String,
-    /// `0–16 %`.
+    /// The 95 % confidence interval of the false alarm rate, such as `0–16 %`.
     pub interval: String,
 }
 
@@ -50,11 +56,11 @@ struct ProofPage<'a> {
     note: String,
     detections: Vec<DetectionRow>,
     controls: Vec<ControlRow>,
-    /// With the names of their runs.
+    /// The unexpected trials, each with the name of its run.
     misses: Vec<(&'a str, &'a UnexpectedTrial)>,
 }
 
-/// Makes the page.
+/// Renders the results of `tribunal prove` as an HTML page.
 pub fn render(proof: &ProofReport) -> Result<String, ReportError> {
     let (class, sign, word) = match (proof.holds(), proof.broken()) {
         (true, 0) => ("pass", "✓", "proven"),
@@ -70,7 +76,7 @@ pub fn render(proof: &ProofReport) -> Result<String, ReportError> {
         word,
         headline: headline(proof),
         note: format!(
-            "{} · {} · {} of each, {} s in all",
+            "{} · {} · {} per bug, {} s in total",
             proof.version,
             proof.started,
             counted(proof.seeds, "seed"),
@@ -78,19 +84,19 @@ pub fn render(proof: &ProofReport) -> Result<String, ReportError> {
         ),
         detections: detections.map(|d| detection_row(proof, d)).collect(),
         controls: proof.controls.iter().map(control_row).collect(),
-        misses: misses(proof).take(MISSES_MAX).collect(),
+        misses: unexpected_trials(proof).take(MISSES_MAX).collect(),
     };
     Ok(page.render()?)
 }
 
-/// The result in one sentence.
+/// Summarizes in one sentence how many bugs were found and how many false alarms occurred.
 pub fn headline(proof: &ProofReport) -> String {
-    let found = proof.detections.iter().filter(|d| proof.is_found(d));
+    let detected = proof.detections.iter().filter(|d| proof.is_found(d));
     let alarms: u64 = proof.controls.iter().map(|c| c.alarms.hits).sum();
     let trials: u64 = proof.controls.iter().map(|c| c.alarms.trials).sum();
     let mut text = format!(
         "{} of {} {} were found in at least {} of their trials within {} s each; {} in {}",
-        found.count(),
+        detected.count(),
         proof.detections.len(),
         detection_noun(proof),
         percent(proof.at_least),
@@ -114,7 +120,8 @@ fn detection_noun(proof: &ProofReport) -> &'static str {
     }
 }
 
-/// The proof as Markdown: a table of bugs, a table of control runs, and what the findings mean.
+/// Renders the results of `tribunal prove` as Markdown: a table of bugs, a table of control runs,
+/// and a description of the published findings.
 pub fn markdown(proof: &ProofReport) -> String {
     let mut text = format!(
         "{}.\n\n`tribunal prove {}`, {}, version {}, {}.\n\n",
@@ -148,18 +155,18 @@ pub fn markdown(proof: &ProofReport) -> String {
         let cells = [cell(&row.target), cell(&row.run), row.rate, row.interval];
         text += &format!("| {} |\n", cells.join(" | "));
     }
-    let said = proof.detections.iter().filter(|d| proof.is_found(d));
-    let said: Vec<&str> = said.filter_map(|d| d.finding.as_deref()).collect();
-    if !said.is_empty() {
+    let detected = proof.detections.iter().filter(|d| proof.is_found(d));
+    let findings: Vec<&str> = detected.filter_map(|d| d.finding.as_deref()).collect();
+    if !findings.is_empty() {
         text += "\nWhat was found:\n\n";
     }
-    for finding in said {
+    for finding in findings {
         text += &format!("- {}\n", cell(finding));
     }
     text
 }
 
-/// A planted bug in words.
+/// Formats the table row of a planted bug.
 pub fn detection_row(proof: &ProofReport, detection: &Detection) -> DetectionRow {
     let seconds = |s: Option<f64>| s.map_or_else(|| "–".to_owned(), |s| format!("{s:.2} s"));
     let mut anomalies: Vec<(&String, &u64)> = detection.anomalies.iter().collect();
@@ -173,8 +180,8 @@ pub fn detection_row(proof: &ProofReport, detection: &Detection) -> DetectionRow
         } else {
             "✗"
         },
-        rate: of(detection.rate),
-        interval: interval(detection.rate),
+        rate: format_count_of_trials(detection.rate),
+        interval: format_interval(detection.rate),
         median: seconds(detection.median_s),
         slowest: seconds(detection.slowest_s),
         operations: detection.median_operations.map_or("–".into(), count),
@@ -182,7 +189,7 @@ pub fn detection_row(proof: &ProofReport, detection: &Detection) -> DetectionRow
     }
 }
 
-/// A control run, without a bug, in words.
+/// Formats the table row of a control run, which has no planted bug.
 pub fn control_row(control: &ControlResult) -> ControlRow {
     ControlRow {
         target: control.target.clone(),
@@ -192,24 +199,24 @@ pub fn control_row(control: &ControlResult) -> ControlRow {
         } else {
             "✗"
         },
-        rate: of(control.alarms),
-        interval: interval(control.alarms),
+        rate: format_count_of_trials(control.alarms),
+        interval: format_interval(control.alarms),
     }
 }
 
-fn of(rate: MeasuredRate) -> String {
+fn format_count_of_trials(rate: MeasuredRate) -> String {
     format!("{} of {}", rate.hits, rate.trials)
 }
 
-fn interval(rate: MeasuredRate) -> String {
+fn format_interval(rate: MeasuredRate) -> String {
     format!("{:.0}–{:.0} %", rate.low * 100.0, rate.high * 100.0)
 }
 
-fn misses(proof: &ProofReport) -> impl Iterator<Item = (&str, &UnexpectedTrial)> {
+fn unexpected_trials(proof: &ProofReport) -> impl Iterator<Item = (&str, &UnexpectedTrial)> {
     let detections = proof.detections.iter();
     let detections = detections.map(|d| (&*d.run, [&d.missed, &d.broken]));
     let controls = proof.controls.iter();
     let controls = controls.map(|c| (&*c.run, [&c.false_alarms, &c.broken]));
-    let all = detections.chain(controls);
-    all.flat_map(|(run, lists)| lists.into_iter().flatten().map(move |miss| (run, miss)))
+    let lists_by_run = detections.chain(controls);
+    lists_by_run.flat_map(|(run, lists)| lists.into_iter().flatten().map(move |miss| (run, miss)))
 }

@@ -1,4 +1,4 @@
-//! The time axis of small drawings: the order of events, not their distances.
+//! The time axis of small drawings, which preserves the order of events but not their distances.
 
 use super::text::{instant, instant_fine};
 use crate::Nanos;
@@ -18,18 +18,20 @@ pub(super) struct LabelSpace {
 /// A monotonic map from times to pixels that separates close events.
 pub(super) struct TimeAxis {
     points: Vec<(Nanos, f64)>,
-    /// Where the lanes begin and end, in pixels.
+    /// The left and right edges of the lanes, in pixels.
     lanes: (f64, f64),
 }
 
 impl TimeAxis {
-    /// A scale of this width that separates all of the given times.
-    pub(super) fn of(mut times: Vec<Nanos>, lanes: (f64, f64)) -> Self {
+    /// Creates an axis between the edges `lanes` that separates all of the given times.
+    pub(super) fn new(mut times: Vec<Nanos>, lanes: (f64, f64)) -> Self {
         times.sort_unstable();
         times.dedup();
+        // The width of each gap between consecutive times is logarithmic in its duration, so that
+        // gaps of microseconds stay visible next to gaps of minutes.
         let gaps: Vec<f64> = times
             .windows(2)
-            .map(|pair| compressed(pair[1] - pair[0]))
+            .map(|pair| gap_weight(pair[1] - pair[0]))
             .collect();
         let total: f64 = gaps.iter().sum();
         let margin = 10.0;
@@ -44,41 +46,50 @@ impl TimeAxis {
         Self { points, lanes }
     }
 
-    /// A scale with enough room for labels. The lanes become wider if necessary.
-    pub(super) fn with_room(times: Vec<Nanos>, lanes: (f64, f64), labels: &[LabelSpace]) -> Self {
-        const APART: f64 = 18.0;
+    /// Creates an axis with enough room for `labels`. The lanes are widened if necessary.
+    pub(super) fn with_label_room(
+        times: Vec<Nanos>,
+        lanes: (f64, f64),
+        labels: &[LabelSpace],
+    ) -> Self {
+        const MIN_GAP: f64 = 18.0;
         const MARGIN: f64 = 10.0;
-        let mut scale = Self::of(times, lanes);
-        // First finds the least position of each time, then distributes the spare room.
-        let mut least: Vec<(Nanos, f64)> = Vec::with_capacity(scale.points.len());
+        let mut scale = Self::new(times, lanes);
+        // First find the leftmost position of each time at which all labels before it fit.
+        let mut minimum_xs: Vec<(Nanos, f64)> = Vec::with_capacity(scale.points.len());
         let mut end: f64 = 0.0;
         for (time, _) in &scale.points {
-            let before = least.last().map_or(lanes.0 + MARGIN, |(_, x)| x + APART);
-            let starts = |label: &&LabelSpace| label.to == Some(*time) && label.from < *time;
-            let x = labels.iter().filter(starts).fold(before, |x, label| {
-                let start = least.iter().find(|(from, _)| *from == label.from);
+            let before = minimum_xs
+                .last()
+                .map_or(lanes.0 + MARGIN, |(_, x)| x + MIN_GAP);
+            let ends_here = |label: &&LabelSpace| label.to == Some(*time) && label.from < *time;
+            let x = labels.iter().filter(ends_here).fold(before, |x, label| {
+                let start = minimum_xs.iter().find(|(from, _)| *from == label.from);
                 start.map_or(x, |(_, start)| x.max(start + label.width))
             });
-            least.push((*time, x));
-            let open = labels.iter().filter(|l| l.to.is_none() && l.from == *time);
-            end = open.fold(end.max(x + MARGIN), |end, label| end.max(x + label.width));
+            minimum_xs.push((*time, x));
+            let trailing = labels.iter().filter(|l| l.to.is_none() && l.from == *time);
+            end = trailing.fold(end.max(x + MARGIN), |end, label| end.max(x + label.width));
         }
+        // Then distribute the remaining width in proportion to the positions that the times would
+        // have without labels. Both sequences of positions are increasing, so no gap shrinks and
+        // the labels still fit.
         let spare = (lanes.1 - end).max(0.0);
         scale.lanes.1 = lanes.1.max(end);
         let (first, last) = (lanes.0 + MARGIN, lanes.1 - MARGIN);
-        for ((_, x), (_, least)) in scale.points.iter_mut().zip(&least) {
-            *x = least + spare * ((*x - first) / (last - first));
+        for ((_, x), (_, minimum_x)) in scale.points.iter_mut().zip(&minimum_xs) {
+            *x = minimum_x + spare * ((*x - first) / (last - first));
         }
         scale
     }
 
-    /// Where the lanes end, in pixels.
-    pub(super) const fn right(&self) -> f64 {
+    /// The right edge of the lanes, in pixels.
+    pub(super) const fn right_edge(&self) -> f64 {
         self.lanes.1
     }
 
     /// The position of a time, in pixels. Times outside the scale are at its ends.
-    pub(super) fn x(&self, time: Nanos) -> f64 {
+    pub(super) fn time_to_x(&self, time: Nanos) -> f64 {
         let after = self.points.partition_point(|(t, _)| *t < time);
         match (after.checked_sub(1), self.points.get(after)) {
             (_, Some((t, x))) if *t == time => *x,
@@ -86,34 +97,38 @@ impl TimeAxis {
             (_, None) => self.lanes.1,
             (Some(before), Some((t1, x1))) => {
                 let (t0, x0) = self.points.get(before).copied().unwrap_or((*t1, *x1));
-                x0 + (x1 - x0) * share(time - t0, t1 - t0)
+                x0 + (x1 - x0) * time_ratio(time - t0, t1 - t0)
             }
         }
     }
 }
 
-/// The weight of a gap: logarithmic in its length.
-fn compressed(gap: Nanos) -> f64 {
-    const FINEST: Nanos = 50_000;
-    let doublings = (gap / FINEST + 1).ilog2();
+/// The relative width on the axis of a gap between two times. It grows logarithmically with the
+/// gap's duration.
+fn gap_weight(gap: Nanos) -> f64 {
+    const RESOLUTION: Nanos = 50_000;
+    let doublings = (gap / RESOLUTION + 1).ilog2();
     2.0 + f64::from(doublings.min(20))
 }
 
-fn share(part: Nanos, whole: Nanos) -> f64 {
-    part as f64 / whole.max(1) as f64
+fn time_ratio(part: Nanos, total: Nanos) -> f64 {
+    part as f64 / total.max(1) as f64
 }
 
-/// A tick for each time, labelled if there is room; in microseconds if needed.
-pub(super) fn ticks(scale: &TimeAxis) -> Vec<AxisTick> {
-    let close = |pair: &[(Nanos, f64)]| pair[0].0 / 1_000_000 == pair[1].0 / 1_000_000;
-    let name = match scale.points.windows(2).any(close) {
+/// Creates a tick for each time on the axis. A tick gets a label only if there is room for it.
+/// Labels show microseconds if milliseconds would not tell two ticks apart.
+pub(super) fn axis_ticks(scale: &TimeAxis) -> Vec<AxisTick> {
+    let is_same_millisecond =
+        |pair: &[(Nanos, f64)]| pair[0].0 / 1_000_000 == pair[1].0 / 1_000_000;
+    // Show microseconds only if two ticks would otherwise get the same label.
+    let format_time = match scale.points.windows(2).any(is_same_millisecond) {
         true => instant_fine,
         false => instant,
     };
     let mut free_from = 0.0;
     let mut ticks = Vec::with_capacity(scale.points.len());
     for (time, x) in &scale.points {
-        let label = name(*time);
+        let label = format_time(*time);
         let half = text_width(&label) / 2.0;
         let fits = x - half >= free_from;
         if fits {
@@ -127,12 +142,13 @@ pub(super) fn ticks(scale: &TimeAxis) -> Vec<AxisTick> {
     ticks
 }
 
-/// The width of a label in a wide bold font, in pixels. Other fonts need less.
+/// Estimates the width of a label in pixels. It assumes a wide bold font, so the label also fits in
+/// other fonts.
 pub(super) fn text_width(text: &str) -> f64 {
     text.chars().map(character_width).sum()
 }
 
-/// The width of a character at 11.5 pixels, as DejaVu Sans Bold has it or wider.
+/// An upper bound on a character's width in DejaVu Sans Bold at 11.5 pixels.
 const fn character_width(character: char) -> f64 {
     match character {
         'i' | 'j' | 'l' | ' ' | '.' | ',' | ':' | ';' | '\'' | '|' | '-' => 4.7,
@@ -146,17 +162,17 @@ const fn character_width(character: char) -> f64 {
 }
 
 /// Shortens a text to a width, with an ellipsis if something was left out.
-pub(super) fn fitting(text: &str, room: f64) -> String {
+pub(super) fn truncate_to_width(text: &str, max_width: f64) -> String {
     let mut used = 0.0;
     let ellipsis = character_width('…');
-    // Where the text is cut if it turns out to be too long.
+    // The byte offset at which to truncate the text if it turns out to be too wide.
     let mut cut = 0;
     for (at, character) in text.char_indices() {
-        if used + ellipsis <= room {
+        if used + ellipsis <= max_width {
             cut = at;
         }
         used += character_width(character);
-        if used > room {
+        if used > max_width {
             return format!("{}…", text.get(..cut).unwrap_or_default().trim_end());
         }
     }
@@ -164,7 +180,7 @@ pub(super) fn fitting(text: &str, room: f64) -> String {
 }
 
 /// Breaks a text between words into at most `lines_max` lines.
-pub(super) fn wrapped(text: &str, room: f64, lines_max: usize) -> Vec<String> {
+pub(super) fn wrap_text(text: &str, max_width: f64, lines_max: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let is_last = lines.len() >= lines_max;
@@ -173,14 +189,17 @@ pub(super) fn wrapped(text: &str, room: f64, lines_max: usize) -> Vec<String> {
         };
         if line.is_empty() {
             word.clone_into(line);
-        } else if is_last || text_width(line) + text_width(" ") + text_width(word) <= room {
+        } else if is_last || text_width(line) + text_width(" ") + text_width(word) <= max_width {
             line.push(' ');
             line.push_str(word);
         } else {
             lines.push(word.to_owned());
         }
     }
-    lines.iter().map(|line| fitting(line, room)).collect()
+    lines
+        .iter()
+        .map(|line| truncate_to_width(line, max_width))
+        .collect()
 }
 
 pub(super) const fn as_pixels(count: usize) -> f64 {
@@ -196,10 +215,10 @@ mod tests {
 
     #[test]
     fn the_scale_keeps_the_order_of_instants_however_far_apart() {
-        let scale = TimeAxis::of(vec![0, 1, 1_000_000, u64::MAX, 1], (LEFT, RIGHT));
+        let scale = TimeAxis::new(vec![0, 1, 1_000_000, u64::MAX, 1], (LEFT, RIGHT));
         let xs: Vec<f64> = [0, 1, 500_000, 1_000_000, u64::MAX]
             .into_iter()
-            .map(|t| scale.x(t))
+            .map(|t| scale.time_to_x(t))
             .collect();
         assert!(xs.windows(2).all(|w| w[0] < w[1]), "{xs:?}");
         assert!(xs.iter().all(|x| (LEFT..=RIGHT).contains(x)), "{xs:?}");
@@ -210,10 +229,10 @@ mod tests {
         let label = |from, to, width| LabelSpace { from, to, width };
         let labels = [label(0, Some(5), 300.0), label(5, None, 200.0)];
         let xs = |labels: &[LabelSpace]| {
-            let scale = TimeAxis::with_room(vec![0, 5, 7, 9], (LEFT, 700.0), labels);
-            let xs = [0, 5, 7, 9].map(|time| scale.x(time));
+            let scale = TimeAxis::with_label_room(vec![0, 5, 7, 9], (LEFT, 700.0), labels);
+            let xs = [0, 5, 7, 9].map(|time| scale.time_to_x(time));
             assert!(xs.windows(2).all(|w| w[0] + 17.0 < w[1]), "{xs:?}");
-            (xs, scale.right())
+            (xs, scale.right_edge())
         };
         let (at, right) = xs(&labels);
         assert!(at[1] - at[0] >= 300.0 && right - at[1] >= 200.0, "{at:?}");
@@ -224,8 +243,8 @@ mod tests {
 
     #[test]
     fn a_text_is_wrapped_between_words() {
-        assert_eq!(wrapped("read x → 5", 400.0, 3), ["read x → 5"]);
-        let lines = wrapped("append key 5, r key → [1, 2, 3, 4, 5, 6]", 130.0, 2);
+        assert_eq!(wrap_text("read x → 5", 400.0, 3), ["read x → 5"]);
+        let lines = wrap_text("append key 5, r key → [1, 2, 3, 4, 5, 6]", 130.0, 2);
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[1].ends_with('…'), "{lines:?}");
         assert!(
@@ -236,8 +255,8 @@ mod tests {
 
     #[test]
     fn an_instant_outside_the_scale_is_at_the_end_of_the_lanes() {
-        let scale = TimeAxis::of(vec![10, 20], (LEFT, RIGHT));
-        assert!(scale.x(5) <= LEFT && scale.x(25) >= RIGHT);
-        assert!(TimeAxis::of(vec![7], (LEFT, RIGHT)).x(7) > LEFT);
+        let scale = TimeAxis::new(vec![10, 20], (LEFT, RIGHT));
+        assert!(scale.time_to_x(5) <= LEFT && scale.time_to_x(25) >= RIGHT);
+        assert!(TimeAxis::new(vec![7], (LEFT, RIGHT)).time_to_x(7) > LEFT);
     }
 }

@@ -1,4 +1,4 @@
-//! Numbers, times and evidence in words: the same in every report and on the terminal.
+//! Formats numbers, times and evidence, in the same way for every report and the terminal.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,14 +6,16 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::verdict::{AnswerCounts, Evidence};
-use crate::{Nanos, Outcome, ResultClass};
+use crate::{Nanos, ResultClass};
+
+earlier_names!(report::text);
 
 /// A count with thousands separators: `12,406`.
 pub fn count(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (i, digit) in digits.chars().enumerate() {
+        if i > 0 && (digits.len() - i).is_multiple_of(3) {
             out.push(',');
         }
         out.push(digit);
@@ -55,22 +57,25 @@ pub fn duration(ns: Nanos) -> String {
     }
 }
 
-/// A share from 0 to 1 in whole percents. Only exact values are shown as 0 or 100.
-pub fn percent(share: f64) -> String {
-    let percent = (share * 100.0).round();
+/// Formats a fraction from 0 to 1 as a whole percentage. A value that would merely round to 0 or
+/// 100 is shown as `<1 %` or `>99 %`.
+pub fn percent(fraction: f64) -> String {
+    let percent = (fraction * 100.0).round();
     match percent {
-        p if p <= 0.0 && share > 0.0 => "<1 %".into(),
-        p if p >= 100.0 && share < 1.0 => ">99 %".into(),
+        p if p <= 0.0 && fraction > 0.0 => "<1 %".into(),
+        p if p >= 100.0 && fraction < 1.0 => ">99 %".into(),
         p => format!("{p:.0} %"),
     }
 }
 
-/// A share with two significant digits, also below one percent.
-pub fn small_percent(share: f64) -> String {
-    let percent = share * 100.0;
+/// Formats a fraction from 0 to 1 as a percentage with two significant digits, even if it is below
+/// one percent.
+pub fn small_percent(fraction: f64) -> String {
+    let percent = fraction * 100.0;
     if percent >= 10.0 {
         return format!("{percent:.0} %");
     }
+    // The position of the first significant digit after the decimal point.
     let digits = (-percent.max(1e-12).log10()).ceil().clamp(0.0, 9.0);
     let digits = digits as usize + 1;
     format!("{percent:.digits$} %")
@@ -86,16 +91,16 @@ pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
 
 /// Escapes characters that move a terminal's cursor or change the text direction: `\n`, `\u{1b}`.
 pub fn visible(text: &str) -> Cow<'_, str> {
-    let hidden = |c: char| {
+    let is_hidden = |c: char| {
         c.is_control()
             || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    if !text.contains(hidden) {
+    if !text.contains(is_hidden) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        match hidden(c) {
+        match is_hidden(c) {
             true => out.extend(c.escape_default()),
             false => out.push(c),
         }
@@ -103,8 +108,9 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Formats a number whose name ends with a unit of time: `mean_lateness_us` with 74321 becomes
-/// `mean lateness` and `74.3 ms`. `None` for other names.
+/// Formats a statistic whose name ends with a unit of time, and returns its label and its value.
+/// For example, the name `mean_lateness_us` and the value 74321 give `mean lateness` and `74.3 ms`.
+/// Returns `None` if the name has no such unit.
 pub fn quantity(name: &str, value: &Value) -> Option<(String, String)> {
     let (name, unit) = name.rsplit_once(['_', '-'])?;
     let unit = match unit {
@@ -138,15 +144,16 @@ pub fn memory(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// The proof that a fault took effect, for people: `n2: new pid 412, old pid 397`.
+/// Formats the proof that a fault took effect: `n2: new pid 412, old pid 397`.
 pub fn proof(value: &Value) -> String {
     match value {
         Value::Object(map) => {
-            let tallies = map.values().all(Value::is_number);
-            if tallies && map.values().all(|count| *count == 0) {
+            let is_tally = map.values().all(Value::is_number);
+            if is_tally && map.values().all(|count| *count == 0) {
                 return "nothing".into();
             }
-            let shown = map.iter().filter(|(_, value)| !tallies || **value != 0);
+            // In a map of counters, omit the counters that are zero.
+            let shown = map.iter().filter(|(_, value)| !is_tally || **value != 0);
             let parts = shown.map(|(name, value)| {
                 if let Some((name, text)) = quantity(name, value) {
                     return format!("{name} {text}");
@@ -163,26 +170,20 @@ pub fn proof(value: &Value) -> String {
                 .join(if nested { "; " } else { ", " })
         }
         Value::String(text) => text.clone(),
-        Value::Bool(yes) => (if *yes { "yes" } else { "no" }).into(),
+        Value::Bool(flag) => (if *flag { "yes" } else { "no" }).into(),
         other => other.to_string(),
     }
 }
 
-/// [`Outcome`] as text.
-#[doc(hidden)]
-pub fn ending(outcome: &Outcome) -> String {
-    outcome.to_string()
-}
-
-/// The names in one text, or `none`.
-pub fn listed<S: std::borrow::Borrow<str>>(names: &[S], between: &str) -> String {
+/// Joins the names with `separator`, or returns `none` if there are none.
+pub fn listed<S: std::borrow::Borrow<str>>(names: &[S], separator: &str) -> String {
     match names {
         [] => "none".to_owned(),
-        names => names.join(between),
+        names => names.join(separator),
     }
 }
 
-/// The first `max` texts, and how many more there are.
+/// The first `max` texts, followed by `and N more` if any were omitted.
 pub fn some_of(texts: impl IntoIterator<Item = String>, max: usize) -> Vec<String> {
     let mut texts = texts.into_iter();
     let mut shown: Vec<String> = texts.by_ref().take(max).collect();
@@ -191,7 +192,7 @@ pub fn some_of(texts: impl IntoIterator<Item = String>, max: usize) -> Vec<Strin
     shown
 }
 
-/// A sign for a result class: colour alone would not be accessible.
+/// A symbol for a result class, since colour alone would not be accessible.
 pub const fn sign(class: ResultClass) -> &'static str {
     match class {
         ResultClass::Pass => "✓",
@@ -204,10 +205,12 @@ pub const fn sign(class: ResultClass) -> &'static str {
     }
 }
 
-/// Shorter waits for a processor are not reported, since every process has some.
-const WAITS_MIN: Nanos = 1_000_000_000;
+/// Time that nodes spent waiting for a CPU is reported only if it exceeds this many nanoseconds,
+/// since every process waits a little.
+const CPU_WAIT_MIN: Nanos = 1_000_000_000;
 
-/// The evidence of a run, in one line.
+/// Summarizes in one line how thoroughly a run exercised the system: its operations, faults,
+/// concurrency and recovery times.
 pub fn evidence_line(evidence: &Evidence) -> String {
     let total = evidence.total;
     let mut parts = vec![
@@ -215,15 +218,18 @@ pub fn evidence_line(evidence: &Evidence) -> String {
         format!("{} fail", count(total.fail)),
         format!("{} info", count(total.info)),
     ];
-    parts.extend(faults(&evidence.faults_bitten, ""));
-    parts.extend(faults(&evidence.faults_idle, " without effect"));
+    parts.extend(describe_fault_counts(&evidence.faults_bitten, ""));
+    parts.extend(describe_fault_counts(
+        &evidence.faults_idle,
+        " without effect",
+    ));
     parts.extend(
         evidence
             .faults_skipped
             .iter()
             .filter(|(_, n)| **n > 0)
             .map(|(name, &n)| match evidence.skip_reasons.get(name) {
-                Some(why) => format!("{} × {name} skipped: {}", count(n), visible(why)),
+                Some(reason) => format!("{} × {name} skipped: {}", count(n), visible(reason)),
                 None => format!("{} × {name} skipped", count(n)),
             }),
     );
@@ -232,7 +238,7 @@ pub fn evidence_line(evidence: &Evidence) -> String {
         parts.push(format!("{share} of operations overlapped a fault"));
     }
     parts.push(format!(
-        "up to {} at once",
+        "peak concurrency {}",
         count(evidence.concurrency_peak)
     ));
     let seen = evidence.cross_observations;
@@ -251,19 +257,19 @@ pub fn evidence_line(evidence: &Evidence) -> String {
             share(sides.minority)
         ));
     }
-    parts.extend(recoveries(evidence));
+    parts.extend(describe_recoveries(evidence));
     if evidence.stood_still > 0 {
         let time = duration(evidence.stood_still);
         parts.push(format!("this machine stalled for {time}"));
     }
-    if evidence.waited_for_processor > WAITS_MIN {
+    if evidence.waited_for_processor > CPU_WAIT_MIN {
         let time = duration(evidence.waited_for_processor);
         parts.push(format!("nodes waited up to {time} for the CPU"));
     }
     parts.join(" · ")
 }
 
-fn recoveries(evidence: &Evidence) -> Option<String> {
+fn describe_recoveries(evidence: &Evidence) -> Option<String> {
     let measured = evidence.recoveries.iter().filter(|(_, r)| r.measured > 0);
     let times: Vec<String> = measured
         .map(|(fault, r)| {
@@ -274,12 +280,12 @@ fn recoveries(evidence: &Evidence) -> Option<String> {
     (!times.is_empty()).then(|| format!("recovery after {}", times.join(", ")))
 }
 
-fn faults<'a>(
+fn describe_fault_counts<'a>(
     counts: &'a BTreeMap<String, u64>,
-    how: &'a str,
+    suffix: &'a str,
 ) -> impl Iterator<Item = String> + 'a {
-    let some = counts.iter().filter(|(_, n)| **n > 0);
-    some.map(move |(name, &n)| format!("{} × {name}{how}", count(n)))
+    let nonzero = counts.iter().filter(|(_, n)| **n > 0);
+    nonzero.map(move |(name, &n)| format!("{} × {name}{suffix}", count(n)))
 }
 
 #[cfg(test)]
@@ -324,10 +330,10 @@ mod tests {
             proof(&value),
             "n2: new pid 412, old pid 397; n3: kernel state T, was stopped yes"
         );
-        let tallies =
+        let counters =
             |cut| serde_json::json!({ "links_bit": cut, "total": { "bytes_lost": 0, "cut": cut } });
-        assert_eq!(proof(&tallies(2)), "links bit 2; total: cut 2");
-        assert_eq!(proof(&tallies(0)), "links bit 0; total: nothing");
+        assert_eq!(proof(&counters(2)), "links bit 2; total: cut 2");
+        assert_eq!(proof(&counters(0)), "links bit 0; total: nothing");
         let times =
             serde_json::json!({ "last_moved_by_ns": -1_500_000, "mean_lateness_us": 74_321 });
         assert_eq!(
@@ -337,8 +343,8 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_told_in_gigabytes() {
-        for (text, told) in [
+    fn memory_is_formatted_in_gigabytes() {
+        for (text, expected) in [
             ("24576 MiB", "24 GB"),
             ("24683768 kB", "24 GB"),
             ("1572864 kB", "1.5 GB"),
@@ -346,7 +352,7 @@ mod tests {
             ("512 MiB", "512 MiB"),
             ("x86_64", "x86_64"),
         ] {
-            assert_eq!(memory(text), told);
+            assert_eq!(memory(text), expected);
         }
     }
 
@@ -371,7 +377,7 @@ mod tests {
         assert_eq!(
             evidence_line(&evidence),
             "12,406 ok · 3 fail · 1 info · 9 × kill · 2 × disk skipped · 1 × pause skipped: no \
-             eligible node · 71 % of operations overlapped a fault · up to 5 at once · 1 answer that \
+             eligible node · 71 % of operations overlapped a fault · peak concurrency 5 · 1 answer that \
              showed another client's effect · this machine stalled for 2.50 s · nodes waited up to 3.50 s for the CPU"
         );
     }

@@ -1,4 +1,5 @@
-//! The results of `tribunal prove`: which bugs and findings are found, and false alarms.
+//! The results of `tribunal prove`: how reliably planted bugs and published findings are detected,
+//! and how often correct systems cause false alarms.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ earlier_names!(statistics::proof);
 pub struct UnexpectedTrial {
     /// The seed of the trial.
     pub seed: u64,
-    /// What happened instead.
+    /// What happened instead of the expected result.
     pub why: String,
     /// The command that repeats the trial.
     pub reproduce: String,
@@ -26,7 +27,7 @@ pub struct Detection {
     pub target: String,
     /// The planted bug, or the run that shows a published finding.
     pub bug: String,
-    /// The run of the suite that shows the bug.
+    /// The name of the run in the suite that is expected to expose the bug.
     pub run: String,
     /// The statement of a published finding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,18 +35,21 @@ pub struct Detection {
     /// Where the finding was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The share of trials that found the bug in time, without those that had no verdict.
+    /// The fraction of trials that found the bug within the time limit. Trials without a verdict
+    /// are not counted.
     pub rate: MeasuredRate,
-    /// The median time from the start of a run until the contradiction was complete, in seconds; `None` if
-    /// it was never found.
+    /// The median time, in seconds, from the start of a run until all calls of the anomaly had
+    /// happened; `None` if the bug was never found.
     pub median_s: Option<f64>,
-    /// The longest such time.
+    /// The longest time, in seconds, from the start of a run until all calls of the anomaly had
+    /// happened.
     pub slowest_s: Option<f64>,
-    /// The median number of operations that had completed by then.
+    /// The median number of operations that had completed by the time that all calls of the anomaly
+    /// had happened.
     pub median_operations: Option<u64>,
-    /// The number of trials by the anomaly that revealed the bug.
+    /// For each anomaly name, the number of trials in which that anomaly revealed the bug.
     pub anomalies: BTreeMap<String, u64>,
-    /// Trials in which it was not found in time.
+    /// Trials in which the bug was not found in time.
     pub missed: Vec<UnexpectedTrial>,
     /// Trials without a verdict.
     pub broken: Vec<UnexpectedTrial>,
@@ -56,9 +60,9 @@ pub struct Detection {
 pub struct ControlResult {
     /// The name of the target.
     pub target: String,
-    /// The run of the suite on which it is based.
+    /// The name of the run in the suite from which this control run is derived.
     pub run: String,
-    /// The share of trials with a false alarm.
+    /// The fraction of trials that reported a violation although no bug was planted.
     pub alarms: MeasuredRate,
     /// The trials with a false alarm.
     pub false_alarms: Vec<UnexpectedTrial>,
@@ -68,7 +72,10 @@ pub struct ControlResult {
 
 /// The results of all trials.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct ProofReport {
     pub version: String,
     /// When the first trial began, in UTC, as ISO 8601.
@@ -79,7 +86,7 @@ pub struct ProofReport {
     pub seeds: u64,
     /// A bug must be found within this time, in seconds.
     pub within_s: f64,
-    /// The share of trials in which each bug must be found.
+    /// The minimum fraction of its trials in which each bug must be found.
     pub at_least: f64,
     pub took_s: f64,
     pub detections: Vec<Detection>,
@@ -95,8 +102,8 @@ impl ProofReport {
 
     /// Whether every bug was found in enough trials, without false alarms.
     pub fn holds(&self) -> bool {
-        let quiet = |control: &ControlResult| control.alarms.hits == 0;
-        self.detections.iter().all(|d| self.is_found(d)) && self.controls.iter().all(quiet)
+        let has_no_alarms = |control: &ControlResult| control.alarms.hits == 0;
+        self.detections.iter().all(|d| self.is_found(d)) && self.controls.iter().all(has_no_alarms)
     }
 
     /// The number of trials without a verdict.

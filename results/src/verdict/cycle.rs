@@ -1,6 +1,7 @@
-//! The dependency cycles of transactions in a verdict, by which reports draw an anomaly.
+//! The dependency cycles in a verdict, from which reports draw transactional anomalies.
 //!
-//! They are stored as a figure. Verdicts of earlier releases have none.
+//! Cycles are stored in the verdict's `figures` map. Verdicts written by earlier releases do not
+//! contain them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -10,15 +11,16 @@ use crate::{Anomaly, Scalar};
 
 earlier_names!(verdict::cycle);
 
-/// The name of the figure: a list of [`Cycle`]s.
+/// The key in a verdict's `figures` under which its list of [`Cycle`]s is stored.
 pub const FIGURE: &str = "cycles";
 
-/// Transactions of which each must precede the next, and the last must precede the first.
+/// A dependency cycle: each transaction must precede the next, and the last must precede the first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cycle {
     /// The name of the anomaly.
     pub name: String,
-    /// The calls of the anomaly, which may contain more than the cycle.
+    /// The invocation indexes of the anomaly's calls. These may include calls that are not part of
+    /// the cycle.
     pub calls: Vec<u64>,
     /// The edges in order: each begins at the transaction at which the previous one ends.
     pub edges: Vec<DependencyEdge>,
@@ -36,7 +38,9 @@ pub struct DependencyEdge {
     /// The key that both transactions accessed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Scalar>,
-    /// The version that both accessed, or the old one and the new one; `null` for an absent key.
+    /// The versions of the key that cause the dependency: either the one version that both
+    /// transactions accessed, or the old version and the new one. `null` means that the key was
+    /// absent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub values: Vec<Option<Scalar>>,
 }
@@ -45,15 +49,15 @@ pub struct DependencyEdge {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// It wrote an earlier version than the other.
+    /// The first transaction wrote an earlier version than the second.
     Ww,
-    /// It wrote what the other read.
+    /// The second transaction read a version that the first wrote.
     Wr,
-    /// It read a version that the other overwrote.
+    /// The first transaction read a version that the second overwrote.
     Rw,
-    /// It ended before the other began.
+    /// The first transaction completed before the second was invoked.
     Realtime,
-    /// The same client called it earlier.
+    /// The same client ran the first transaction before the second.
     Process,
 }
 
@@ -80,31 +84,36 @@ impl Cycle {
         }
     }
 
-    fn is_of(&self, anomaly: &Anomaly) -> bool {
+    fn belongs_to(&self, anomaly: &Anomaly) -> bool {
         (&self.name, &self.calls) == (&anomaly.name, &anomaly.calls)
     }
 
-    /// Reduces all indexes of events by `by`; `None` if an edge would get a negative one.
+    /// Subtracts `offset` from all event indexes. Returns `None` if the index in an edge would
+    /// become negative.
     #[must_use]
-    pub fn moved_back(mut self, by: u64) -> Option<Self> {
+    pub fn moved_back(mut self, offset: u64) -> Option<Self> {
         self.calls = self
             .calls
             .iter()
-            .filter_map(|c| c.checked_sub(by))
+            .filter_map(|c| c.checked_sub(offset))
             .collect();
         for edge in &mut self.edges {
-            edge.from = edge.from.checked_sub(by)?;
-            edge.to = edge.to.checked_sub(by)?;
+            edge.from = edge.from.checked_sub(offset)?;
+            edge.to = edge.to.checked_sub(offset)?;
         }
         Some(self)
     }
 }
 
 impl Verdict {
-    /// Adds the cycles of those anomalies that the verdict lists.
+    /// Stores `cycles` in the verdict. Cycles whose anomaly the verdict does not list are dropped.
     #[must_use]
     pub fn with_cycles(self, mut cycles: Vec<Cycle>) -> Self {
-        cycles.retain(|cycle| self.anomalies.iter().any(|anomaly| cycle.is_of(anomaly)));
+        cycles.retain(|cycle| {
+            self.anomalies
+                .iter()
+                .any(|anomaly| cycle.belongs_to(anomaly))
+        });
         match cycles.is_empty() {
             true => self,
             false => self.figure(FIGURE, serde_json::json!(cycles)),
@@ -113,16 +122,19 @@ impl Verdict {
 
     /// All stored cycles.
     pub fn cycles(&self) -> Vec<Cycle> {
-        let noted = self.figures.get(FIGURE).and_then(Json::as_array);
-        let noted = noted.into_iter().flatten();
-        noted
+        let stored = self.figures.get(FIGURE).and_then(Json::as_array);
+        let stored = stored.into_iter().flatten();
+        stored
             .filter_map(|cycle| Cycle::deserialize(cycle).ok())
             .collect()
     }
 
     /// The edges of an anomaly's cycle. Empty if it has no stored cycle.
     pub fn cycle(&self, anomaly: &Anomaly) -> Vec<DependencyEdge> {
-        let cycle = self.cycles().into_iter().find(|cycle| cycle.is_of(anomaly));
+        let cycle = self
+            .cycles()
+            .into_iter()
+            .find(|cycle| cycle.belongs_to(anomaly));
         cycle.map(|cycle| cycle.edges).unwrap_or_default()
     }
 }

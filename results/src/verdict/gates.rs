@@ -1,5 +1,6 @@
-//! Gates: thresholds of a suite for the metrics of a run. A missed gate does not mean that the system is
-//! incorrect: the result is *regression*, or *insufficient* if the metric could not be measured.
+//! Gates: thresholds that a suite sets for the metrics of a run. A violated gate does not mean that
+//! the system is incorrect. The result is *regression*, or *insufficient* if the metric could not
+//! be measured.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,11 @@ earlier_names!(verdict::gates);
 /// The unit of a metric, which defines how thresholds are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricUnit {
-    /// An integer: `2000`.
+    /// A whole number, such as `2000`.
     Count,
-    /// A share from 0 to 1: `2%` or `0.02`.
+    /// A fraction from 0 to 1, written as `2%` or `0.02`.
     Share,
-    /// A duration, stored in seconds: `5s`.
+    /// A duration. It is written with a unit, such as `5s`, and stored in seconds.
     Time,
 }
 
@@ -37,116 +38,116 @@ pub struct GateMetric {
     pub of: fn(&Evidence) -> Option<f64>,
 }
 
-const fn figure(
+const fn new_metric(
     name: &'static str,
     about: &'static str,
     unit: MetricUnit,
     more_is_better: bool,
-    of: fn(&Evidence) -> Option<f64>,
+    measure: fn(&Evidence) -> Option<f64>,
 ) -> GateMetric {
     GateMetric {
         name,
         about,
         unit,
         more_is_better,
-        of,
+        of: measure,
     }
 }
 
 /// All metrics.
 pub const FIGURES: [GateMetric; 14] = [
-    figure(
+    new_metric(
         "ok_operations",
         "operations that took effect",
         MetricUnit::Count,
         true,
         |e| Some(e.total.ok as f64),
     ),
-    figure(
+    new_metric(
         "ok_rate",
-        "share of operations that took effect",
+        "fraction of operations that took effect",
         MetricUnit::Share,
         true,
-        |e| share(e.total.ok, e.total.total()),
+        |e| ratio_if_any(e.total.ok, e.total.total()),
     ),
-    figure(
+    new_metric(
         "fail_rate",
-        "share of operations that failed",
+        "fraction of operations that failed",
         MetricUnit::Share,
         false,
-        |e| share(e.total.fail, e.total.total()),
+        |e| ratio_if_any(e.total.fail, e.total.total()),
     ),
-    figure(
+    new_metric(
         "info_rate",
-        "share of operations with an unknown outcome",
+        "fraction of operations with an indeterminate outcome",
         MetricUnit::Share,
         false,
-        |e| share(e.total.info, e.total.total()),
+        |e| ratio_if_any(e.total.info, e.total.total()),
     ),
-    figure(
+    new_metric(
         "availability",
-        "share of operations outside faults that were answered",
+        "fraction of operations that were answered, among those that overlapped no fault",
         MetricUnit::Share,
         true,
         |e| e.calm.as_ref()?.share(),
     ),
-    figure(
+    new_metric(
         "latency_p50",
         "median latency of operations that took effect",
         MetricUnit::Time,
         false,
-        |e| e.latency.map(|latency| seconds(latency.median)),
+        |e| e.latency.map(|latency| nanos_to_seconds(latency.median)),
     ),
-    figure(
+    new_metric(
         "latency_p99",
         "99th percentile of the latency of operations that took effect",
         MetricUnit::Time,
         false,
-        |e| e.latency.map(|latency| seconds(latency.p99)),
+        |e| e.latency.map(|latency| nanos_to_seconds(latency.p99)),
     ),
-    figure(
+    new_metric(
         "recovery_median",
         "median recovery time, for the slowest kind of fault",
         MetricUnit::Time,
         false,
-        |e| recovery(e, |recovery| recovery.median),
+        |e| slowest_recovery(e, |recovery| recovery.median),
     ),
-    figure(
+    new_metric(
         "recovery_p99",
         "99th percentile of the recovery time, for the slowest kind of fault",
         MetricUnit::Time,
         false,
-        |e| recovery(e, |recovery| recovery.p99),
+        |e| slowest_recovery(e, |recovery| recovery.p99),
     ),
-    figure(
+    new_metric(
         "faults",
         "faults that took effect",
         MetricUnit::Count,
         true,
         |e| Some(e.faults_bitten.values().sum::<u64>() as f64),
     ),
-    figure(
+    new_metric(
         "overlap",
-        "share of operations that overlapped a fault",
+        "fraction of operations that overlapped a fault",
         MetricUnit::Share,
         true,
         |e| (e.total.total() > 0).then_some(e.overlap),
     ),
-    figure(
+    new_metric(
         "cross_observations",
         "answers that showed another client's effect",
         MetricUnit::Count,
         true,
         |e| Some(e.cross_observations as f64),
     ),
-    figure(
+    new_metric(
         "concurrency",
-        "most concurrent operations",
+        "peak number of concurrent operations",
         MetricUnit::Count,
         true,
         |e| Some(e.concurrency_peak as f64),
     ),
-    figure(
+    new_metric(
         "final_reads",
         "final reads that were answered",
         MetricUnit::Count,
@@ -155,21 +156,29 @@ pub const FIGURES: [GateMetric; 14] = [
     ),
 ];
 
-fn share(part: u64, whole: u64) -> Option<f64> {
-    (whole > 0).then(|| part as f64 / whole as f64)
+fn ratio_if_any(part: u64, total: u64) -> Option<f64> {
+    (total > 0).then(|| part as f64 / total as f64)
 }
 
-fn seconds(nanos: u64) -> f64 {
+fn nanos_to_seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
-/// The recovery time of the slowest kind of fault. `None` if it could not be measured for one of them.
-fn recovery(evidence: &Evidence, of: fn(&RecoveryTimes) -> u64) -> Option<f64> {
+/// Applies `statistic` to the recovery times of each kind of fault, and returns the largest result
+/// in seconds. Returns `None` if recovery could not be measured for some kind of fault.
+fn slowest_recovery(evidence: &Evidence, statistic: fn(&RecoveryTimes) -> u64) -> Option<f64> {
     let mut kinds = evidence.recoveries.values();
+    // A kind of fault without a measurement might be the slowest one. Taking the maximum of only
+    // the other kinds could then wrongly pass a gate.
     if kinds.any(|recovery| recovery.measured == 0) {
         return None;
     }
-    evidence.recoveries.values().map(of).max().map(seconds)
+    evidence
+        .recoveries
+        .values()
+        .map(statistic)
+        .max()
+        .map(nanos_to_seconds)
 }
 
 /// Finds a metric by its name.
@@ -181,21 +190,21 @@ impl MetricUnit {
     /// Parses a threshold.
     ///
     /// # Errors
-    /// Names the valid form.
+    /// If `value` does not fit the unit. The message shows a valid example.
     pub fn read(self, value: &Json) -> Result<f64, String> {
-        let wrong = || {
+        let invalid = || {
             let form = match self {
                 Self::Count => "a whole number, such as 2000",
-                Self::Share => "a share, such as 2% or 0.02",
+                Self::Share => "a fraction, such as 2% or 0.02",
                 Self::Time => "a length of time, such as 5s",
             };
             format!("{value} is not {form}")
         };
         match (self, value) {
-            (Self::Count, Json::Number(n)) => n.as_u64().map(|n| n as f64).ok_or_else(wrong),
+            (Self::Count, Json::Number(n)) => n.as_u64().map(|n| n as f64).ok_or_else(invalid),
             (Self::Share, Json::Number(n)) => {
                 let share = n.as_f64().filter(|share| (0.0..=1.0).contains(share));
-                share.ok_or_else(wrong)
+                share.ok_or_else(invalid)
             }
             (Self::Share, Json::String(text)) => {
                 let number = text.trim().strip_suffix('%').map(str::trim);
@@ -203,12 +212,12 @@ impl MetricUnit {
                 let share = percent.map(|percent| percent / 100.0);
                 share
                     .filter(|share| (0.0..=1.0).contains(share))
-                    .ok_or_else(wrong)
+                    .ok_or_else(invalid)
             }
             (Self::Time, Json::String(text)) => HumanDuration::parse(text)
                 .map(|time| time.0.as_secs_f64())
-                .map_err(|_| wrong()),
-            _ => Err(wrong()),
+                .map_err(|_| invalid()),
+            _ => Err(invalid()),
         }
     }
 
@@ -223,14 +232,14 @@ impl MetricUnit {
     }
 }
 
-/// The thresholds of one figure, as they were written.
+/// The thresholds for one metric, as written in the suite.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Gate {
-    /// It must not be less.
+    /// The minimum allowed value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min: Option<Json>,
-    /// It must not be more.
+    /// The maximum allowed value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<Json>,
 }
@@ -238,22 +247,23 @@ pub struct Gate {
 /// The gates of a run, by the names of their metrics.
 pub type Gates = BTreeMap<String, Gate>;
 
-/// What became of one gate.
+/// The result of one gate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct GateOutcome {
-    /// The figure.
+    /// The name of the metric.
     pub figure: String,
-    /// Its value: a count, a share from 0 to 1, or seconds; none if it could not be measured.
+    /// The metric's value: a count, a fraction from 0 to 1, or seconds. Null if it could not be
+    /// measured.
     pub value: Option<f64>,
-    /// The threshold, as it was written.
+    /// The thresholds, as written in the suite.
     pub gate: Gate,
-    /// Whether the gate was met; nobody can say if it could not be measured.
+    /// Whether the gate was met. Null if the metric could not be measured.
     pub met: Option<bool>,
 }
 
 /// Compares the evidence of a run with its gates.
 pub fn judge(gates: &Gates, evidence: &Evidence) -> Vec<GateOutcome> {
-    let one = |(name, gate): (&String, &Gate)| {
+    let evaluate = |(name, gate): (&String, &Gate)| {
         let figure = find(name);
         let value = figure.and_then(|figure| (figure.of)(evidence));
         let met = figure.zip(value).and_then(|(figure, value)| {
@@ -269,11 +279,12 @@ pub fn judge(gates: &Gates, evidence: &Evidence) -> Vec<GateOutcome> {
             met,
         }
     };
-    gates.iter().map(one).collect()
+    gates.iter().map(evaluate).collect()
 }
 
 impl GateOutcome {
-    /// `✓`, `✗`, or `?` if it could not be measured.
+    /// Returns the symbol for this result: `✓` if the gate was met, `✗` if it was violated, and `?`
+    /// if the metric could not be measured.
     pub const fn sign(&self) -> &'static str {
         match self.met {
             Some(true) => "✓",
@@ -282,21 +293,22 @@ impl GateOutcome {
         }
     }
 
-    /// Describes the result: `info_rate 3.10 % (at most 2%)`.
+    /// Describes the result by the metric's name, its value and its thresholds, for example
+    /// `info_rate 3.10 % (at most 2%)`.
     pub fn words(&self) -> String {
         let unit = find(&self.figure).map(|figure| figure.unit);
         let value = match (self.value, unit) {
             (Some(value), Some(unit)) => unit.show(value),
             _ => "not measured".into(),
         };
-        let plain = |json: &Json| {
+        let unquoted = |json: &Json| {
             json.as_str()
                 .map_or_else(|| json.to_string(), str::to_owned)
         };
         let bounds = [("at least", &self.gate.min), ("at most", &self.gate.max)];
         let bounds: Vec<String> = bounds
             .iter()
-            .filter_map(|(word, bound)| Some(format!("{word} {}", plain(bound.as_ref()?))))
+            .filter_map(|(word, bound)| Some(format!("{word} {}", unquoted(bound.as_ref()?))))
             .collect();
         format!("{} {value} ({})", self.figure, bounds.join(", "))
     }
@@ -358,14 +370,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_meets_no_gate() {
+    fn unmeasured_metric_is_neither_met_nor_missed() {
         assert_eq!(met("latency_p99", json!({"max": "1h"})), None);
         assert_eq!(met("no_such_figure", json!({"min": 0})), None);
     }
 
     #[test]
     fn a_threshold_has_the_unit_of_its_figure() {
-        for (unit, wrong) in [
+        for (unit, invalid) in [
             (MetricUnit::Count, json!("5s")),
             (MetricUnit::Count, json!(-1)),
             (MetricUnit::Share, json!("2")),
@@ -374,7 +386,7 @@ mod tests {
             (MetricUnit::Time, json!(5)),
             (MetricUnit::Time, json!("5")),
         ] {
-            assert!(unit.read(&wrong).is_err(), "{unit:?} {wrong}");
+            assert!(unit.read(&invalid).is_err(), "{unit:?} {invalid}");
         }
         assert_eq!(MetricUnit::Time.read(&json!("250ms")), Ok(0.25));
     }

@@ -1,6 +1,8 @@
-//! When clients held the lock or the permits of an anomaly, so that reports can draw it.
+//! Records when the clients involved in an anomaly held a lock or permits, so that reports can draw
+//! these periods.
 //!
-//! This is stored in figures of the verdict. Verdicts of earlier releases have none.
+//! This data is stored in the verdict's `figures` map. Verdicts written by earlier releases do not
+//! contain it.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +13,30 @@ use crate::Nanos;
 
 earlier_names!(verdict::held);
 
-/// The name of the figure with [`HoldTimes`].
+/// The key in a verdict's `figures` under which its [`HoldTimes`] are stored.
 pub const FIGURE: &str = "held";
 
-/// The start and end of each hold, by the index of the acquire's `invoke` event.
+/// The start and end time of each period for which a client held a lock or permits, keyed by the
+/// index of the acquiring call's `invoke` event.
 pub type HoldTimes = BTreeMap<u64, (Nanos, Nanos)>;
 
-/// The name of the figure with [`PermitUsage`].
+/// The key in a verdict's `figures` under which its [`PermitUsage`] is stored.
 pub const PERMITS: &str = "permits-held";
 
-/// The number of permits of a semaphore that were held, around each grant beyond the limit.
+/// How many permits of a semaphore were held over time, shortly before and after each grant that
+/// exceeded the limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermitUsage {
     /// The number of permits that the semaphore has.
     pub limit: u64,
-    /// When the number changed, and to what, by the last acquire's `invoke` event.
+    /// Maps each grant that exceeded the limit to the number of held permits over time. The key is
+    /// the index of the grant's `invoke` event. Each element is the time of a change and the new
+    /// number.
     pub steps: BTreeMap<u64, Vec<(Nanos, u64)>>,
 }
 
 impl Verdict {
-    /// Adds the holds, if there are any.
+    /// Stores in the verdict when clients held locks or permits. Does nothing if `held` is empty.
     #[must_use]
     pub fn with_held(self, held: &HoldTimes) -> Self {
         match held.is_empty() {
@@ -39,14 +45,15 @@ impl Verdict {
         }
     }
 
-    /// The stored holds.
+    /// The periods for which clients held locks or permits, as stored by
+    /// [`with_held`](Self::with_held).
     pub fn held(&self) -> HoldTimes {
-        let noted = self.figures.get(FIGURE).cloned();
-        let noted = noted.and_then(|noted| serde_json::from_value(noted).ok());
-        noted.unwrap_or_default()
+        let stored = self.figures.get(FIGURE).cloned();
+        let stored = stored.and_then(|stored| serde_json::from_value(stored).ok());
+        stored.unwrap_or_default()
     }
 
-    /// Adds the numbers of permits, if there are any.
+    /// Stores in the verdict how many permits were held over time, unless there is nothing to store.
     #[must_use]
     pub fn with_permits(self, permits: &PermitUsage) -> Self {
         match permits.steps.is_empty() {
@@ -55,10 +62,10 @@ impl Verdict {
         }
     }
 
-    /// The stored numbers of permits.
+    /// How many permits were held over time, as stored by [`with_permits`](Self::with_permits).
     pub fn permits(&self) -> PermitUsage {
-        let noted = self.figures.get(PERMITS);
-        let noted = noted.and_then(|noted| PermitUsage::deserialize(noted).ok());
-        noted.unwrap_or_default()
+        let stored = self.figures.get(PERMITS);
+        let stored = stored.and_then(|stored| PermitUsage::deserialize(stored).ok());
+        stored.unwrap_or_default()
     }
 }

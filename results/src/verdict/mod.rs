@@ -1,4 +1,4 @@
-//! What the checkers concluded.
+//! The output of the checkers: verdicts, anomalies, evidence and result classes.
 
 pub mod cycle;
 pub mod gates;
@@ -22,14 +22,16 @@ use crate::{Nanos, Scalar};
 
 earlier_names!(verdict);
 
-/// How many anomalies a verdict lists in full; the rest are counted.
+/// The maximum number of anomalies that a verdict lists. The rest are only counted.
 pub const ANOMALIES_LISTED_MAX: usize = 16;
-/// The figure with the names of all anomalies, where more were found than are listed.
+/// The key in a verdict's `figures` that holds the names of all anomalies. It is present only if
+/// more anomalies were found than are listed.
 const NAMES: &str = "names";
-/// How the first fact of an unconfirmed anomaly begins. Stored verdicts depend on it.
+/// The prefix of the first entry in an anomaly's `facts` if the verifier could not check the
+/// anomaly. Do not change it: stored verdicts are recognized by this text.
 const UNCONFIRMED: &str = "Unconfirmed:";
 
-/// A checker's answer. Worse is larger, so the whole is the maximum of its parts.
+/// A checker's result. Values are ordered from best to worst, so results combine by their maximum.
 #[derive(
     Clone,
     Copy,
@@ -47,36 +49,36 @@ const UNCONFIRMED: &str = "Unconfirmed:";
 pub enum Validity {
     /// The property holds.
     Valid,
-    /// Nobody can tell: budget exhausted, or nothing to judge.
+    /// The checker could not decide: its budget ran out, or there was nothing to check.
     Unknown,
     /// The property is violated.
     Invalid,
 }
 
-/// One contradiction that a checker found.
+/// A violation that a checker found.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Anomaly {
     /// A stable name, which `expect:` in suites refers to: `stale-read`, `double-hold`, …
     pub name: String,
-    /// What happened, in one sentence in the words of the domain.
+    /// What happened, in one sentence and in the terms of the workload.
     pub sentence: String,
-    /// The object that it is about.
+    /// The key of the affected object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Scalar>,
     /// The minimal sub-history: the index of each call's `invoke` event, in order.
     #[serde(default)]
     pub calls: Vec<u64>,
-    /// Why these calls contradict each other: one sentence each.
+    /// Why these calls contradict each other, one sentence per fact.
     #[serde(default)]
     pub facts: Vec<String>,
-    /// The stretch of time to look at, in nanoseconds since the run's origin.
+    /// The relevant time span, in nanoseconds since the run's origin.
     #[serde(default)]
     pub span: (Nanos, Nanos),
 }
 
 impl Anomaly {
-    /// Labels it as neither confirmed nor refuted by the verifier. The label is its first fact, so
-    /// every output that lists facts shows it.
+    /// Marks the anomaly as neither confirmed nor refuted by the verifier. The mark is inserted as
+    /// the first entry of `facts`, so that every output that lists the facts shows it.
     pub fn mark_unconfirmed(&mut self, reason: &str) {
         if !self.is_unconfirmed() {
             let label =
@@ -85,81 +87,89 @@ impl Anomaly {
         }
     }
 
-    /// Whether the verifier could neither confirm nor refute it.
+    /// Whether the verifier could neither confirm nor refute this anomaly.
     pub fn is_unconfirmed(&self) -> bool {
         let first = self.facts.first();
         first.is_some_and(|fact| fact.starts_with(UNCONFIRMED))
     }
 }
 
-/// What one checker concluded.
+/// The verdict of one checker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(from = "stored::Verdict", into = "stored::Verdict")]
 pub struct Verdict {
     /// The checker's name.
     pub checker: String,
-    /// Its answer.
+    /// Whether the property holds.
     pub validity: Validity,
-    /// The answer in one sentence.
+    /// The result in one sentence.
     pub summary: String,
-    /// Why it is unknown, if it is: a stable code and a sentence.
+    /// If the result is unknown, the reason: a stable code and a sentence.
     pub unknown: Option<Reason>,
-    /// The contradictions, the clearest first; at most [`ANOMALIES_LISTED_MAX`].
+    /// The anomalies, the clearest first; at most [`ANOMALIES_LISTED_MAX`].
     pub anomalies: Vec<Anomaly>,
-    /// The proofs of the anomalies, in their order. Files have each with its anomaly.
+    /// The proofs of the anomalies, in the same order. Files store each proof with its anomaly.
     pub proofs: Vec<Option<Proof>>,
-    /// How many contradictions there were.
+    /// The total number of anomalies, including those that are not listed.
     pub anomalies_total: u64,
-    /// Figures of the checker: counts, what was verified, what could not be.
+    /// The checker's statistics, such as counts of what it could and could not verify.
     pub figures: BTreeMap<String, Json>,
 }
 
 impl Verdict {
-    /// The property holds.
+    /// Creates a verdict that the property holds.
     pub fn valid(checker: &str, summary: impl Into<String>) -> Self {
-        Self::of(checker, Validity::Valid, summary.into())
+        Self::new(checker, Validity::Valid, summary.into())
     }
 
-    /// Nobody can tell, for the reason given.
+    /// Creates a verdict that the checker could not decide, with a reason code and a description.
     pub fn unknown(checker: &str, code: &str, text: impl Into<String>) -> Self {
         let text = text.into();
-        let mut verdict = Self::of(checker, Validity::Unknown, text.clone());
+        let mut verdict = Self::new(checker, Validity::Unknown, text.clone());
         verdict.unknown = Some(Reason::new(code, text));
         verdict
     }
 
-    /// The property is violated. The summary is the first anomaly's sentence; `anomalies` must
-    /// not be empty. The first of each name come first. Of more than [`ANOMALIES_LISTED_MAX`] only the
-    /// first are kept; of the others the figure `names` says what they are called.
+    /// Creates a verdict that the property is violated. `anomalies` must not be empty, and the
+    /// sentence of the first becomes the summary. At most [`ANOMALIES_LISTED_MAX`] anomalies are
+    /// kept, preferring one of each name. If some are dropped, the entry `names` in `figures` lists
+    /// all names.
     pub fn invalid(checker: &str, anomalies: Vec<Anomaly>, total: u64) -> Self {
         let unproven = anomalies.into_iter().map(ProvenAnomaly::from);
         Self::proven(checker, unproven.collect(), total)
     }
 
-    /// The same with the proofs of the anomalies, as far as there are any.
+    /// Like [`invalid`](Self::invalid), for anomalies that may have proofs.
     pub fn proven(checker: &str, anomalies: Vec<ProvenAnomaly>, total: u64) -> Self {
         let summary = anomalies
             .first()
             .map(|a| a.sentence.clone())
             .unwrap_or_default();
         let total = total.max(anomalies.len() as u64);
-        let all: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
-        let known = anomalies.len() > ANOMALIES_LISTED_MAX && anomalies.len() as u64 == total;
-        let mut met: BTreeSet<String> = BTreeSet::new();
-        let (mut listed, same): (Vec<_>, Vec<_>) =
-            (anomalies.into_iter()).partition(|anomaly| met.insert(anomaly.name.clone()));
-        listed.extend(same);
+        let names: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
+        // Consumers assume that the entry `names` in `figures` lists every anomaly name. So store
+        // it only if the caller passed all `total` anomalies, and none of their names can be
+        // missing.
+        let needs_names_figure =
+            anomalies.len() > ANOMALIES_LISTED_MAX && anomalies.len() as u64 == total;
+        // Move the first anomaly with each name to the front, so that truncating the list keeps as
+        // many different names as possible.
+        let mut seen: BTreeSet<String> = BTreeSet::new();
+        let (mut listed, repeats): (Vec<_>, Vec<_>) =
+            (anomalies.into_iter()).partition(|anomaly| seen.insert(anomaly.name.clone()));
+        listed.extend(repeats);
         listed.truncate(ANOMALIES_LISTED_MAX);
-        let mut verdict = Self::of(checker, Validity::Invalid, summary);
-        (verdict.anomalies, verdict.proofs) = ProvenAnomaly::apart(listed);
+        let mut verdict = Self::new(checker, Validity::Invalid, summary);
+        (verdict.anomalies, verdict.proofs) = ProvenAnomaly::split_proofs(listed);
         verdict.anomalies_total = total;
-        match known {
-            true => verdict.figure(NAMES, all.into_iter().collect::<Vec<_>>()),
+        match needs_names_figure {
+            true => verdict.figure(NAMES, names.into_iter().collect::<Vec<_>>()),
             false => verdict,
         }
     }
 
-    /// Counts the contradictions of another verdict, too, without listing them.
+    /// Adds the number of anomalies in `other` to this verdict's total. The anomalies themselves
+    /// are not copied.
     pub fn count_those_of(&mut self, other: &Self) {
         if other.anomalies_total == 0 {
             return;
@@ -175,32 +185,32 @@ impl Verdict {
         }
     }
 
-    /// What its contradictions are called, each name at least once.
+    /// The names of the anomalies. A name may occur more than once.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let listed = self.anomalies.iter().map(|anomaly| anomaly.name.as_str());
         let others = self.figures.get(NAMES).and_then(Json::as_array);
         listed.chain(others.into_iter().flatten().filter_map(Json::as_str))
     }
 
-    /// Whether [`names`](Self::names) has the name of every contradiction that was counted.
+    /// Whether [`names`](Self::names) covers every anomaly that was counted.
     pub fn names_are_complete(&self) -> bool {
         self.anomalies_total <= self.anomalies.len() as u64 || self.figures.contains_key(NAMES)
     }
 
-    /// The same with a figure.
+    /// Stores `value` as the named statistic, replacing any earlier value.
     #[must_use]
     pub fn figure(mut self, name: &str, value: impl Into<Json>) -> Self {
         self.figures.insert(name.into(), value.into());
         self
     }
 
-    /// Why the calls of an anomaly that it lists contradict each other, if that is proven.
+    /// The proof of a listed anomaly, if it has one.
     pub fn proof(&self, anomaly: &Anomaly) -> Option<&Proof> {
-        let at = self.anomalies.iter().position(|listed| listed == anomaly)?;
-        self.proofs.get(at)?.as_ref()
+        let position = self.anomalies.iter().position(|listed| listed == anomaly)?;
+        self.proofs.get(position)?.as_ref()
     }
 
-    fn of(checker: &str, validity: Validity, summary: String) -> Self {
+    fn new(checker: &str, validity: Validity, summary: String) -> Self {
         Self {
             checker: checker.into(),
             validity,
@@ -219,146 +229,149 @@ impl Verdict {
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
 )]
 pub struct OutcomeCounts {
-    /// Took effect.
+    /// Operations that took effect.
     pub ok: u64,
-    /// Definitely did not.
+    /// Operations that definitely had no effect.
     pub fail: u64,
-    /// Nobody knows.
+    /// Operations whose outcome is indeterminate.
     pub info: u64,
 }
 
 impl OutcomeCounts {
-    /// All of them.
+    /// The number of all operations.
     pub const fn total(self) -> u64 {
         self.ok + self.fail + self.info
     }
 }
 
-/// What the run can show for itself: a green without it proves nothing.
+/// How thoroughly the run exercised the system. A pass without evidence proves nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Evidence {
     /// Outcomes by kind of operation.
     pub operations: BTreeMap<String, OutcomeCounts>,
     /// Outcomes of all operations.
     pub total: OutcomeCounts,
-    /// Answers in which a client saw what another client did: a value it wrote, a lock it gave
-    /// back.
+    /// Answers in which a client observed another client's effect, such as a written value or a
+    /// released lock.
     pub cross_observations: u64,
-    /// The most operations that were outstanding at one instant.
+    /// The maximum number of concurrent operations.
     pub concurrency_peak: u64,
-    /// Faults injected whose proof shows an effect, by name.
+    /// The number of faults that took effect, by name.
     pub faults_bitten: BTreeMap<String, u64>,
-    /// Faults injected whose proof shows no effect, by name.
+    /// The number of faults that were injected but had no effect, by name.
     pub faults_idle: BTreeMap<String, u64>,
     /// Faults that could not be injected, by name.
     pub faults_skipped: BTreeMap<String, u64>,
     /// The most frequent reason why faults could not be injected, by their name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skip_reasons: BTreeMap<String, String>,
-    /// The share of operations that overlapped a fault, from 0 to 1.
+    /// The fraction of operations that overlapped a fault, from 0 to 1.
     pub overlap: f64,
-    /// Final reads that were answered.
+    /// The number of final reads, made after all faults were healed, that were answered.
     pub final_reads: u64,
-    /// What was answered while nodes were parted, if they were.
+    /// The availability during partitions, if there were any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
-    /// What was asked by operations that no fault overlapped, and answered.
+    /// The availability for operations that overlapped no fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calm: Option<AnswerCounts>,
-    /// How long operations that took effect took.
+    /// The latency of successful operations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latency: Option<LatencySummary>,
-    /// How long the nodes that faults had hit took to serve again, by the fault's name.
+    /// The recovery times of the affected nodes, by fault name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub recoveries: BTreeMap<String, RecoveryTimes>,
-    /// For how long the machine itself stood still during the run, in nanoseconds.
+    /// How long the machine stalled during the run, in nanoseconds.
     #[serde(default)]
     pub stood_still: Nanos,
-    /// For how long, at most, nodes waited for a processor that others used, in nanoseconds.
+    /// An upper bound on how long nodes waited for a CPU that other processes used, in nanoseconds.
     #[serde(default)]
     pub waited_for_processor: Nanos,
 }
 
-/// How long the nodes that faults of one kind had hit took to serve again: from the cure, or from
-/// when they were ready if that was later, to the first answer from one of them.
+/// The recovery times after one kind of fault. A recovery time starts when the fault is healed, or
+/// when the affected nodes are ready if that is later. It ends at the first answer from one of
+/// those nodes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
 )]
 pub struct RecoveryTimes {
-    /// Faults after which it was measured.
+    /// The number of faults whose recovery was measured.
     pub measured: u64,
-    /// Faults that bit, and after which there was no such answer before the next.
+    /// The number of effective faults whose recovery was not measured before the next fault.
     pub unmeasured: u64,
-    /// Half of the times are at most so long, in nanoseconds; 0 if none was measured.
+    /// The median, in nanoseconds; 0 if none was measured.
     pub median: u64,
-    /// 99 % of the times are at most so long, in nanoseconds; 0 if none was measured.
+    /// The 99th percentile, in nanoseconds; 0 if none was measured.
     #[serde(default)]
     pub p99: u64,
-    /// The longest, in nanoseconds.
+    /// The maximum, in nanoseconds.
     pub slowest: u64,
 }
 
-/// How long the operations that took effect took.
+/// The latency of successful operations.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
 )]
 pub struct LatencySummary {
-    /// Half of them took at most so long, in nanoseconds.
+    /// The median, in nanoseconds.
     pub median: u64,
-    /// 99 % of them took at most so long, in nanoseconds.
+    /// The 99th percentile, in nanoseconds.
     pub p99: u64,
 }
 
-/// What was answered on each side of a partition.
+/// The availability on each side of a partition.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
 )]
 pub struct Availability {
-    /// How many partitions bit.
+    /// The number of partitions that took effect.
     pub partitions: u64,
-    /// On the side with a majority of the nodes.
+    /// Operations on the side with a majority of the nodes.
     pub majority: AnswerCounts,
-    /// On all other sides.
+    /// Operations on all other sides.
     pub minority: AnswerCounts,
 }
 
-/// How much of what was asked was answered.
+/// How many of the operations invoked in some period were answered.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
 )]
 pub struct AnswerCounts {
-    /// Operations that were asked.
+    /// The number of operations invoked.
     pub asked: u64,
-    /// Of them those that were answered while it lasted.
+    /// The number of those that were answered within the period.
     pub answered: u64,
 }
 
 impl AnswerCounts {
-    /// The share that was answered, from 0 to 1; `None` if nothing was asked.
+    /// The fraction of the invoked operations that were answered, from 0 to 1; `None` if none were
+    /// invoked.
     pub fn share(&self) -> Option<f64> {
         (self.asked > 0).then(|| self.answered as f64 / self.asked as f64)
     }
 }
 
-/// The least that a run must have shown; below it, its result is *insufficient*.
+/// The minimum evidence that a run must provide. With less, its result is *insufficient*.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EvidenceFloor {
     /// Operations that took effect.
     pub ok_operations: u64,
-    /// Answers in which a client saw what another client did.
+    /// Answers in which a client observed another client's effect.
     pub cross_observations: u64,
-    /// Operations outstanding at one instant.
+    /// Concurrent operations at the peak.
     pub concurrency: u64,
-    /// Faults that bit, of each kind that the plan asks for.
+    /// Faults that took effect, for each planned kind of fault.
     pub faults_of_each: u64,
-    /// Final operations (reads, or grants where nothing is read) that were answered after the last
-    /// cure: the system came back.
+    /// Final operations (reads, or grants if the workload has no reads) that were answered after
+    /// the last fault was healed. They show that the system recovered.
     pub final_reads: u64,
 }
 
 impl Default for EvidenceFloor {
-    /// A little of everything. Of faults only those count that the plan asks for.
+    /// Requires a small amount of each kind of evidence. Effective faults are required only for the
+    /// kinds of faults that the run's plan includes.
     fn default() -> Self {
         Self {
             ok_operations: 50,
@@ -376,25 +389,27 @@ impl Default for EvidenceFloor {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum ResultClass {
-    /// Every checker says valid, on enough evidence; or the expected anomalies were found.
+    /// All checkers found the run valid and there is enough evidence, or the expected anomalies
+    /// were found.
     Pass,
-    /// A checker found a contradiction; or an expected one was not found.
+    /// A checker found an anomaly, or an expected anomaly was not found.
     Violation,
-    /// A checker could not tell.
+    /// A checker could not decide.
     Inconclusive,
-    /// Nothing was found, but too little happened for that to mean anything.
+    /// No anomaly was found, but there is too little evidence for a pass.
     Insufficient,
-    /// Nothing is wrong, but a figure misses its threshold: a gate of the suite, or a saved baseline.
+    /// No anomaly was found, but a metric misses a gate of the suite or a saved baseline.
     Regression,
-    /// The harness failed; nothing is said about the system.
+    /// The harness failed, so the run says nothing about the system.
     HarnessError,
-    /// The run was stopped before its end, and nothing was found until then.
+    /// The run was stopped early, and no anomaly was found until then.
     #[default]
     Interrupted,
 }
 
 impl ResultClass {
-    /// From the one that decides the exit code of several runs to the one that decides least.
+    /// All classes, the most severe first. The most severe class of several runs decides the exit
+    /// code.
     pub const BY_WEIGHT: [Self; 7] = [
         Self::Violation,
         Self::HarnessError,
@@ -405,7 +420,7 @@ impl ResultClass {
         Self::Pass,
     ];
 
-    /// The exit code of a run that ends so.
+    /// The process exit code for this class.
     pub const fn exit_code(self) -> u8 {
         match self {
             Self::Pass => 0,
@@ -431,7 +446,7 @@ impl ResultClass {
         }
     }
 
-    /// The class of several runs together; `None` of none.
+    /// The most severe of `classes`; `None` if there are none.
     pub fn combine(classes: impl IntoIterator<Item = Self>) -> Option<Self> {
         let seen: Vec<Self> = classes.into_iter().collect();
         Self::BY_WEIGHT
@@ -440,7 +455,7 @@ impl ResultClass {
     }
 }
 
-/// `verdict.json`: what a whole run came to.
+/// `verdict.json`: the result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[schemars(title = "Tribunal verdict")]
 pub struct RunVerdict {
@@ -449,60 +464,62 @@ pub struct RunVerdict {
     /// A stable code for the reason: the name of an anomaly, or one of
     /// [`REASONS`](crate::verdict::reasons).
     pub reason: String,
-    /// Outcome and claim in one sentence.
+    /// The result and what it shows, in one sentence.
     pub claim: String,
     /// The anomalies that the plan expects; empty if it expects a valid run.
     #[serde(default)]
     pub expected: Vec<String>,
-    /// What each checker concluded.
+    /// The verdict of each checker.
     pub verdicts: Vec<Verdict>,
-    /// What the run can show for itself.
+    /// How thoroughly the run exercised the system.
     pub evidence: Evidence,
-    /// What became of the gates that the plan sets.
+    /// The results of the plan's gates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gates: Vec<GateOutcome>,
-    /// What a violation is known by: [signatures](crate::verdict::signature) as text, one for each kind of
+    /// The [signatures](crate::verdict::signature) that identify a violation, one for each kind of
     /// finding.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signatures: Vec<String>,
-    /// Tickets of the known issues that account for all of a violation; empty if something is new.
-    /// Who sums up runs says so: the file of a run does not have it.
+    /// The tickets of the known issues that fully explain a violation; empty if any finding is new.
+    /// Only summaries of runs set this field, so a run's own file does not have it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub known: Vec<String>,
 }
 
-/// The checkers that say whether the system came back; all others say whether it was right.
+/// The checkers for liveness. All others check safety.
 pub const LIVENESS: [&str; 2] = ["recovery", "read-back"];
 
 impl RunVerdict {
-    /// Whether what was answered was right.
+    /// The combined result of the safety checkers: whether all answers were correct.
     pub fn safety(&self) -> Validity {
-        self.of(|checker| !LIVENESS.contains(&checker))
+        self.worst_validity(|checker| !LIVENESS.contains(&checker))
     }
 
-    /// Whether the system came back when everything was healed.
+    /// The combined result of the liveness checkers: whether the system recovered after all faults
+    /// were healed.
     pub fn liveness(&self) -> Validity {
-        self.of(|checker| LIVENESS.contains(&checker))
+        self.worst_validity(|checker| LIVENESS.contains(&checker))
     }
 
-    /// The worst verdict of some checkers; unknown if none of them judged.
-    fn of(&self, checkers: impl Fn(&str) -> bool) -> Validity {
-        let of: Vec<Validity> = self
+    /// The worst result among the checkers whose names `is_included` accepts; `Unknown` if none of
+    /// them ran.
+    fn worst_validity(&self, is_included: impl Fn(&str) -> bool) -> Validity {
+        let validities: Vec<Validity> = self
             .verdicts
             .iter()
-            .filter(|verdict| checkers(&verdict.checker))
+            .filter(|verdict| is_included(&verdict.checker))
             .map(|verdict| verdict.validity)
             .collect();
-        let has = |validity: Validity| of.contains(&validity);
+        let has = |validity: Validity| validities.contains(&validity);
         match (has(Validity::Invalid), has(Validity::Unknown)) {
             (true, _) => Validity::Invalid,
             (false, true) => Validity::Unknown,
-            _ if of.is_empty() => Validity::Unknown,
+            _ if validities.is_empty() => Validity::Unknown,
             _ => Validity::Valid,
         }
     }
 
-    /// The anomaly to show first: of the first checker that found one.
+    /// The anomaly to show first: the first one of the first checker that found any.
     pub fn headline(&self) -> Option<&Anomaly> {
         self.verdicts
             .iter()

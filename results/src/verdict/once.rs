@@ -1,16 +1,16 @@
 //! Merges anomalies that several checkers found in the same calls.
 //!
-//! This is for people. The output for programs (`verdict.json`, signatures, JUnit) keeps the anomalies
-//! of every checker.
+//! Only human-readable output is deduplicated. `verdict.json`, signatures and JUnit keep the
+//! anomalies of every checker.
 
 use super::RunVerdict;
 
 earlier_names!(verdict::once);
 
-/// A verdict without duplicate anomalies.
+/// A run's verdict in which an anomaly that several checkers found is listed only once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeduplicatedVerdict {
-    /// The verdict without anomalies that repeat an earlier one.
+    /// The run's verdict, from which the duplicate anomalies have been removed.
     pub verdict: RunVerdict,
     /// For each remaining anomaly in order, the other checkers that found it.
     pub others: Vec<Vec<CorroboratingChecker>>,
@@ -21,7 +21,7 @@ pub struct DeduplicatedVerdict {
 pub struct CorroboratingChecker {
     /// The name of the checker.
     pub checker: String,
-    /// Its name for the anomaly.
+    /// That checker's name for the anomaly.
     pub name: String,
 }
 
@@ -32,7 +32,7 @@ struct ReportedAnomaly {
 }
 
 impl ReportedAnomaly {
-    fn is_by(&self, checker: &str) -> bool {
+    fn was_found_by(&self, checker: &str) -> bool {
         let mut others = self.others.iter();
         self.checker == checker || others.any(|other| other.checker == checker)
     }
@@ -42,73 +42,85 @@ impl RunVerdict {
     /// Merges anomalies that different checkers found in the same calls.
     pub fn once(&self) -> DeduplicatedVerdict {
         let mut verdict = self.clone();
-        let mut all: Vec<ReportedAnomaly> = Vec::new();
-        for of in &mut verdict.verdicts {
-            let checker = of.checker.clone();
+        let mut reported: Vec<ReportedAnomaly> = Vec::new();
+        for checker_verdict in &mut verdict.verdicts {
+            let checker = checker_verdict.checker.clone();
             let (mut kept, mut orders, mut proofs) = (Vec::new(), Vec::new(), Vec::new());
-            let anomalies = std::mem::take(&mut of.anomalies);
-            let found = anomalies.len();
-            for (place, anomaly) in anomalies.into_iter().enumerate() {
+            let anomalies = std::mem::take(&mut checker_verdict.anomalies);
+            let listed = anomalies.len();
+            for (position, anomaly) in anomalies.into_iter().enumerate() {
                 let mut calls = anomaly.calls.clone();
                 calls.sort_unstable();
                 calls.dedup();
-                let same =
-                    |told: &&mut ReportedAnomaly| told.calls == calls && !told.is_by(&checker);
-                match all.iter_mut().find(same).filter(|_| !calls.is_empty()) {
-                    Some(told) => told.others.push(CorroboratingChecker {
+                // Merge only anomalies that different checkers found. Anomalies are compared by
+                // their calls, so one without calls is never merged.
+                let is_duplicate = |earlier: &&mut ReportedAnomaly| {
+                    earlier.calls == calls && !earlier.was_found_by(&checker)
+                };
+                match reported
+                    .iter_mut()
+                    .find(is_duplicate)
+                    .filter(|_| !calls.is_empty())
+                {
+                    Some(earlier) => earlier.others.push(CorroboratingChecker {
                         checker: checker.clone(),
                         name: anomaly.name,
                     }),
                     None => {
-                        all.push(ReportedAnomaly {
+                        reported.push(ReportedAnomaly {
                             calls,
                             checker: checker.clone(),
                             others: Vec::new(),
                         });
-                        orders.push(of.refuted_orders(place));
-                        proofs.push(of.proofs.get(place).cloned().flatten());
+                        orders.push(checker_verdict.refuted_orders(position));
+                        proofs.push(checker_verdict.proofs.get(position).cloned().flatten());
                         kept.push(anomaly);
                     }
                 }
             }
-            let repeated = found - kept.len();
-            of.anomalies = kept;
+            // Proofs and refuted orders are stored in lists that run parallel to the list of
+            // anomalies. If a duplicate anomaly was dropped, those lists must be adjusted to match.
+            let repeated = listed - kept.len();
+            checker_verdict.anomalies = kept;
             if repeated > 0 {
-                of.proofs = proofs;
+                checker_verdict.proofs = proofs;
             }
-            of.anomalies_total = of.anomalies_total.saturating_sub(repeated as u64);
+            checker_verdict.anomalies_total = checker_verdict
+                .anomalies_total
+                .saturating_sub(repeated as u64);
             if repeated > 0 && orders.iter().any(|orders| !orders.is_empty()) {
-                *of = of.clone().with_refuted_orders(&orders);
+                *checker_verdict = checker_verdict.clone().with_refuted_orders(&orders);
             }
         }
         DeduplicatedVerdict {
             verdict,
-            others: all.into_iter().map(|told| told.others).collect(),
+            others: reported.into_iter().map(|earlier| earlier.others).collect(),
         }
     }
 }
 
 impl DeduplicatedVerdict {
-    /// The other checkers that found the anomaly at this place, from 0.
-    pub fn others(&self, place: usize) -> &[CorroboratingChecker] {
-        self.others.get(place).map_or(&[], Vec::as_slice)
+    /// The other checkers that found the anomaly at `position`, from 0.
+    pub fn others(&self, position: usize) -> &[CorroboratingChecker] {
+        self.others.get(position).map_or(&[], Vec::as_slice)
     }
 
-    /// The checkers that found the first anomaly, if there are several:
-    /// `linearizable, monotonic-reads (as non-monotonic-read)`.
+    /// If several checkers found the first anomaly, lists them, as in `linearizable,
+    /// monotonic-reads (as non-monotonic-read)`. The parentheses give a checker's own name for the
+    /// anomaly if it differs.
     pub fn finders(&self) -> Option<String> {
         let others = self.others(0);
         let mut verdicts = self.verdict.verdicts.iter();
         let first = verdicts.find(|verdict| !verdict.anomalies.is_empty())?;
         let name = &first.anomalies.first()?.name;
-        let mut words = first.checker.clone();
+        let mut text = first.checker.clone();
         for other in others {
-            words = format!("{words}, {}", other.checker);
+            text = format!("{text}, {}", other.checker);
             if other.name != *name {
-                words = format!("{words} (as {})", other.name);
+                text = format!("{text} (as {})", other.name);
             }
         }
-        (!others.is_empty()).then_some(words)
+        (!others.is_empty()).then_some(text)
     }
 }
 
@@ -118,7 +130,7 @@ mod tests {
     use crate::verdict::refuted::RefutedOrder;
     use crate::{Anomaly, Verdict};
 
-    fn verdict(checker: &str, found: &[(&str, &[u64])]) -> Verdict {
+    fn verdict(checker: &str, anomalies: &[(&str, &[u64])]) -> Verdict {
         let anomaly = |(name, calls): &(&str, &[u64])| Anomaly {
             name: (*name).into(),
             sentence: format!("{checker} says so"),
@@ -127,7 +139,7 @@ mod tests {
             facts: Vec::new(),
             span: (0, 0),
         };
-        Verdict::invalid(checker, found.iter().map(anomaly).collect(), 0)
+        Verdict::invalid(checker, anomalies.iter().map(anomaly).collect(), 0)
     }
 
     fn names(verdict: &Verdict) -> Vec<&str> {
@@ -135,10 +147,10 @@ mod tests {
     }
 
     #[test]
-    fn what_several_checkers_found_in_the_same_calls_is_told_once() {
-        let order = |why: &str| RefutedOrder {
+    fn anomalies_with_the_same_calls_are_merged_across_checkers() {
+        let order = |reason: &str| RefutedOrder {
             calls: vec![1],
-            why: why.into(),
+            why: reason.into(),
         };
         let sessions = verdict(
             "monotonic-reads",

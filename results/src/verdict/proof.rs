@@ -1,7 +1,8 @@
-//! Why the calls of an anomaly contradict each other, as facts that anybody can check.
+//! Proofs: machine-checkable facts that show why the calls of an anomaly contradict each other.
 //!
-//! Calls are named by the index of their `invoke` event, as in [`Anomaly::calls`](crate::Anomaly).
-//! `results/examples/verify.py` checks proofs against `history.jsonl` with nothing of Tribunal.
+//! Calls are identified by the index of their `invoke` event, as in
+//! [`Anomaly::calls`](crate::Anomaly). `results/examples/verify.py` checks proofs against
+//! `history.jsonl` without any code from Tribunal.
 
 use std::ops::Deref;
 
@@ -11,11 +12,12 @@ use crate::{Anomaly, Call, Scalar};
 
 /// An anomaly with its proof.
 //
-// `Anomaly` has no such field, since programs that use the library write all of its fields.
+// This is a separate type because a new field in `Anomaly` would break library users who construct
+// it with a struct literal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct ProvenAnomaly {
     #[serde(flatten)]
-    /// What is wrong.
+    /// The anomaly itself.
     pub anomaly: Anomaly,
     /// Why the calls contradict each other, as facts that can be checked against the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -23,10 +25,13 @@ pub struct ProvenAnomaly {
 }
 
 impl ProvenAnomaly {
-    /// The anomalies, and their proofs in the same order; no proofs at all if none has one.
-    pub(super) fn apart(all: Vec<Self>) -> (Vec<Anomaly>, Vec<Option<Proof>>) {
-        let (anomalies, mut proofs): (_, Vec<_>) =
-            all.into_iter().map(|it| (it.anomaly, it.proof)).unzip();
+    /// Splits into anomalies and their proofs, in the same order. The proofs are empty if no
+    /// anomaly has one.
+    pub(super) fn split_proofs(entries: Vec<Self>) -> (Vec<Anomaly>, Vec<Option<Proof>>) {
+        let (anomalies, mut proofs): (_, Vec<_>) = entries
+            .into_iter()
+            .map(|entry| (entry.anomaly, entry.proof))
+            .unzip();
         if proofs.iter().all(Option::is_none) {
             proofs.clear();
         }
@@ -49,12 +54,12 @@ impl Deref for ProvenAnomaly {
     }
 }
 
-/// Facts of a record that cannot all hold if the system is right.
+/// Facts from a record that cannot all hold in a correct system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Proof {
     /// How the facts contradict each other.
     pub contradiction: Contradiction,
-    /// What the record shows. A fact may rest on those before it.
+    /// The facts. A fact may depend on earlier ones.
     pub facts: Vec<Fact>,
 }
 
@@ -62,38 +67,39 @@ pub struct Proof {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Contradiction {
-    /// Each fact says that its first call precedes its second; together they say that a call
-    /// precedes itself.
+    /// Each fact orders its first call before its second. Together they order a call before itself.
     Cycle,
-    /// Each fact says that a client held a lock or permits, all at one time: more than there are.
+    /// Each fact shows that a client held a lock or permits at the same instant. Together they
+    /// exceed the limit.
     Overlap,
-    /// The fact cannot be.
+    /// The proof has a single fact, which by itself cannot be true of a correct system.
     Impossible,
 }
 
-/// Something that the record shows.
+/// A statement that can be checked against the record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Fact {
-    /// What is said of the calls.
+    /// The kind of statement.
     pub fact: FactKind,
-    /// The calls.
+    /// The calls that it concerns, by the index of their `invoke` event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<u64>,
-    /// The object that it is about.
+    /// The key of the object that it concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Scalar>,
-    /// Values of the object, or numbers.
+    /// The values of the object, or the numbers, that the fact refers to. Their meaning depends on
+    /// the kind of fact.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub values: Vec<Scalar>,
-    /// What is counted.
+    /// The quantity that the numbers measure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Quantity>,
-    /// The order of the calls that has to be kept.
+    /// The order that any arrangement of the calls must preserve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeps: Option<KeptOrder>,
 }
 
-/// What a fact says.
+/// The kinds of facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FactKind {
@@ -103,45 +109,58 @@ pub enum FactKind {
     SameClient,
     /// The second call returned the value, and only the first can have written it.
     ReadFrom,
-    /// The first call wrote the first value, and the second the second one, which is newer: the third
-    /// call read both in this order, or read the first value and wrote the second itself.
+    /// The first call wrote the first value, and the second call later replaced it with the second
+    /// value. The third call is the witness: either it read both values in that order, or it read
+    /// the first value and itself wrote the second.
     Replaced,
-    /// The first call read the object as it was before the second wrote the value.
+    /// The first call read the object without observing the value that the second call wrote, so
+    /// the read precedes that write.
     Missed,
-    /// The first call and the second wrote the object. The third came after the first by the facts
-    /// before, but returned what the second wrote: so the second call replaced what the first wrote.
+    /// The first and second calls both wrote the object. Earlier facts show that the third call
+    /// comes after the first, yet it returned the value that the second call wrote. So the second
+    /// call overwrote the first.
     Overwritten,
-    /// What the first call returned is older than what the second returned: a smaller count where
-    /// nobody subtracts, or a state without the value, which nobody takes away. Without a value, the
-    /// first call has a smaller token.
+    /// The first call observed an older state than the second call. For example, it read a smaller
+    /// value of a counter that only grows, or it missed an element that is never removed. If the
+    /// fact lists no value, the first call has a smaller fencing token.
     Older,
-    /// The second call returned a value that nobody had begun to write when the first had returned.
+    /// The second call returned a value whose write was invoked only after the first call had
+    /// returned.
     Newer,
-    /// A lock was granted to the first call, and then to the second, which had it when it returned. If
-    /// its lease alone did not last so long, the third call prolonged it.
+    /// A lock was granted to the first call and later to the second call, whose client still held
+    /// the lock when that call returned. A third call, if listed, is the renewal that kept the
+    /// lease valid until then.
     Granted,
-    /// The request of the first call was in a lock's queue before the second asked. The third call is
-    /// that request, the fourth that of the second call, or the second itself if it joined no queue.
+    /// The lock request behind the first call was already in the lock's queue before the request
+    /// behind the second call was invoked. The third and fourth calls are these two requests. If
+    /// the second call made no separate request, the fourth call is the second call itself.
     Queued,
-    /// The first call returned the value, but nobody can have written it by then. A second call was
-    /// to write it, and failed.
+    /// The first call returned the value, but no operation can have written it by then. A second
+    /// call, if given, tried to write it and failed.
     Unwritten,
-    /// The calls returned the value more often than it was there; without a value, the same token.
+    /// The calls returned the value more often than it was added. If the fact has no value, they
+    /// returned the same token.
     Repeated,
-    /// The answers of the calls cannot be true together; of one call, its answer contradicts itself.
+    /// The answers of the calls contradict each other. With a single call, its answer contradicts
+    /// itself.
     Differ,
-    /// The first value is larger than the second, which is the most that was possible.
+    /// The first value is an observed amount. It exceeds the second value, which is the largest
+    /// amount possible.
     TooMuch,
-    /// The first value is smaller than the second, which is the least that was possible.
+    /// The first value is an observed amount. It is below the second value, which is the smallest
+    /// amount possible.
     TooLittle,
-    /// The client still held what the first call was granted at that time, in nanoseconds since the
-    /// origin. If its lease alone did not last so long, the second call prolonged it.
+    /// At the given time, in nanoseconds since the run's origin, the client still held what the
+    /// first call was granted. A second call, if listed, is the renewal that kept the lease valid
+    /// until then.
     Held,
     /// The clocks of these events in `messages.jsonl` contradict the messages.
     Clocks,
-    /// No order of the anomaly's calls explains their answers, whatever else was called.
+    /// No order of the anomaly's calls explains their answers, whatever the other calls in the
+    /// history did.
     NoOrder,
-    /// The same, even if each transaction reads from a snapshot that is older than its end.
+    /// No order explains the answers, even if each transaction reads from a snapshot taken before
+    /// its end.
     NoSnapshots,
 }
 
@@ -149,47 +168,49 @@ pub enum FactKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Quantity {
-    /// What a counter shows. If there is a second call, the limit follows from what that one shows.
+    /// A counter's value. If there is a second call, the limit follows from the value that it read.
     Count,
-    /// What the accounts of a bank are worth together. The limit is what the second call shows, or else
-    /// `bank_total`.
+    /// The total balance of a bank's accounts. The limit is the total that the second call read, or
+    /// else `bank_total`.
     Total,
-    /// What one account is worth.
+    /// The balance of one account.
     Balance,
-    /// Permits that clients hold, where some of a grant had been given back.
+    /// The permits that clients hold, if a grant was partly released.
     Permits,
-    /// How often a client gave a lock back, or how many permits. The limit is what it had been granted.
+    /// The number of times that a client released a lock, or of permits that it released. The limit
+    /// is what it was granted.
     Releases,
-    /// How often a client entered a lock that it held.
+    /// The number of times that a client re-entered a lock.
     Entries,
-    /// Permits that were free while a request waited for them in vain.
+    /// The permits that were free while a request waited and was not granted.
     FreePermits,
     /// Elements that never came out of a queue.
     LostElements,
     /// Rows of unknown origin.
     Rows,
-    /// How long ago the value that a cache returned was written, in milliseconds.
+    /// The age of a value that a cache returned, in milliseconds.
     Age,
-    /// For how long an answer had been outdated, in milliseconds.
+    /// How long an answer had been stale, in milliseconds.
     Staleness,
-    /// Something that a node reports of itself.
+    /// A quantity that a node reports about itself.
     Reported,
 }
 
-/// An order of calls that a consistency model keeps.
+/// The order of calls that a consistency model preserves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeptOrder {
-    /// None.
+    /// The calls may take effect in any order.
     Nothing,
-    /// That of each client's own calls.
+    /// The order of each client's own calls.
     Clients,
-    /// That of real time: what had returned precedes what was invoked later.
+    /// Real-time order: a call that returned precedes every call invoked later.
     RealTime,
 }
 
 impl Proof {
-    /// Facts by which a call precedes itself.
+    /// Creates a proof by cycle: each fact orders one call before another, and together they order
+    /// some call before itself.
     pub const fn cycle(facts: Vec<Fact>) -> Self {
         let contradiction = Contradiction::Cycle;
         Self {
@@ -198,7 +219,7 @@ impl Proof {
         }
     }
 
-    /// A fact that cannot be.
+    /// Creates a proof from a single fact that by itself cannot be true of a correct system.
     pub fn impossible(fact: Fact) -> Self {
         Self {
             contradiction: Contradiction::Impossible,
@@ -206,23 +227,25 @@ impl Proof {
         }
     }
 
-    /// The answers of these calls cannot be true together.
+    /// Proves that the answers of `calls` contradict each other.
     pub fn differ<'a>(calls: impl IntoIterator<Item = &'a Call>) -> Self {
         Self::impossible(Fact::new(FactKind::Differ, calls))
     }
 
-    /// Calls returned a value more often than it was there.
+    /// Proves that `calls` returned `value` more often than it was added.
     pub fn repeated<'a>(calls: impl IntoIterator<Item = &'a Call>, value: &Scalar) -> Self {
         Self::impossible(Fact::new(FactKind::Repeated, calls).values([value]))
     }
 
-    /// A call returned a value that nobody can have written by then. `failed` was to write it.
+    /// Proves that `call` returned a value that no operation had written by then. `failed`, if
+    /// given, is a call that tried to write the value and failed.
     pub fn unwritten(call: &Call, value: &Scalar, failed: Option<&Call>) -> Self {
         let fact = Fact::new(FactKind::Unwritten, [call]).and(failed);
         Self::impossible(fact.values([value]))
     }
 
-    /// A read lacks a value, though the update that wrote it had returned before.
+    /// Proves that `read` is stale. It did not observe `value`, although `update` wrote that value
+    /// and returned before `read` was invoked.
     pub fn unseen(update: &Call, read: &Call, value: &Scalar) -> Self {
         Self::cycle(vec![
             Fact::new(FactKind::RealTime, [update, read]),
@@ -230,7 +253,8 @@ impl Proof {
         ])
     }
 
-    /// An answer is older, by that value, than one that had returned before.
+    /// Proves that the call `after` observed an older state than the call `before`, although
+    /// `before` returned first. `value` is the value that shows the difference.
     pub fn went_back(before: &Call, after: &Call, value: &Scalar) -> Self {
         Self::cycle(vec![
             Fact::new(FactKind::RealTime, [before, after]),
@@ -238,7 +262,7 @@ impl Proof {
         ])
     }
 
-    /// The same, where the last fact rests on more calls.
+    /// Adds supporting calls to the last fact.
     #[must_use]
     pub fn with<'a>(mut self, calls: impl IntoIterator<Item = &'a Call>) -> Self {
         if let Some(fact) = self.facts.pop() {
@@ -247,7 +271,8 @@ impl Proof {
         self
     }
 
-    /// A call shows more or less than was possible; `None` if it is within the limits.
+    /// Proves that the `amount` that `call` observed is outside `limits`, an optional minimum and
+    /// an optional maximum. Returns `None` if the amount is within the limits.
     pub fn beyond(
         call: &Call,
         quantity: Quantity,
@@ -259,11 +284,12 @@ impl Proof {
 }
 
 impl Fact {
-    /// About the object of the first call, unless the two calls are ordered by time alone.
+    /// Creates a fact about `calls`. Its key is that of the first call. A fact that only states the
+    /// order in which calls happened gets no key.
     pub fn new<'a>(fact: FactKind, calls: impl IntoIterator<Item = &'a Call>) -> Self {
         let mut calls = calls.into_iter().peekable();
-        let is_of_time = matches!(fact, FactKind::RealTime | FactKind::SameClient);
-        let first = calls.peek().filter(|_| !is_of_time);
+        let is_temporal = matches!(fact, FactKind::RealTime | FactKind::SameClient);
+        let first = calls.peek().filter(|_| !is_temporal);
         Self {
             fact,
             key: first.and_then(|call| call.operation.key()).cloned(),
@@ -274,49 +300,49 @@ impl Fact {
         }
     }
 
-    /// The same with another call, if there is one.
+    /// Adds a call, if one is given.
     #[must_use]
     pub fn and<'a>(self, call: impl Into<Option<&'a Call>>) -> Self {
         self.with(call.into())
     }
 
-    /// The same with more calls.
+    /// Appends `calls` to the calls that this fact concerns.
     #[must_use]
     pub fn with<'a>(mut self, calls: impl IntoIterator<Item = &'a Call>) -> Self {
         self.calls.extend(calls.into_iter().map(Call::event));
         self
     }
 
-    /// The same about an object.
+    /// Sets the key of the object that this fact concerns.
     #[must_use]
     pub fn about<'a>(mut self, key: impl Into<Option<&'a Scalar>>) -> Self {
         self.key = key.into().cloned();
         self
     }
 
-    /// The same with these values.
+    /// Replaces the values that this fact refers to. Their meaning depends on its [`FactKind`].
     #[must_use]
     pub fn values<'a>(mut self, values: impl IntoIterator<Item = &'a Scalar>) -> Self {
         self.values = values.into_iter().cloned().collect();
         self
     }
 
-    /// That a call shows more or less than was possible; `None` if it is within the limits.
+    /// Creates the fact that `amount` is outside the limits; `None` if it is within them.
     pub fn beyond(
         call: &Call,
         quantity: Quantity,
         amount: i128,
-        (least, most): (Option<i128>, Option<i128>),
+        (min, max): (Option<i128>, Option<i128>),
     ) -> Option<Self> {
-        let too_much = most.filter(|most| amount > *most);
-        let too_little = least.filter(|least| amount < *least);
+        let too_much = max.filter(|max| amount > *max);
+        let too_little = min.filter(|min| amount < *min);
         let (fact, limit) = match (too_much, too_little) {
-            (Some(most), _) => (FactKind::TooMuch, most),
-            (_, Some(least)) => (FactKind::TooLittle, least),
+            (Some(max), _) => (FactKind::TooMuch, max),
+            (_, Some(min)) => (FactKind::TooLittle, min),
             _ => return None,
         };
-        // Numbers that do not fit are shown as the nearest that does.
-        let nearest = |number: i128| {
+        // Saturate numbers that do not fit into 64 bits.
+        let saturate = |number: i128| {
             let end = if number < 0 { i64::MIN } else { i64::MAX };
             Scalar::Int(i64::try_from(number).unwrap_or(end))
         };
@@ -324,13 +350,13 @@ impl Fact {
             quantity: Some(quantity),
             ..Self::new(fact, [call])
                 .about(call.operation.key())
-                .values(&[nearest(amount), nearest(limit)])
+                .values(&[saturate(amount), saturate(limit)])
         })
     }
 }
 
 impl FactKind {
-    /// Whether it says that the first call precedes the second.
+    /// Whether this kind of fact orders its first call before its second.
     pub const fn is_order(self) -> bool {
         matches!(
             self,

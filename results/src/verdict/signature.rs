@@ -1,7 +1,8 @@
 //! Signatures of failures: two failures with the same signature are the same finding.
 //!
-//! The form is `checker/anomaly/workload/target`, with `/bug` after it if one is planted. It is stable,
-//! since people copy it into `known-issues.yaml`, and other programs compare it as text.
+//! A signature has the form `checker/anomaly/workload/target`. If the run planted a bug in the
+//! target, `/bug` follows. This format must not change, because people copy signatures into
+//! `known-issues.yaml`, and other programs compare them as text.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,11 +11,12 @@ use std::str::FromStr;
 use crate::run::RunInfo;
 use crate::{Anomaly, ResultClass, RunVerdict};
 
-/// The reason of a run that did not find what its plan expects.
+/// The reason code of a run that did not find the anomaly that its plan expects.
 const MISSING: &str = "expected-anomaly-missing";
-/// The checker whose anomalies differ by what they are about: the text of an assertion.
+/// The name of the checker of assertions. Signatures identify its anomalies by the message of the
+/// violated assertion, instead of the anomaly's name.
 const ASSERTIONS: &str = "assertions";
-/// Stands for the checker if no checker found anything.
+/// The placeholder for the checker's name in the signature of a violation that no checker reported.
 const NO_CHECKER: &str = "-";
 
 /// The signature of a failure.
@@ -33,41 +35,48 @@ pub struct Signature {
 }
 
 impl Signature {
-    /// The distinct signatures of a violation, in order. Empty for other results.
+    /// Returns the distinct signatures of the failures in a run. The list is empty unless the run's
+    /// result is a violation.
     pub fn of_run(info: &RunInfo, verdict: &RunVerdict) -> Vec<Self> {
         Self::of(verdict, &info.workload, &info.target, info.bug.as_deref())
     }
 
-    /// Like [`of_run`](Self::of_run), if only the workload, the target and the bug are known.
+    /// Like [`of_run`](Self::of_run), for callers that have only the names of the workload, the
+    /// target and the planted bug.
     pub fn of(verdict: &RunVerdict, workload: &str, target: &str, bug: Option<&str>) -> Vec<Self> {
         if verdict.class != ResultClass::Violation {
             return Vec::new();
         }
-        let one = |checker: &str, anomaly: &str| Self {
+        let signature = |checker: &str, anomaly: &str| Self {
             checker: checker.into(),
             anomaly: anomaly.into(),
             workload: workload.into(),
             target: target.into(),
             bug: bug.map(str::to_owned),
         };
-        let found = verdict.verdicts.iter().flat_map(|verdict| {
-            let named: Vec<String> = match verdict.checker == ASSERTIONS {
-                true => verdict.anomalies.iter().map(text_of).collect(),
+        let per_anomaly = verdict.verdicts.iter().flat_map(|verdict| {
+            let names: Vec<String> = match verdict.checker == ASSERTIONS {
+                true => verdict.anomalies.iter().map(assertion_message).collect(),
                 false => verdict.names().map(str::to_owned).collect(),
             };
-            named.into_iter().map(|name| one(&verdict.checker, &name))
+            names
+                .into_iter()
+                .map(|name| signature(&verdict.checker, &name))
         });
-        let mut all: BTreeSet<Self> = found.collect();
+        let mut signatures: BTreeSet<Self> = per_anomaly.collect();
+        // A run also fails if an expected anomaly was not found. No checker reports that failure,
+        // but it needs a signature too.
         if verdict.reason == MISSING {
-            all.insert(one(NO_CHECKER, MISSING));
+            signatures.insert(signature(NO_CHECKER, MISSING));
         }
-        all.into_iter().collect()
+        signatures.into_iter().collect()
     }
 
-    /// Whether this is the anomaly, if its checker found it.
+    /// Whether this signature describes `anomaly`, assuming that the signature's checker found the
+    /// anomaly.
     pub fn is_of(&self, anomaly: &Anomaly) -> bool {
         match self.checker == ASSERTIONS {
-            true => self.anomaly == text_of(anomaly),
+            true => self.anomaly == assertion_message(anomaly),
             false => self.anomaly == anomaly.name,
         }
     }
@@ -78,8 +87,8 @@ impl Signature {
     }
 }
 
-/// What a violated assertion says.
-fn text_of(anomaly: &Anomaly) -> String {
+/// Returns the message of a violated assertion. The anomaly stores that message in its field `key`.
+fn assertion_message(anomaly: &Anomaly) -> String {
     anomaly
         .key
         .as_ref()
@@ -90,8 +99,9 @@ fn text_of(anomaly: &Anomaly) -> String {
 impl fmt::Display for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = [&self.checker, &self.anomaly, &self.workload, &self.target];
-        for (at, part) in parts.into_iter().chain(&self.bug).enumerate() {
-            let slash = if at == 0 { "" } else { "/" };
+        for (i, part) in parts.into_iter().chain(&self.bug).enumerate() {
+            let slash = if i == 0 { "" } else { "/" };
+            // Escape `%` before `/`, and unescape in the opposite order, so that parts round-trip.
             write!(f, "{slash}{}", part.replace('%', "%25").replace('/', "%2F"))?;
         }
         Ok(())
@@ -106,11 +116,11 @@ impl FromStr for Signature {
             .split('/')
             .map(|part| part.replace("%2F", "/").replace("%25", "%"))
             .collect();
-        let (named, bug) = match parts.as_slice() {
-            [named @ .., bug] if named.len() == 4 => (named, Some(bug.clone())),
-            named => (named, None),
+        let (required, bug) = match parts.as_slice() {
+            [required @ .., bug] if required.len() == 4 => (required, Some(bug.clone())),
+            required => (required, None),
         };
-        match named {
+        match required {
             [checker, anomaly, workload, target] if parts.iter().all(|part| !part.is_empty()) => {
                 Ok(Self {
                     checker: checker.clone(),
@@ -121,8 +131,8 @@ impl FromStr for Signature {
                 })
             }
             _ => Err(format!(
-                "{text:?} is no signature; it is written checker/anomaly/workload/target, and \
-                 /bug if one is planted"
+                "{text:?} is not a valid signature; expected checker/anomaly/workload/target, followed \
+                 by /bug if a bug is planted"
             )),
         }
     }
@@ -154,19 +164,19 @@ mod tests {
     }
 
     fn texts(verdict: &RunVerdict, bug: Option<&str>) -> Vec<String> {
-        let all = Signature::of(verdict, "register", "raft-kv", bug);
-        all.iter().map(Signature::to_string).collect()
+        let signatures = Signature::of(verdict, "register", "raft-kv", bug);
+        signatures.iter().map(Signature::to_string).collect()
     }
 
     #[test]
     fn each_finding_of_a_violation_has_one_signature() {
-        let found = vec![
+        let anomalies = vec![
             anomaly("stale-read"),
             anomaly("stale-read"),
             anomaly("lost"),
         ];
         let verdict = violation(
-            vec![Verdict::invalid("linearizable", found, 3)],
+            vec![Verdict::invalid("linearizable", anomalies, 3)],
             "stale-read",
         );
         assert_eq!(
@@ -182,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_expected_and_not_found_has_a_signature_too() {
+    fn missing_expected_anomaly_has_a_signature() {
         let verdict = violation(vec![Verdict::valid("order", "fine")], MISSING);
         assert_eq!(
             texts(&verdict, None),
@@ -192,10 +202,10 @@ mod tests {
 
     #[test]
     fn a_name_beyond_those_that_are_listed_is_not_lost() {
-        let mut found = vec![anomaly("stale-read"); 40];
-        found.push(anomaly("lost-write"));
+        let mut anomalies = vec![anomaly("stale-read"); 40];
+        anomalies.push(anomaly("lost-write"));
         let verdict = violation(
-            vec![Verdict::invalid("linearizable", found, 41)],
+            vec![Verdict::invalid("linearizable", anomalies, 41)],
             "stale-read",
         );
         assert_eq!(texts(&verdict, None).len(), 2);
@@ -206,16 +216,19 @@ mod tests {
 
     #[test]
     fn a_signature_is_the_same_of_every_run_whatever_else_differs() {
-        let of = |sentence: &str, key: i64, call: u64| {
-            let mut found = anomaly("stale-read");
-            found.sentence = sentence.into();
-            found.key = Some(key.into());
-            found.calls = vec![call];
-            found.span = (call, 2 * call);
-            let verdict = Verdict::invalid("linearizable", vec![found], 1);
+        let signatures_of = |sentence: &str, key: i64, call: u64| {
+            let mut stale_read = anomaly("stale-read");
+            stale_read.sentence = sentence.into();
+            stale_read.key = Some(key.into());
+            stale_read.calls = vec![call];
+            stale_read.span = (call, 2 * call);
+            let verdict = Verdict::invalid("linearizable", vec![stale_read], 1);
             texts(&violation(vec![verdict], "stale-read"), None)
         };
-        assert_eq!(of("p1 read 3", 1, 7), of("p9 read 5", 2, 4_711));
+        assert_eq!(
+            signatures_of("p1 read 3", 1, 7),
+            signatures_of("p9 read 5", 2, 4_711)
+        );
     }
 
     #[test]
@@ -243,7 +256,7 @@ mod tests {
             let read: Signature = text.parse().unwrap();
             assert_eq!(read.to_string(), text);
         }
-        for wrong in [
+        for invalid in [
             "",
             "a/b/c",
             "a/b/c/d/e/f",
@@ -251,7 +264,7 @@ mod tests {
             "a/b/c/d/",
             "stale-read",
         ] {
-            assert!(wrong.parse::<Signature>().is_err(), "{wrong}");
+            assert!(invalid.parse::<Signature>().is_err(), "{invalid}");
         }
     }
 }

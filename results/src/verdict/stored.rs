@@ -1,7 +1,7 @@
-//! A verdict as files have it: each anomaly with its proof.
+//! The serialized form of a verdict, in which each anomaly carries its proof.
 //!
-//! [`Anomaly`](super::Anomaly) itself has no field for the proof, since programs that use the
-//! library write it with all of its fields.
+//! [`Anomaly`](super::Anomaly) itself has no field for the proof, since a new field would break
+//! library users who construct it with a struct literal.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +12,25 @@ use super::Validity;
 use super::proof::ProvenAnomaly;
 use crate::operation::Reason;
 
-/// What one checker concluded.
+/// The verdict of one checker.
 #[derive(Serialize, Deserialize, schemars::JsonSchema)]
 pub(super) struct Verdict {
     /// The checker's name.
     checker: String,
-    /// Its answer.
+    /// Whether the property holds.
     validity: Validity,
-    /// The answer in one sentence.
+    /// The result in one sentence.
     summary: String,
-    /// Why it is unknown, if it is: a stable code and a sentence.
+    /// If the result is unknown, the reason: a stable code and a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unknown: Option<Reason>,
-    /// The contradictions, the clearest first; at most 16.
+    /// The anomalies, the clearest first; at most 16.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     anomalies: Vec<ProvenAnomaly>,
-    /// How many contradictions there were.
+    /// The total number of anomalies, including those that are not listed.
     #[serde(default)]
     anomalies_total: u64,
-    /// Figures of the checker: counts, what was verified, what could not be.
+    /// The checker's statistics, such as counts of what it could and could not verify.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     figures: BTreeMap<String, Json>,
 }
@@ -55,7 +55,7 @@ impl From<super::Verdict> for Verdict {
 
 impl From<Verdict> for super::Verdict {
     fn from(verdict: Verdict) -> Self {
-        let (anomalies, proofs) = ProvenAnomaly::apart(verdict.anomalies);
+        let (anomalies, proofs) = ProvenAnomaly::split_proofs(verdict.anomalies);
         Self {
             checker: verdict.checker,
             validity: verdict.validity,

@@ -151,7 +151,7 @@ function goToNext(timeline, by) {
   timeline.step(by);
   if (!isSeen(timeline.canvas)) uncover(byId(`contradiction-${timeline.current + 1}`));
   const { length } = timeline.record.anomalies;
-  if (length) byId("matches").textContent = `contradiction ${timeline.current + 1} of ${length}`;
+  if (length) byId("matches").textContent = `anomaly ${timeline.current + 1} of ${length}`;
 }
 
 // The address of the visible time range.

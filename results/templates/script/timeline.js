@@ -181,7 +181,7 @@ class Timeline {
     if (!flag) return null;
     const told = flag.numbers.slice(0, 4).map((n) => `${n}: ${this.record.anomalies[n - 1].sentence}`);
     const more = flag.numbers.length - told.length;
-    const title = flag.numbers.length === 1 ? "Contradiction" : `${flag.numbers.length} contradictions`;
+    const title = flag.numbers.length === 1 ? "Anomaly" : `${flag.numbers.length} anomalies`;
     return [title, ...told, ...(more ? [`and ${more} more`] : [])];
   }
 

@@ -1,5 +1,5 @@
-//! A headless Chromium, driven over a pipe by the DevTools protocol: requests and answers are JSON,
-//! each ended by a zero byte.
+//! Drives headless Chromium over a pipe with the DevTools protocol. Requests and responses are
+//! JSON, each terminated by a zero byte.
 
 #![allow(
     dead_code,
@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
-/// How long something may take to come true in a page.
+/// The timeout for a condition to become true in a page.
 const WAIT_MS: u32 = 60_000;
 
-/// How long an answer may take: starting a browser on a busy machine takes its time.
+/// The timeout for a response. Starting a browser on a busy machine is slow.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The browser that runs, for all tests at once: to start one costs more than most tests.
+/// The browser that all tests share, since starting one costs more than most tests.
 static RUNNING: Mutex<Weak<Program>> = Mutex::new(Weak::new());
 
 /// A browser's process.
@@ -34,7 +34,7 @@ struct Program {
     last: AtomicU64,
     /// What it says of itself.
     own: Mutex<Receiver<Json>>,
-    /// Who is told what a page says, by the page's session.
+    /// The channel for each page's messages, by session.
     pages: Arc<Mutex<HashMap<String, Sender<Json>>>>,
     /// Its profile and pipes.
     dir: tempfile::TempDir,
@@ -46,9 +46,9 @@ pub(crate) struct Browser {
     context: Json,
     session: String,
     answers: Receiver<Json>,
-    /// What the page told unasked: requests to the network, errors.
+    /// The page's unsolicited events: network requests and errors.
     pub(crate) events: Vec<Json>,
-    /// Where the pages come from that were visited.
+    /// The origins of the visited pages.
     origin: Option<String>,
     /// The pages that were opened.
     dir: tempfile::TempDir,
@@ -86,13 +86,13 @@ impl Program {
             ))
             .arg("about:blank")
             .envs([("TO", &to), ("FROM", &from)])
-            // Killed, it leaves what it keeps among temporary files.
+            // A killed browser leaves its temporary files behind.
             .env("TMPDIR", dir.path())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        // Opened for both, so that it does not wait for the other side.
+        // Open for reading and writing, so that the call does not wait for the other side.
         let both = |path: &Path| {
             OpenOptions::new()
                 .read(true)
@@ -109,7 +109,7 @@ impl Program {
             while input.read_until(0, &mut message).is_ok_and(|n| n > 0) {
                 message.pop();
                 let json: Json = serde_json::from_slice(&message).unwrap_or_default();
-                // Who has closed its page wants to hear no more.
+                // The receiver is gone if its page was closed.
                 let _ = match json["sessionId"].as_str() {
                     None => sender.send(json),
                     Some(session) => match known.lock().unwrap().get(session) {
@@ -143,7 +143,7 @@ impl Program {
         id
     }
 
-    /// Asks the browser itself.
+    /// Sends a request to the browser itself and waits for the response.
     fn call(&self, method: &str, params: Json) -> Json {
         let own = self.own.lock().unwrap();
         let id = self.send(method, params, None);
@@ -158,7 +158,7 @@ impl Drop for Program {
     }
 }
 
-/// Waits for the answer of that number; `other` gets what comes before it.
+/// Waits for the response with the given number. `other` receives all earlier messages.
 fn answer(from: &Receiver<Json>, id: u64, method: &str, mut other: impl FnMut(Json)) -> Json {
     loop {
         let message = from.recv_timeout(PATIENCE).unwrap();
@@ -208,7 +208,7 @@ impl Browser {
         browser
     }
 
-    /// Asks for something and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) fn call(&mut self, method: &str, params: Json) -> Json {
         let id = self.program.send(method, params, Some(&self.session));
         let events = &mut self.events;
@@ -234,7 +234,7 @@ impl Browser {
         );
     }
 
-    /// Opens an address of that server and waits until something is so in the page.
+    /// Opens a URL and waits until a condition holds in the page.
     pub(crate) fn visit(&mut self, origin: &str, path: &str, so: &str) {
         self.origin = Some(format!("{origin}/"));
         let size = json!({"width": 1400, "height": 900, "deviceScaleFactor": 1, "mobile": false});
@@ -243,7 +243,7 @@ impl Browser {
         self.wait(so);
     }
 
-    /// Waits until something is so in the page, and is drawn.
+    /// Waits until a condition holds in the page and the page is drawn.
     pub(crate) fn wait(&mut self, so: &str) {
         self.run(&format!(
             "new Promise((done, fail) => {{
@@ -281,7 +281,7 @@ impl Browser {
         self.run(&press);
     }
 
-    /// What went wrong in the page, and what it asked of anybody but its own file.
+    /// The page's errors, and its requests for anything but its own file.
     pub(crate) fn complaints(&self) -> Vec<String> {
         let own = format!("file://{}/", self.dir.path().display());
         let outside = |event: &Json| {
@@ -310,7 +310,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // What a failed test holds is not worth a second panic.
+        // Ignore errors, so that a failed test does not panic twice.
         if !std::thread::panicking() {
             let context = json!({"browserContextId": self.context});
             self.program.call("Target.disposeBrowserContext", context);

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
-use tribunal_results::event::{EventBody, HistoryEvent, Process};
-use tribunal_results::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
+use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
+use tribunal_results::history::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
+use tribunal_results::history::message;
 use tribunal_results::report::{RunReport, html};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::Evidence;
 use tribunal_results::{
     Anomaly, Answer, History, MessageJournal, NodeLog, Operation, Outcome, Reason, ResultClass,
-    RunVerdict, Scalar, Verdict, message,
+    RunVerdict, Scalar, Verdict,
 };
 
 pub(crate) const HOSTILE: &str =
@@ -108,7 +109,8 @@ fn event(index: u64, time: u64, process: Process, body: EventBody) -> HistoryEve
     }
 }
 
-/// So many operations by three clients, one of each outcome in turn, under one fault.
+/// A history of the given number of operations by three clients under one fault, cycling through
+/// the outcomes.
 pub(crate) fn history(operations: u64, text: &str) -> History {
     let mut events = vec![
         fault(0, FaultPhase::Inject, text),
@@ -158,8 +160,7 @@ pub(crate) fn history(operations: u64, text: &str) -> History {
     History::from_events(events).unwrap()
 }
 
-/// What the nodes sent each other at the beginning of [`history`]: a message that arrived, one
-/// that was lost, one that arrived late and one that arrived twice.
+/// Messages at the start of [`history`]: one that arrived, one lost, one late and one duplicated.
 pub(crate) fn messages(text: &str) -> MessageJournal {
     let mut journal = String::new();
     let mut line = |value: Json| journal += &format!("{value}\n");

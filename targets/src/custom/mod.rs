@@ -5,7 +5,7 @@
 //! | [`command`] | starts any program, as the suite says |
 //! | [`compose`] | runs a Compose project |
 //! | [`running`] | attaches to a system that is running already |
-//! | [`translated`] | what the last two share: they describe systems to `command` |
+//! | [`translated`] | shared by `compose` and `running`, which translate their options to those of `command` |
 //! | [`maelstrom`] | hosts nodes that speak Maelstrom's protocol on standard input and output |
 //! | [`adapter`] | clients that are programs of your own and speak JSON lines |
 //! | [`http`] | clients made of HTTP requests that the suite describes |

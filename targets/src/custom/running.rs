@@ -1,7 +1,7 @@
-//! `running`: a system that somebody else has started, on this machine or on others.
+//! `running`: a system that is already running, on this machine or on others.
 //!
-//! Clients and status probes go to the given addresses. The process that a run starts for each node
-//! only stands for it.
+//! Clients and status probes connect to the given addresses. The process that a run starts for each
+//! node is only a placeholder.
 
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
@@ -9,10 +9,10 @@ use tribunal_results::options::{OptionError, decode};
 
 use super::translated::TranslatedTarget;
 
-/// The target.
+/// The target `running`.
 pub static TARGET: TranslatedTarget = TranslatedTarget {
     name: "running",
-    about: "a system that is running already, here or on other machines",
+    about: "a system that is already running, on this or other machines",
     as_options,
 };
 
@@ -25,30 +25,33 @@ struct RunningOptions {
     others: Map<String, Json>,
 }
 
-/// Makes options of the target `command`.
+/// Translates the options to those of the target `command`.
 fn as_options(options: &Json) -> Result<Json, OptionError> {
     let RunningOptions { nodes, mut others } = decode(options)?;
     if nodes.is_empty() {
         return Err(OptionError::new(
             "nodes",
-            "name at least one, as `HOST:PORT`",
+            "list at least one node, as `HOST:PORT`",
         ));
     }
     let has_port = |node: &&String| {
         let port = node.rsplit_once(':').map(|(_, port)| port);
         port.is_some_and(|port| port.parse::<u16>().is_ok())
     };
-    if let Some(at) = nodes.iter().position(|node| !has_port(&node)) {
-        let why = "an address has the form `HOST:PORT`";
-        return Err(OptionError::new(format!("nodes[{at}]"), why));
+    if let Some(index) = nodes.iter().position(|node| !has_port(&node)) {
+        let message = "an address must have the form `HOST:PORT`";
+        return Err(OptionError::new(format!("nodes[{index}]"), message));
     }
-    let started = [
+    let launch_options = [
         "command", "image", "env", "files", "stop", "volumes", "groups", "members",
     ];
-    if let Some(wrong) = started.iter().find(|option| others.contains_key(**option)) {
+    if let Some(unsupported) = launch_options
+        .iter()
+        .find(|option| others.contains_key(**option))
+    {
         return Err(OptionError::new(
-            *wrong,
-            "the run does not start these nodes",
+            *unsupported,
+            "not supported by the target `running`, which does not start nodes",
         ));
     }
     others.insert("command".into(), json!(["sleep", "1000000000"]));

@@ -1,4 +1,4 @@
-//! Targets that are another way to describe a system to the target [`command`].
+//! Targets that translate their options and delegate to the target [`command`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,29 +12,29 @@ use super::command;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::{Client, ClientSpec, Pending, Target};
 
-/// A target whose options become those of the target [`command`], which then takes its place.
+/// A target that translates its options, and then delegates to the target [`command`].
 pub struct TranslatedTarget {
     /// See [`Target::name`].
     pub name: &'static str,
     /// See [`Target::about`].
     pub about: &'static str,
-    /// Makes options of the target `command`.
+    /// Translates the options to those of the target `command`.
     pub as_options: fn(&Json) -> Result<Json, OptionError>,
 }
 
 impl TranslatedTarget {
-    /// Asks the target `command`.
-    fn ask<R>(
+    /// Calls the target `command` with the translated options.
+    fn delegate_to_command<R>(
         &self,
         options: &Json,
-        question: impl FnOnce(&dyn Target, &Json) -> R,
+        call: impl FnOnce(&dyn Target, &Json) -> R,
     ) -> Result<R, OptionError> {
-        (self.as_options)(options).map(|options| question(&command::TARGET, &options))
+        (self.as_options)(options).map(|options| call(&command::TARGET, &options))
     }
 }
 
-fn unconfigured() -> io::Error {
-    io::Error::other("this target needs options")
+fn unconfigured_error() -> io::Error {
+    io::Error::other("the target has not been configured with options")
 }
 
 impl Target for TranslatedTarget {
@@ -47,7 +47,7 @@ impl Target for TranslatedTarget {
     }
 
     fn claims(&self) -> &'static str {
-        "whatever you expect of it"
+        "none built in: the suite states which guarantees to check"
     }
 
     fn operations(&self) -> &'static [OperationKind] {
@@ -55,7 +55,7 @@ impl Target for TranslatedTarget {
     }
 
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {
-        self.ask(options, |target, options| target.check_options(options))?
+        self.delegate_to_command(options, |target, options| target.check_options(options))?
     }
 
     fn understands(
@@ -63,52 +63,53 @@ impl Target for TranslatedTarget {
         options: &Json,
         nodes: &[NodeId],
     ) -> Result<Vec<OperationKind>, OptionError> {
-        self.ask(options, |target, options| {
+        self.delegate_to_command(options, |target, options| {
             target.understands(options, nodes)
         })?
     }
 
     fn configured(&self, options: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
-        match self.ask(options, |target, options| target.configured(options)) {
+        match self.delegate_to_command(options, |target, options| target.configured(options)) {
             Ok(configured) => configured,
             Err(error) => Some(Err(error)),
         }
     }
 
     fn installed(&self, options: &Json) -> Result<Option<String>, String> {
-        // Wrong options are reported when they are checked.
-        self.ask(options, |target, options| target.installed(options))
+        // Invalid options are reported by `check_options`.
+        self.delegate_to_command(options, |target, options| target.installed(options))
             .unwrap_or(Ok(None))
     }
 
     fn needs_own_address(&self, options: &Json) -> bool {
-        self.ask(options, |target, options| target.needs_own_address(options))
+        self.delegate_to_command(options, |target, options| target.needs_own_address(options))
             .unwrap_or(false)
     }
 
     fn node_names(&self, options: &Json, count: usize) -> Vec<String> {
-        self.ask(options, |target, options| target.node_names(options, count))
+        self.delegate_to_command(options, |target, options| target.node_names(options, count))
             .unwrap_or_default()
     }
 
     fn serves_clients(&self, options: &Json, node: &NodeId) -> bool {
-        self.ask(options, |target, options| {
+        self.delegate_to_command(options, |target, options| {
             target.serves_clients(options, node)
         })
         .unwrap_or(true)
     }
 
     fn assume(&self, options: &Json, assume: &mut Assumptions) {
-        let _reported = self.ask(options, |target, options| target.assume(options, assume));
+        let _reported =
+            self.delegate_to_command(options, |target, options| target.assume(options, assume));
     }
 
     fn images(&self, options: &Json) -> Vec<String> {
-        self.ask(options, |target, options| target.images(options))
+        self.delegate_to_command(options, |target, options| target.images(options))
             .unwrap_or_default()
     }
 
     fn starts_empty(&self, options: &Json) -> bool {
-        self.ask(options, |target, options| target.starts_empty(options))
+        self.delegate_to_command(options, |target, options| target.starts_empty(options))
             .unwrap_or(true)
     }
 
@@ -117,7 +118,7 @@ impl Target for TranslatedTarget {
     }
 
     fn names_leader(&self, options: &Json) -> bool {
-        self.ask(options, |target, options| target.names_leader(options))
+        self.delegate_to_command(options, |target, options| target.names_leader(options))
             .unwrap_or(false)
     }
 
@@ -129,10 +130,15 @@ impl Target for TranslatedTarget {
     }
 
     fn status(&self, _: SocketAddr) -> Pending<'_, io::Result<Status>> {
-        Box::pin(async { Err(unconfigured()) })
+        Box::pin(async { Err(unconfigured_error()) })
     }
 
     fn open<'a>(&'a self, _: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
-        Box::pin(async { Err(Reason::new("no-connection", unconfigured().to_string())) })
+        Box::pin(async {
+            Err(Reason::new(
+                "no-connection",
+                unconfigured_error().to_string(),
+            ))
+        })
     }
 }

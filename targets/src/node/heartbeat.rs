@@ -1,4 +1,5 @@
-//! Pings peers, and knows which answered lately: for readiness and early refusal only.
+//! A failure detector that pings peers. It may suspect a slow peer, so nodes use it only to report
+//! readiness and to reject requests early.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +8,27 @@ use tribunal_results::NodeId;
 use super::machine::{Input, MILLISECOND, Nanos, Outbox};
 use crate::node::wire::MessageBody;
 
-/// The number of the heartbeat's timer; machines number theirs from 0, and ignore this one.
+/// The id of the heartbeat's timer. Machines number their own timers from 0 and ignore this one.
 pub const HEARTBEAT_TIMER: u64 = u64::MAX;
-const PING_EVERY: Nanos = 100 * MILLISECOND;
-/// A peer that has not answered for this long counts as gone. This is a few pings, but less than a
-/// client's timeout, so that clients are refused at once.
-const SILENCE_MAX: Nanos = 500 * MILLISECOND;
+const PING_INTERVAL: Nanos = 100 * MILLISECOND;
+/// A peer that has not answered for this long is suspected to be down. The timeout spans several
+/// ping intervals. It is shorter than a client's request timeout, so that a node can reject a
+/// request with a definite error before the client times out.
+const PEER_TIMEOUT: Nanos = 500 * MILLISECOND;
 
-/// Pings some peers and remembers when each answered last.
+/// Pings a set of peers and records when each last answered.
 #[derive(Debug, Default)]
 pub struct Heartbeat {
     peers: Vec<NodeId>,
-    heard: BTreeMap<NodeId, Nanos>,
+    last_pong: BTreeMap<NodeId, Nanos>,
 }
 
 impl Heartbeat {
-    /// Creates a heartbeat for `peers`.
+    /// Creates a heartbeat that pings `peers`. Each is suspected to be down until its first pong.
     pub const fn new(peers: Vec<NodeId>) -> Self {
         Self {
             peers,
-            heard: BTreeMap::new(),
+            last_pong: BTreeMap::new(),
         }
     }
 
@@ -35,12 +37,13 @@ impl Heartbeat {
         Self::new(nodes.iter().filter(|node| *node != id).cloned().collect())
     }
 
-    /// Handles the part of an input that concerns the heartbeat, before the machine does.
+    /// Sends pings when they are due, and records pongs and connection changes. Call it with every
+    /// input, before the machine handles that input.
     pub fn step(&mut self, input: &Input, now: Nanos, out: &mut Outbox) {
         match input {
             Input::Start | Input::Timer(HEARTBEAT_TIMER) => self.beat(now, out),
             Input::Message(message) if message.body.kind() == "pong" => {
-                self.heard(&message.src, now);
+                self.record_pong(&message.src, now);
             }
             Input::Link { peer, up } => self.link(peer, *up, out),
             Input::Message(_) | Input::Timer(_) => {}
@@ -52,32 +55,33 @@ impl Heartbeat {
         for peer in &self.peers {
             out.send(peer, MessageBody::new("ping"));
         }
-        out.timer(now + PING_EVERY, HEARTBEAT_TIMER);
+        out.timer(now + PING_INTERVAL, HEARTBEAT_TIMER);
     }
 
     /// Records that a peer answered a ping.
-    pub fn heard(&mut self, peer: &NodeId, now: Nanos) {
+    pub fn record_pong(&mut self, peer: &NodeId, now: Nanos) {
         if self.peers.contains(peer) {
-            self.heard.insert(peer.clone(), now);
+            self.last_pong.insert(peer.clone(), now);
         }
     }
 
-    /// A connection came up or went down. Pings a new one, and forgets the old answers.
+    /// Forgets the peer's last pong because its connection came up or went down. If the connection
+    /// is up, pings the peer at once.
     pub fn link(&mut self, peer: &NodeId, up: bool, out: &mut Outbox) {
-        self.heard.remove(peer);
+        self.last_pong.remove(peer);
         if up && self.peers.contains(peer) {
             out.send(peer, MessageBody::new("ping"));
         }
     }
 
-    /// Whether the peer answered recently.
+    /// Whether the peer has answered a ping within the last 500 ms.
     pub fn is_alive(&self, peer: &NodeId, now: Nanos) -> bool {
-        self.heard
+        self.last_pong
             .get(peer)
-            .is_some_and(|&at| now.saturating_sub(at) < SILENCE_MAX)
+            .is_some_and(|&at| now.saturating_sub(at) < PEER_TIMEOUT)
     }
 
-    /// How many peers answered recently.
+    /// The number of peers for which [`is_alive`](Self::is_alive) holds.
     pub fn alive(&self, now: Nanos) -> usize {
         let alive = self.peers.iter().filter(|peer| self.is_alive(peer, now));
         alive.count()
@@ -90,7 +94,7 @@ mod tests {
     use crate::node::wire::Message;
 
     #[test]
-    fn a_peer_is_alive_from_its_answer_until_silence_or_a_lost_connection() {
+    fn a_peer_is_alive_from_its_pong_until_timeout_or_disconnect() {
         let mut heartbeat = Heartbeat::among(&"n1".into(), &["n1".into(), "n2".into()]);
         let mut out = Outbox::default();
         let pong = |src: &str| {
@@ -104,13 +108,13 @@ mod tests {
         assert_eq!(heartbeat.alive(0), 0);
         heartbeat.step(&pong("n2"), 0, &mut out);
         heartbeat.step(&pong("n9"), 0, &mut out);
-        assert_eq!(heartbeat.alive(SILENCE_MAX - 1), 1);
-        assert_eq!(heartbeat.alive(SILENCE_MAX), 0);
-        heartbeat.step(&pong("n2"), SILENCE_MAX, &mut out);
-        heartbeat.step(&link(false), SILENCE_MAX, &mut out);
-        assert_eq!(heartbeat.alive(SILENCE_MAX), 0);
+        assert_eq!(heartbeat.alive(PEER_TIMEOUT - 1), 1);
+        assert_eq!(heartbeat.alive(PEER_TIMEOUT), 0);
+        heartbeat.step(&pong("n2"), PEER_TIMEOUT, &mut out);
+        heartbeat.step(&link(false), PEER_TIMEOUT, &mut out);
+        assert_eq!(heartbeat.alive(PEER_TIMEOUT), 0);
         assert!(out.messages.is_empty());
-        heartbeat.step(&link(true), SILENCE_MAX, &mut out);
+        heartbeat.step(&link(true), PEER_TIMEOUT, &mut out);
         assert_eq!(out.messages.len(), 1);
     }
 }

@@ -1,5 +1,6 @@
-//! A node as a state machine without I/O, and a reference target as plain data. The runtime feeds
-//! the machine inputs and carries out its outputs; tests do the same step by step.
+//! The interface of a reference node: a state machine without I/O. The runtime feeds it inputs and
+//! carries out its outputs; tests do the same step by step. [`ReferenceTarget`] describes a target
+//! made of such nodes.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +13,7 @@ use super::{MemberChange, NodeSpec, PlantedBug, Status, TopologyShape};
 
 earlier_names!(node::machine);
 
-/// Nanoseconds of one monotonic clock that starts with the node's process.
+/// Nanoseconds on a monotonic clock that starts with the node's process.
 pub type Nanos = u64;
 
 /// Nanoseconds in a millisecond.
@@ -21,13 +22,13 @@ pub const MILLISECOND: Nanos = 1_000_000;
 /// An event that a machine handles.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The node starts. Every record of its log has gone through [`Machine::recover`].
+    /// The node starts. All records of its log have been passed to [`Machine::recover`].
     Start,
     /// A message arrived.
     Message(Message),
     /// A timer of the machine is due.
     Timer(u64),
-    /// Its own connection to a peer came up or went down. A message sent while it is down is
+    /// The outgoing connection to a peer came up or went down. A message sent while it is down is
     /// dropped, like a datagram; one sent while it is up may still be lost.
     Link {
         /// The peer.
@@ -37,73 +38,79 @@ pub enum Input {
     },
 }
 
-/// The logic of a node.
+/// The protocol logic of a node, as a state machine that does no I/O.
 pub trait Machine: Send {
     /// Restores one record that was persisted before a restart. Records come in order.
     ///
     /// # Errors
-    /// The record is whole, but not one of this machine's.
+    /// The record passed its checksum, but this machine cannot parse it.
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()>;
 
-    /// Handles `input` at the time `now`. Nothing else changes the machine.
+    /// Handles `input` at the time `now`. The state of a running machine changes only here.
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox);
 
-    /// Receives the time of day, in nanoseconds since 1970, before each step. It may jump, or never
-    /// come, as in some tests.
+    /// Receives the wall-clock time, in nanoseconds since 1970, before each step. The time may
+    /// jump, and some tests never provide it.
     fn wall(&mut self, _wall: Nanos) {}
 
-    /// Returns the node's status.
+    /// Reports whether the node can serve clients at the time `now`, its role and its leader.
     fn status(&self, now: Nanos) -> Status;
 }
 
-/// Handles a message for a machine.
+/// The result of handling a message. An error is sent back if the sender is a client.
+pub(crate) type HandlerResult = Result<(), WireError>;
+
+/// A machine's method that handles one incoming message.
 ///
 /// # Errors
 /// The request is refused or malformed.
 pub type MessageHandler<M> = fn(&mut M, &Message, Nanos, &mut Outbox) -> Result<(), WireError>;
 
-/// Passes a message to a machine: the first handler gets those of peers, the second one those of
-/// clients, which are told of errors. Answers pings.
+/// Dispatches a message to `on_peer` if it is from another node, or to `on_client` otherwise. A
+/// peer's `ping` is answered here and reaches neither handler. If the handler fails, its error is
+/// sent back only to a client.
 pub fn deliver<M>(
     machine: &mut M,
     message: &Message,
     from_peer: bool,
     now: Nanos,
     out: &mut Outbox,
-    [hear, serve]: [MessageHandler<M>; 2],
+    [on_peer, on_client]: [MessageHandler<M>; 2],
 ) {
     if from_peer && message.body.kind() == "ping" {
         return out.send(&message.src, MessageBody::new("pong"));
     }
-    let part = if from_peer { hear } else { serve };
+    let handler = if from_peer { on_peer } else { on_client };
     run_handler(message, from_peer, out, |out| {
-        part(machine, message, now, out)
+        handler(machine, message, now, out)
     });
 }
 
-/// Handles a message for a machine, given its sender and its body.
+/// A machine's method that handles one incoming message, given as its sender and its body.
 ///
 /// # Errors
 /// The request is refused or malformed.
 pub type BodyHandler<M> =
     fn(&mut M, &NodeId, &MessageBody, Nanos, &mut Outbox) -> Result<(), WireError>;
 
-/// Like [`deliver`], for a machine that answers pings itself.
+/// Dispatches a message to `on_peer` or `on_client`. Unlike [`deliver`], it passes a `ping` to the
+/// handler too, instead of answering it.
 pub fn receive<M>(
     machine: &mut M,
     message: &Message,
     from_peer: bool,
     now: Nanos,
     out: &mut Outbox,
-    [hear, serve]: [BodyHandler<M>; 2],
+    [on_peer, on_client]: [BodyHandler<M>; 2],
 ) {
-    let handler = if from_peer { hear } else { serve };
+    let handler = if from_peer { on_peer } else { on_client };
     run_handler(message, from_peer, out, |out| {
         handler(machine, &message.src, &message.body, now, out)
     });
 }
 
-/// Runs a handler, and sends its error to a client. Peers get none: they could echo it.
+/// Runs a handler and sends its error to the client. Peers get no errors, since two nodes could
+/// bounce them back and forth forever.
 fn run_handler(
     message: &Message,
     from_peer: bool,
@@ -111,6 +118,7 @@ fn run_handler(
     handle: impl FnOnce(&mut Outbox) -> Result<(), WireError>,
 ) {
     let Message { src, body, .. } = message;
+    // Never reply to an error, which could start an endless exchange.
     if body.kind() == "error" {
         return;
     }
@@ -131,47 +139,53 @@ pub struct Outbox {
     pub records: Vec<Vec<u8>>,
     /// Messages to send, in order, each with its receiver.
     pub messages: Vec<(NodeId, MessageBody)>,
-    /// Timers to set: the time, and the number that [`Input::Timer`] returns.
+    /// Timers to set: the deadline, and the id that [`Input::Timer`] will carry.
     pub timers: Vec<(Nanos, u64)>,
 }
 
 impl Outbox {
-    /// Adds a record to the log. It is durable before any message leaves.
+    /// Appends a record to the log. It is durable before any message is sent.
     pub fn persist(&mut self, record: &impl Serialize) {
         self.records.push(json!(record).to_string().into_bytes());
     }
 
-    /// Replaces the log, and all records added to it so far, by shorter ones. After a crash there
-    /// is either the old log or the new one.
+    /// Replaces the whole log, including records still in this outbox, with `records`. The
+    /// replacement is atomic: a crash leaves either the old log or the new one.
     pub fn compact<R: Serialize>(&mut self, records: impl IntoIterator<Item = R>) {
         self.records.clear();
-        let bytes = |record| json!(record).to_string().into_bytes();
-        self.compacted = Some(records.into_iter().map(bytes).collect());
+        let encode = |record| json!(record).to_string().into_bytes();
+        self.compacted = Some(records.into_iter().map(encode).collect());
     }
 
-    /// Sends a message. A client gets it on the connection on which it last spoke.
+    /// Sends a message. A client receives it on the connection that it used last.
     pub fn send(&mut self, dest: &NodeId, body: MessageBody) {
         self.messages.push((dest.clone(), body));
     }
 
-    /// Removes the first message that the node `id` sent to itself, without a network.
+    /// Removes and returns the first message that node `id` addressed to itself, so that the node
+    /// can handle the message without the network.
     pub fn to_itself(&mut self, id: &NodeId) -> Option<Message> {
-        let place = self.messages.iter().position(|(dest, _)| dest == id)?;
-        let (dest, body) = self.messages.remove(place);
+        let position = self.messages.iter().position(|(dest, _)| dest == id)?;
+        let (dest, body) = self.messages.remove(position);
         let src = id.clone();
         Some(Message { src, dest, body })
     }
 
-    /// Requests [`Input::Timer`] with `id` at the time `at` or soon after, never before. Timers
-    /// cannot be cancelled: a machine ignores those that it no longer needs.
+    /// Sets a timer: the machine receives [`Input::Timer`] with `id` at the time `at` or soon
+    /// after, never before. Timers cannot be cancelled, so a machine must ignore those that it no
+    /// longer needs.
     pub fn timer(&mut self, at: Nanos, id: u64) {
         self.timers.push((at, id));
     }
 }
 
-/// A target whose nodes are this program itself. Fields without a description are the methods of
-/// [`Target`](crate::target::Target) with the same names.
-#[allow(missing_docs, reason = "they are described where the methods are")]
+/// Describes a built-in target, whose nodes are run by the `tribunal` executable itself. The
+/// undocumented fields correspond to the methods of [`Target`](crate::target::Target) with the same
+/// names.
+#[allow(
+    missing_docs,
+    reason = "fields need no docs: the `Target` methods of the same names have them"
+)]
 pub struct ReferenceTarget {
     pub name: &'static str,
     pub about: &'static str,
@@ -180,28 +194,30 @@ pub struct ReferenceTarget {
     pub survives: &'static [&'static str],
     pub shape: TopologyShape,
     pub bugs: &'static [PlantedBug],
-    /// Parses the options: [`configure`] for their type.
+    /// Parses the target's JSON options. Set this field to [`configure::<T>`](configure), where `T`
+    /// is the target's options type.
     pub configure: fn(&Json) -> Result<Box<dyn NodeOptions>, OptionError>,
-    /// The request that adds or removes a member, if the target supports that.
+    /// Builds the request that adds or removes a member, if the target supports membership changes.
     pub change_members: Option<fn(&MemberChange) -> MessageBody>,
 }
 
 /// The options of a reference target.
 pub trait NodeOptions {
-    /// Sets what checkers may assume.
+    /// Records in `assume` the guarantees that checkers may rely on with these options.
     fn assume(&self, _assume: &mut Assumptions) {}
 
-    /// Creates a node's machine. The planted bug in `spec`, if any, is one of the target's.
+    /// Creates the state machine of the node that `spec` describes. The caller has already checked
+    /// that `spec.bug`, if set, names a planted bug of this target.
     ///
     /// # Errors
-    /// The path and nature of the first option that does not fit the node.
+    /// Fails if an option is invalid for this node. The error names the option and the reason.
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError>;
 }
 
-/// Reads options of type `T`.
+/// Parses a target's JSON options as a `T`, for [`ReferenceTarget::configure`].
 ///
 /// # Errors
-/// The path and nature of the first wrong option.
+/// Fails if an option is invalid. The error names the option and the reason.
 pub fn configure<T>(options: &Json) -> Result<Box<dyn NodeOptions>, OptionError>
 where
     T: NodeOptions + DeserializeOwned + 'static,

@@ -1,16 +1,16 @@
-//! Nodes: what each is told and says, and the runtime of reference nodes.
+//! The configuration and status of nodes, and the runtime of reference nodes.
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | `spec` | what a node gets when it starts, what it reports, and which nodes are linked |
-//! | [`wire`] | the messages of reference nodes |
-//! | [`machine`] | a reference node as a state machine, and a reference target as plain data |
-//! | [`heartbeat`] | which peers answer |
-//! | `run` | runs a reference node: its event loop |
-//! | `wal` | records that survive a crash |
+//! | `spec` | a node's configuration and status, and network topologies |
+//! | [`wire`] | the wire protocol of reference nodes |
+//! | [`machine`] | a reference node as a state machine, and the description of a reference target |
+//! | [`heartbeat`] | a failure detector |
+//! | `run` | the event loop of a reference node |
+//! | `wal` | the write-ahead log |
 //! | `network` | sockets with bounded queues, and routes to peers and clients |
 //! | [`stamp`] | logical clocks on every message between nodes |
-//! | `stderr` | the node's log |
+//! | `stderr` | diagnostic logging |
 
 pub mod heartbeat;
 pub mod machine;
@@ -22,6 +22,7 @@ mod stderr;
 mod wal;
 pub mod wire;
 
+pub(crate) use machine::HandlerResult;
 pub use machine::{
     BodyHandler, Input, MILLISECOND, Machine, MessageHandler, Nanos, NodeOptions, Outbox,
     ReferenceTarget, configure, deliver, receive,

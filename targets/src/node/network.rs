@@ -1,7 +1,6 @@
 //! The sockets of a node: one listener for clients and peers, and one outgoing connection per peer.
-//! Everything that happens on them becomes a [`SocketEvent`] in one bounded inbox, so that a busy
-//! node slows its senders down instead of filling memory. [`Routes`] chooses the connection for
-//! each message.
+//! All socket activity goes into one bounded inbox as [`SocketEvent`]s, so a busy node applies
+//! backpressure instead of filling memory. [`Routes`] chooses the connection for each message.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -14,17 +13,18 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
 
-use super::stderr::note;
+use super::stderr::log_line;
 use super::wire::{LineReader, Message, MessageBody, NextLine, WireError};
 
 pub(super) type LineSender = mpsc::Sender<Vec<u8>>;
-/// The most lines that may wait for one connection; further ones are dropped.
+/// The capacity of a connection's send queue, in messages (one line of JSON each). Messages that do
+/// not fit are dropped.
 const LINES_MAX: usize = 1024;
-/// The most connections served at once; further ones are closed.
+/// The maximum number of open incoming connections. Further connections are closed immediately.
 const CONNECTIONS_MAX: usize = 1024;
 const LINES_PER_WRITE: usize = 128;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-const REDIAL_AFTER: Duration = Duration::from_millis(100);
+const REDIAL_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) enum SocketEvent {
@@ -39,27 +39,29 @@ pub(super) enum SocketEvent {
     Closed {
         connection: u64,
     },
-    /// The outgoing connection to a peer is up, and `lines` is its queue; or it is down.
+    /// The outgoing connection to a peer came up or went down. `lines` is the connection's send
+    /// queue, or `None` if the connection is down.
     Link {
         peer: NodeId,
         lines: Option<LineSender>,
     },
 }
 
-pub(super) async fn listen(listener: TcpListener, inbox: mpsc::Sender<SocketEvent>) {
+/// Accepts connections forever, and serves each in a task of its own.
+pub(super) async fn accept_connections(listener: TcpListener, inbox: mpsc::Sender<SocketEvent>) {
     let mut connections = JoinSet::new();
-    let mut next = 0;
+    let mut last_id = 0;
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    next += 1;
-                    connections.spawn(serve(stream, next, inbox.clone()));
+                    last_id += 1;
+                    connections.spawn(serve_connection(stream, last_id, inbox.clone()));
                 }
-                Ok(_) => note("too many connections: one more was closed"),
+                Ok(_) => log_line("rejected a connection: the connection limit is reached"),
                 Err(e) => {
-                    note(&format!("can't accept a connection: {e}"));
-                    sleep(REDIAL_AFTER).await;
+                    log_line(&format!("can't accept a connection: {e}"));
+                    sleep(REDIAL_DELAY).await;
                 }
             },
             Some(_) = connections.join_next() => {}
@@ -67,10 +69,13 @@ pub(super) async fn listen(listener: TcpListener, inbox: mpsc::Sender<SocketEven
     }
 }
 
-async fn serve(stream: TcpStream, connection: u64, inbox: mpsc::Sender<SocketEvent>) {
+/// Reads and writes one accepted connection until it closes. Reports both its opening and its
+/// closing to the inbox.
+async fn serve_connection(stream: TcpStream, connection: u64, inbox: mpsc::Sender<SocketEvent>) {
+    // Messages are small and latency matters, so disable Nagle's algorithm.
     let _ = stream.set_nodelay(true);
     let (read, write) = stream.into_split();
-    let (lines, waiting) = mpsc::channel(LINES_MAX);
+    let (lines, outgoing) = mpsc::channel(LINES_MAX);
     let opened = SocketEvent::Opened {
         connection,
         lines: lines.clone(),
@@ -79,21 +84,21 @@ async fn serve(stream: TcpStream, connection: u64, inbox: mpsc::Sender<SocketEve
         return;
     }
     tokio::select! {
-        () = receive(read, connection, lines, &inbox) => {}
-        () = transmit(write, waiting) => {}
+        () = read_messages(read, connection, lines, &inbox) => {}
+        () = write_lines(write, outgoing) => {}
     }
     let _ = inbox.send(SocketEvent::Closed { connection }).await;
 }
 
-/// Passes on every message that arrives, and answers malformed lines with an error.
-async fn receive(
+/// Forwards incoming messages to the inbox, and answers malformed lines with an error.
+async fn read_messages(
     read: impl AsyncRead + Unpin,
     connection: u64,
     lines: LineSender,
     inbox: &mpsc::Sender<SocketEvent>,
 ) {
     let mut reader = LineReader::new(read);
-    let mut noted = false;
+    let mut has_logged = false;
     loop {
         let error = match reader.next().await {
             Ok(NextLine::Whole(line)) => match Message::decode(line) {
@@ -110,33 +115,35 @@ async fn receive(
                 Err(error) => error,
             },
             Ok(NextLine::TooLong) => {
-                note(&format!(
-                    "connection {connection} closed: its line is too long"
+                log_line(&format!(
+                    "closed connection {connection}: a received line exceeds the length limit"
                 ));
                 return;
             }
             Ok(NextLine::End) | Err(_) => return,
         };
-        // Logged once per connection, so that garbage cannot fill the log.
-        if !std::mem::replace(&mut noted, true) {
-            note(&format!("connection {connection}: {error}"));
+        // Log only the first malformed line of each connection, so that a misbehaving sender cannot
+        // flood the node's log.
+        if !std::mem::replace(&mut has_logged, true) {
+            log_line(&format!("connection {connection}: {error}"));
         }
-        refuse(&lines, &error).await;
+        reject_line(&lines, &error).await;
     }
 }
 
-/// Answers a malformed line, and waits for room: who reads no answer is not read, either.
-async fn refuse(lines: &LineSender, error: &WireError) {
+/// Answers a malformed line with an error. Blocks while the send queue is full, so the node stops
+/// reading from a client that does not read its replies.
+async fn reject_line(lines: &LineSender, error: &WireError) {
     let message = Message::new("?", "?", error.body());
     if let Ok(line) = message.encode() {
         let _ = lines.send(line).await;
     }
 }
 
-/// Writes waiting lines, several with one system call, until the connection fails.
-async fn transmit(mut write: impl AsyncWrite + Unpin, mut waiting: mpsc::Receiver<Vec<u8>>) {
+/// Writes queued lines in batches until the connection fails.
+async fn write_lines(mut write: impl AsyncWrite + Unpin, mut outgoing: mpsc::Receiver<Vec<u8>>) {
     let mut batch = Vec::with_capacity(LINES_PER_WRITE);
-    while waiting.recv_many(&mut batch, LINES_PER_WRITE).await > 0 {
+    while outgoing.recv_many(&mut batch, LINES_PER_WRITE).await > 0 {
         if write.write_all(&batch.concat()).await.is_err() {
             return;
         }
@@ -144,124 +151,142 @@ async fn transmit(mut write: impl AsyncWrite + Unpin, mut waiting: mpsc::Receive
     }
 }
 
-/// Keeps a connection to a peer, and dials again when it ends, without the old lines.
-pub(super) async fn dial(peer: NodeId, address: SocketAddr, inbox: mpsc::Sender<SocketEvent>) {
+/// Keeps an outgoing connection to a peer open, and reconnects whenever it closes. Messages that
+/// were still queued for the closed connection are dropped.
+pub(super) async fn keep_peer_connected(
+    peer: NodeId,
+    address: SocketAddr,
+    inbox: mpsc::Sender<SocketEvent>,
+) {
     loop {
         if let Ok(Ok(stream)) = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await {
             let _ = stream.set_nodelay(true);
             let (read, write) = stream.into_split();
-            let (lines, waiting) = mpsc::channel(LINES_MAX);
+            let (lines, outgoing) = mpsc::channel(LINES_MAX);
             let link = |lines| SocketEvent::Link {
                 peer: peer.clone(),
                 lines,
             };
             let _ = inbox.send(link(Some(lines))).await;
             tokio::select! {
-                () = until_closed(read) => {}
-                () = transmit(write, waiting) => {}
+                () = wait_for_close(read) => {}
+                () = write_lines(write, outgoing) => {}
             }
             let _ = inbox.send(link(None)).await;
         }
-        sleep(REDIAL_AFTER).await;
+        sleep(REDIAL_DELAY).await;
     }
 }
 
-/// Waits until the peer closes. Peers answer on connections of their own.
-async fn until_closed(mut read: impl AsyncRead + Unpin) {
-    let mut scrap = [0; 256];
-    while matches!(read.read(&mut scrap).await, Ok(1..)) {}
+/// Waits until the peer closes the connection. Peers reply on their own outgoing connections, so
+/// any input is discarded.
+async fn wait_for_close(mut read: impl AsyncRead + Unpin) {
+    let mut discard = [0; 256];
+    while matches!(read.read(&mut discard).await, Ok(1..)) {}
 }
 
 #[derive(Debug)]
 struct AcceptedConnection {
     lines: LineSender,
-    /// The sender's name: only the latest one, so that no connection can fill the table of names.
+    /// The client name that was used last on this connection. Only one name is kept, so that a
+    /// single connection cannot fill the table of clients.
     name: Option<NodeId>,
 }
 
 #[derive(Debug)]
 pub(super) struct Routes {
-    own: NodeId,
-    /// Each peer, with the connection to it, if there is one.
+    node_id: NodeId,
+    /// Each peer, with the send queue of the outgoing connection if it is up.
     peers: HashMap<NodeId, Option<LineSender>>,
     connections: HashMap<u64, AcceptedConnection>,
     clients: HashMap<NodeId, u64>,
 }
 
 impl Routes {
-    pub(super) fn new(own: NodeId, peers: impl Iterator<Item = NodeId>) -> Self {
+    pub(super) fn new(node_id: NodeId, peers: impl Iterator<Item = NodeId>) -> Self {
         Self {
-            own,
+            node_id,
             peers: peers.map(|peer| (peer, None)).collect(),
             connections: HashMap::new(),
             clients: HashMap::new(),
         }
     }
 
-    pub(super) fn opened(&mut self, connection: u64, lines: LineSender) {
-        self.connections
-            .insert(connection, AcceptedConnection { lines, name: None });
+    pub(super) fn add_connection(&mut self, connection: u64, send_queue: LineSender) {
+        self.connections.insert(
+            connection,
+            AcceptedConnection {
+                lines: send_queue,
+                name: None,
+            },
+        );
     }
 
-    pub(super) fn closed(&mut self, connection: u64) {
-        self.rename(connection, None);
+    pub(super) fn remove_connection(&mut self, connection: u64) {
+        self.set_client_name(connection, None);
         self.connections.remove(&connection);
     }
 
-    pub(super) fn linked(&mut self, peer: &NodeId, lines: Option<LineSender>) {
+    pub(super) fn set_link(&mut self, peer: &NodeId, send_queue: Option<LineSender>) {
         if let Some(link) = self.peers.get_mut(peer) {
-            *link = lines;
+            *link = send_queue;
         }
     }
 
     /// Whether `name` is a peer with an open connection.
-    pub(super) fn reaches_peer(&self, name: &NodeId) -> bool {
+    pub(super) fn is_connected_peer(&self, name: &NodeId) -> bool {
         self.peers.get(name).is_some_and(Option::is_some)
     }
 
-    /// Records on which connection a client spoke last: its answers go there.
-    pub(super) fn heard(&mut self, connection: u64, name: &NodeId) {
+    /// Records which connection a client used last, so that replies go there.
+    pub(super) fn record_sender(&mut self, connection: u64, name: &NodeId) {
         if !self.peers.contains_key(name) && self.clients.get(name) != Some(&connection) {
-            self.rename(connection, Some(name.clone()));
+            self.set_client_name(connection, Some(name.clone()));
             self.clients.insert(name.clone(), connection);
         }
     }
 
-    fn rename(&mut self, connection: u64, name: Option<NodeId>) {
+    fn set_client_name(&mut self, connection: u64, name: Option<NodeId>) {
         let Some(entry) = self.connections.get_mut(&connection) else {
             return;
         };
-        let former = std::mem::replace(&mut entry.name, name);
-        if let Some(former) = former.filter(|n| self.clients.get(n) == Some(&connection)) {
-            self.clients.remove(&former);
+        let previous = std::mem::replace(&mut entry.name, name);
+        // Remove the previous client's route only if it still points to this connection. That
+        // client may have reconnected since, and its new route must stay.
+        if let Some(previous) = previous.filter(|n| self.clients.get(n) == Some(&connection)) {
+            self.clients.remove(&previous);
         }
     }
 
-    /// Sends to a peer or a client. Drops the message without a connection, or room.
+    /// Sends to a peer or a client. Drops the message if there is no connection or its queue is full.
     pub(super) fn send(&self, dest: &NodeId, body: MessageBody) {
         let lines = match self.peers.get(dest) {
             Some(link) => link.as_ref(),
-            None => self.clients.get(dest).and_then(|c| self.lines_of(*c)),
+            None => self.clients.get(dest).and_then(|c| self.send_queue(*c)),
         };
-        self.write(lines, dest, body);
+        self.enqueue_message(lines, dest, body);
     }
 
-    /// Answers on the connection on which the request came.
-    pub(super) fn answer(&self, connection: u64, request: &Message, body: MessageBody) {
+    /// Replies on the connection on which the request arrived.
+    pub(super) fn send_reply(&self, connection: u64, request: &Message, body: MessageBody) {
         let body = body.in_reply(request.body.msg_id());
-        self.write(self.lines_of(connection), &request.src, body);
+        self.enqueue_message(self.send_queue(connection), &request.src, body);
     }
 
-    fn lines_of(&self, connection: u64) -> Option<&LineSender> {
+    fn send_queue(&self, connection: u64) -> Option<&LineSender> {
         self.connections.get(&connection).map(|entry| &entry.lines)
     }
 
-    fn write(&self, lines: Option<&LineSender>, dest: &NodeId, body: MessageBody) {
+    /// Puts a message into the send queue `lines`. Drops it if there is no queue or the queue is
+    /// full.
+    fn enqueue_message(&self, lines: Option<&LineSender>, dest: &NodeId, body: MessageBody) {
         let Some(lines) = lines else { return };
-        let message = Message::new(self.own.clone(), dest.clone(), body);
+        let message = Message::new(self.node_id.clone(), dest.clone(), body);
         match message.encode() {
+            // Never block the event loop on a slow receiver: drop the message if the queue is full.
+            // The protocols tolerate lost messages.
             Ok(line) => drop(lines.try_send(line)),
-            Err(e) => note(&format!("message to {dest} dropped: {e}")),
+            Err(e) => log_line(&format!("dropped a message to {dest}: {e}")),
         }
     }
 }
@@ -273,20 +298,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_answered_where_it_spoke_last_and_nowhere_once_that_is_closed() {
+    fn replies_go_to_the_latest_connection_of_a_client() {
         let mut routes = Routes::new("n1".into(), std::iter::once("n2".into()));
         let (first, mut at_first) = mpsc::channel(4);
         let (second, mut at_second) = mpsc::channel(4);
-        routes.opened(1, first);
-        routes.opened(2, second);
+        routes.add_connection(1, first);
+        routes.add_connection(2, second);
         let client: NodeId = "c1".into();
-        routes.heard(1, &client);
-        routes.heard(2, &client);
-        routes.closed(1);
+        routes.record_sender(1, &client);
+        routes.record_sender(2, &client);
+        routes.remove_connection(1);
         routes.send(&client, MessageBody::new("x"));
         assert!(at_first.try_recv().is_err());
         assert!(at_second.try_recv().is_ok());
-        routes.closed(2);
+        routes.remove_connection(2);
         routes.send(&client, MessageBody::new("x"));
         assert!(at_second.try_recv().is_err());
         assert!(routes.clients.is_empty() && routes.connections.is_empty());
@@ -296,9 +321,9 @@ mod tests {
     fn one_connection_under_many_names_keeps_one_entry() {
         let mut routes = Routes::new("n1".into(), std::iter::empty());
         let (lines, _at) = mpsc::channel(4);
-        routes.opened(1, lines);
+        routes.add_connection(1, lines);
         for n in 0..100 {
-            routes.heard(1, &format!("c{n}").into());
+            routes.record_sender(1, &format!("c{n}").into());
         }
         assert_eq!(routes.clients.len(), 1);
     }
@@ -308,12 +333,12 @@ mod tests {
         let peer: NodeId = "n2".into();
         let mut routes = Routes::new("n1".into(), std::iter::once(peer.clone()));
         let (accepted, mut at_accepted) = mpsc::channel(4);
-        routes.opened(1, accepted);
-        routes.heard(1, &peer);
+        routes.add_connection(1, accepted);
+        routes.record_sender(1, &peer);
         routes.send(&peer, MessageBody::new("x"));
         assert!(at_accepted.try_recv().is_err());
         let (own, mut at_own) = mpsc::channel(4);
-        routes.linked(&peer, Some(own));
+        routes.set_link(&peer, Some(own));
         routes.send(&peer, MessageBody::new("x"));
         assert!(at_own.try_recv().is_ok());
     }

@@ -21,27 +21,30 @@ use tribunal_results::options::OptionError;
 use super::machine::{Input, Machine, Nanos, Outbox};
 use super::network::{Routes, SocketEvent};
 use super::stamp::{self, Stamper};
-use super::stderr::note;
+use super::stderr::log_line;
 use super::wal::Wal;
 use super::wire::{ErrorCode, Message, MessageBody, WireError};
 use super::{NodeSpec, Status, network};
 
-/// The name of the planted bug that records are not made durable, for targets that list it.
+/// The name of the planted bug that skips syncing the log. It applies to targets that list it.
 pub const NO_FSYNC: &str = "no-fsync";
 
-/// The most events that may wait for the node; beyond this, sockets are not read.
+/// The capacity of the node's inbox. While it is full, sockets are not read.
 const INBOX_MAX: usize = 1024;
 
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe them")]
+#[allow(
+    missing_docs,
+    reason = "variants need no docs: their error messages describe them"
+)]
 pub enum NodeError {
-    #[error("no reference target is called {name:?}; there are: {known}")]
+    #[error("unknown reference target {name:?}; available targets: {known}")]
     UnknownTarget { name: String, known: String },
     #[error("{0}")]
     Spec(String),
-    #[error("option {:?} of {target}: {}", .error.path, .error.message)]
+    #[error("invalid option {:?} for target {target}: {}", .error.path, .error.message)]
     Option { target: String, error: OptionError },
-    #[error("{target} has no planted bug {bug:?}; it has: {known}")]
+    #[error("{target} has no planted bug {bug:?}; available bugs: {known}")]
     UnknownBug {
         target: String,
         bug: String,
@@ -54,31 +57,32 @@ pub enum NodeError {
     },
     #[error("can't use the write-ahead log in {}: {source}", .data.display())]
     Log { data: PathBuf, source: io::Error },
-    #[error("record {number} of the write-ahead log in {} is not one of {target}: {source}", .data.display())]
+    #[error("record {number} of the write-ahead log in {} is not a valid {target} record: {source}", .data.display())]
     Record {
         target: String,
         data: PathBuf,
         number: usize,
         source: serde_json::Error,
     },
-    #[error("can't wait for SIGTERM: {0}")]
+    #[error("can't install the SIGTERM handler: {0}")]
     Signal(io::Error),
 }
 
-/// Runs a node of the target called `target` until SIGTERM, with [logical clocks](super::stamp) if
-/// it `stamps`. Dropping the future acts like a crash.
+/// Runs a node of the target named `target` until SIGTERM. If `stamp_messages` is set, messages
+/// between nodes carry [logical clocks](super::stamp). Dropping the future acts like a crash.
 ///
 /// # Errors
-/// Why it can't start, or that its log can't be written any more.
+/// The node cannot start, or a write to its log fails.
 pub async fn run(
     target: &str,
     mut machine: Box<dyn Machine>,
     spec: NodeSpec,
-    stamps: bool,
+    stamp_messages: bool,
 ) -> Result<(), NodeError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(NodeError::Signal)?;
-    let wal = recover(target, &spec, &mut *machine)?;
-    let stamper = match stamps {
+    // Recover before listening, so that the node never answers from a partial state.
+    let wal = recover_from_log(target, &spec, &mut *machine)?;
+    let stamper = match stamp_messages {
         true => Some(
             Stamper::open(&spec.id, &spec.nodes, &spec.data).map_err(|source| NodeError::Log {
                 data: spec.data.clone(),
@@ -93,17 +97,21 @@ pub async fn run(
             address: spec.listen,
             source,
         })?;
-    note(&format!(
-        "{} of {target} listens on {}",
+    log_line(&format!(
+        "{target} node {} is listening on {}",
         spec.id, spec.listen
     ));
 
     let (inbox, events) = mpsc::channel(INBOX_MAX);
     let mut sockets = JoinSet::new();
     for (peer, address) in &spec.peers {
-        sockets.spawn(network::dial(peer.clone(), *address, inbox.clone()));
+        sockets.spawn(network::keep_peer_connected(
+            peer.clone(),
+            *address,
+            inbox.clone(),
+        ));
     }
-    sockets.spawn(network::listen(listener, inbox));
+    sockets.spawn(network::accept_connections(listener, inbox));
 
     let event_loop = EventLoop {
         routes: Routes::new(spec.id.clone(), spec.peers.iter().map(|(id, _)| id.clone())),
@@ -117,7 +125,7 @@ pub async fn run(
     };
     let stop = async move {
         terminate.recv().await;
-        note("stopping as asked by SIGTERM");
+        log_line("received SIGTERM; shutting down");
     };
     let data = spec.data;
     event_loop
@@ -126,8 +134,12 @@ pub async fn run(
         .map_err(|source| NodeError::Log { data, source })
 }
 
-/// Opens the log, and restores the machine from its records.
-fn recover(target: &str, spec: &NodeSpec, machine: &mut dyn Machine) -> Result<Wal, NodeError> {
+/// Opens the write-ahead log, replays its records into the machine, and returns the open log.
+fn recover_from_log(
+    target: &str,
+    spec: &NodeSpec,
+    machine: &mut dyn Machine,
+) -> Result<Wal, NodeError> {
     let data = spec.data.clone();
     let (wal, records) = Wal::open(&data).map_err(|source| NodeError::Log {
         data: data.clone(),
@@ -148,12 +160,16 @@ fn recover(target: &str, spec: &NodeSpec, machine: &mut dyn Machine) -> Result<W
         _ => wal,
     };
     if !records.is_empty() {
-        note(&format!("recovered {} records", records.len()));
+        log_line(&format!(
+            "recovered {} records from the write-ahead log",
+            records.len()
+        ));
     }
     Ok(wal)
 }
 
-/// The most inputs that share one sync.
+/// The maximum number of socket events that are handled in one batch, before the write-ahead log is
+/// synced.
 const BATCH_MAX: usize = 256;
 
 pub(super) struct EventLoop {
@@ -161,12 +177,13 @@ pub(super) struct EventLoop {
     pub(super) machine: Box<dyn Machine>,
     pub(super) wal: Wal,
     pub(super) routes: Routes,
-    /// What the machine asked for since the last sync.
+    /// The records, messages and timers that the machine has produced since the write-ahead log was
+    /// last synced.
     pub(super) out: Outbox,
-    /// Timers that are set, the earliest on top.
+    /// Pending timers, earliest first.
     pub(super) timers: BinaryHeap<Reverse<(Nanos, u64)>>,
     pub(super) stamper: Option<Stamper>,
-    /// When the machine's clock began.
+    /// The zero point of the machine's monotonic clock.
     pub(super) origin: Instant,
 }
 
@@ -179,20 +196,21 @@ impl EventLoop {
     ) -> io::Result<()> {
         tokio::pin!(stop);
         let mut events = Vec::with_capacity(BATCH_MAX);
-        self.step(Input::Start);
+        self.step_machine(Input::Start);
         loop {
-            self = self.flush().await?;
+            // Group commit: one sync covers the outputs of the whole previous batch.
+            self = self.flush_outbox().await?;
             tokio::select! {
                 () = &mut stop => return Ok(()),
                 received = inbox.recv_many(&mut events, BATCH_MAX) => if received == 0 {
                     return Ok(());
                 },
-                () = until(self.next_timer()) => {}
+                () = sleep_until_deadline(self.next_timer_deadline()) => {}
             }
             for event in events.drain(..) {
-                self.take(event);
+                self.handle_event(event);
             }
-            self.fire_timers();
+            self.fire_due_timers();
         }
     }
 
@@ -200,53 +218,56 @@ impl EventLoop {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    fn step(&mut self, input: Input) {
-        self.machine.wall(wall());
+    fn step_machine(&mut self, input: Input) {
+        self.machine.wall(wall_clock_nanos());
         self.machine.step(input, self.now(), &mut self.out);
     }
 
-    fn next_timer(&self) -> Option<Instant> {
+    fn next_timer_deadline(&self) -> Option<Instant> {
         let Reverse((at, _)) = self.timers.peek()?;
         self.origin.checked_add(Duration::from_nanos(*at))
     }
 
-    fn fire_timers(&mut self) {
+    fn fire_due_timers(&mut self) {
         let now = self.now();
         while let Some(&Reverse((at, id))) = self.timers.peek()
             && at <= now
         {
             self.timers.pop();
-            self.step(Input::Timer(id));
+            self.step_machine(Input::Timer(id));
         }
     }
 
-    fn take(&mut self, event: SocketEvent) {
+    fn handle_event(&mut self, event: SocketEvent) {
         match event {
-            SocketEvent::Opened { connection, lines } => self.routes.opened(connection, lines),
-            SocketEvent::Closed { connection } => self.routes.closed(connection),
+            SocketEvent::Opened { connection, lines } => {
+                self.routes.add_connection(connection, lines)
+            }
+            SocketEvent::Closed { connection } => self.routes.remove_connection(connection),
             SocketEvent::Message {
                 connection,
                 message,
-            } => self.take_message(connection, message),
+            } => self.handle_message(connection, message),
             SocketEvent::Link { peer, lines } => {
                 let up = lines.is_some();
-                note(&format!(
+                log_line(&format!(
                     "link to {peer} is {}",
                     if up { "up" } else { "down" }
                 ));
-                self.routes.linked(&peer, lines);
-                self.step(Input::Link { peer, up });
+                self.routes.set_link(&peer, lines);
+                self.step_machine(Input::Link { peer, up });
             }
         }
     }
 
-    /// Adds logical clocks to a message to a peer, if the run traces messages.
-    fn stamped(&mut self, dest: &NodeId, body: MessageBody) -> MessageBody {
+    /// Adds the node's logical clocks to `body`, if stamping is enabled and `dest` is a connected
+    /// peer. Otherwise returns `body` unchanged.
+    fn add_stamp(&mut self, dest: &NodeId, body: MessageBody) -> MessageBody {
         let stamper = self.stamper.as_mut();
-        let Some(stamper) = stamper.filter(|_| self.routes.reaches_peer(dest)) else {
+        let Some(stamper) = stamper.filter(|_| self.routes.is_connected_peer(dest)) else {
             return body;
         };
-        match stamper.stamp(body.clone()) {
+        match stamper.stamp_outgoing(body.clone()) {
             Ok(stamped) => stamped,
             Err(error) => {
                 self.stop_stamping(&error);
@@ -255,66 +276,78 @@ impl EventLoop {
         }
     }
 
-    /// Stops stamping if a clock could not be saved: it might run backwards after a restart.
+    /// Stops adding logical clocks to messages, after an error in writing the clocks to disk.
+    /// Clocks that are not saved could run backwards after a restart.
     fn stop_stamping(&mut self, error: &io::Error) {
-        note(&format!("messages are no longer stamped: {error}"));
+        log_line(&format!(
+            "stopped adding logical clocks to messages: can't save the clocks: {error}"
+        ));
         self.stamper = None;
     }
 
-    /// Answers requests about the node itself, and passes all others to the machine.
-    fn take_message(&mut self, connection: u64, mut message: Message) {
+    /// Replies to `status` and `hello`, rejects messages addressed to another node, and passes all
+    /// other messages to the machine.
+    fn handle_message(&mut self, connection: u64, mut message: Message) {
         match message.body.kind() {
-            // A probe may know the node's address without its name.
+            // Answer `status` even if `dest` is not this node, since a health probe may know the
+            // node's address but not its name.
             "status" => {
-                let status = status_body(self.machine.status(self.now())).with("wall_ns", wall());
-                self.routes.answer(connection, &message, status);
+                let status = status_reply(self.machine.status(self.now()))
+                    .with("wall_ns", wall_clock_nanos());
+                self.routes.send_reply(connection, &message, status);
             }
             _ if message.dest != self.id => {
                 let error = WireError::new(
                     ErrorCode::NodeNotFound,
-                    format!("this is {}, not {:?}", self.id, message.dest),
+                    format!(
+                        "wrong recipient: this node is {}, not {:?}",
+                        self.id, message.dest
+                    ),
                 );
-                self.routes.answer(connection, &message, error.body());
+                self.routes.send_reply(connection, &message, error.body());
             }
             "hello" => self
                 .routes
-                .answer(connection, &message, MessageBody::new("hello_ok")),
+                .send_reply(connection, &message, MessageBody::new("hello_ok")),
             _ => {
-                self.routes.heard(connection, &message.src);
-                let taken = match &mut self.stamper {
-                    Some(stamper) => stamper.take(&mut message.body),
+                self.routes.record_sender(connection, &message.src);
+                let result = match &mut self.stamper {
+                    Some(stamper) => stamper.merge_incoming_stamp(&mut message.body),
                     None => {
                         message.body.remove(stamp::FIELD);
                         Ok(())
                     }
                 };
-                if let Err(error) = taken {
+                if let Err(error) = result {
                     self.stop_stamping(&error);
                 }
-                self.step(Input::Message(message));
+                self.step_machine(Input::Message(message));
             }
         }
     }
 
     /// Makes records durable, then sends messages, then sets timers.
-    async fn flush(mut self) -> io::Result<Self> {
+    async fn flush_outbox(mut self) -> io::Result<Self> {
         let mut out = std::mem::take(&mut self.out);
+        // Write-ahead rule: a message may promise something (a vote, an acknowledgement), so it
+        // must not leave before the records that back it are durable.
         if out.compacted.is_some() || !out.records.is_empty() {
-            let whole = out.compacted.take();
+            let compacted = out.compacted.take();
             let records = std::mem::take(&mut out.records);
             let mut wal = self.wal;
-            let committing = move || {
-                if let Some(whole) = whole {
-                    wal.replace(&whole)?;
+            let commit = move || {
+                if let Some(compacted) = compacted {
+                    wal.replace_records(&compacted)?;
                 }
-                wal.commit(&records).map(|()| wal)
+                wal.append_and_sync(&records).map(|()| wal)
             };
-            self.wal = tokio::task::spawn_blocking(committing)
+            // The sync runs on another thread, so the socket tasks keep filling the inbox.
+            self.wal = tokio::task::spawn_blocking(commit)
                 .await
                 .map_err(io::Error::other)??;
         }
         for (dest, body) in out.messages.drain(..) {
-            let body = self.stamped(&dest, body);
+            let body = self.add_stamp(&dest, body);
             self.routes.send(&dest, body);
         }
         self.timers.extend(out.timers.drain(..).map(Reverse));
@@ -323,24 +356,25 @@ impl EventLoop {
     }
 }
 
-/// The time of day that this process is told, in nanoseconds since 1970.
+/// The wall-clock time as this process sees it, in nanoseconds since 1970.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a node reads its own clock, as any system does; nothing of it goes into the record"
+    reason = "like any system under test, a node reads its own wall clock; histories do not use it"
 )]
-fn wall() -> Nanos {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+fn wall_clock_nanos() -> Nanos {
+    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since_epoch.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
 }
 
-async fn until(at: Option<Instant>) {
+/// Sleeps until `at`, or forever if it is `None`.
+async fn sleep_until_deadline(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }
 
-fn status_body(status: Status) -> MessageBody {
+fn status_reply(status: Status) -> MessageBody {
     let body = MessageBody::new("status_ok")
         .with("ready", status.ready)
         .with("role", status.role)

@@ -1,4 +1,4 @@
-//! What a node gets when it starts, what it reports, and which nodes are linked.
+//! A node's configuration, launch settings and status, and network topologies.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,32 +8,34 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::NodeId;
 
-/// The address at which each node reaches each other one. It may differ from node to node.
+/// Tells a node or a client which address to dial in order to reach a node. Different senders may
+/// reach the same node at different addresses.
 pub trait Router: Send + Sync {
     /// The address at which `from` (a node, or `clients`) reaches `to`.
     fn address(&self, from: &str, to: &str) -> Option<SocketAddr>;
 }
 
-/// What a node gets when it starts.
+/// The configuration that a node starts with.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
-    /// Its name.
+    /// The node's name.
     pub id: NodeId,
-    /// Where it listens.
+    /// The address that the node listens on.
     pub listen: SocketAddr,
     /// Every other node, in order, with the address at which *this* node reaches it.
     pub peers: Vec<(NodeId, SocketAddr)>,
-    /// The address that it must advertise to others, who all dial it there. Only for targets that
-    /// [advertise one address](crate::target::Target::advertises_one_address); all nodes then have
-    /// the same addresses in `peers`.
+    /// The address that the node must advertise, and that all other nodes dial. It is set only for
+    /// targets that [advertise one address](crate::target::Target::advertises_one_address). With
+    /// those targets, a given peer has the same address in every node's `peers` list.
     pub advertised: Option<SocketAddr>,
-    /// Every node of the cluster in order, itself included.
+    /// All nodes of the cluster in order, including this one.
     pub nodes: Vec<NodeId>,
-    /// Its own directory, which survives restarts. Its output is beside it, in `stdout` and `stderr`.
+    /// The node's data directory, which survives restarts. The node's `stdout` and `stderr` log
+    /// files are in the parent directory.
     pub data: PathBuf,
-    /// Its planted bug, if any.
+    /// The planted bug to enable, if any.
     pub bug: Option<String>,
-    /// Options of the target, as in the suite.
+    /// The target's options, as given in the suite file.
     pub options: Json,
 }
 
@@ -46,7 +48,8 @@ impl NodeSpec {
 
 #[cfg(test)]
 impl NodeSpec {
-    /// An example for tests: the node `own` of `count`, which are n1 at 10.0.0.1:21000 and so on.
+    /// Creates a spec for tests: that of node number `own` (counted from 1) in a cluster of `count`
+    /// nodes. Node `n1` listens on 10.0.0.1:21000, `n2` on 10.0.0.2:21000, and so on.
     pub(crate) fn example(own: u8, count: u8) -> Self {
         let name = |n: u8| NodeId::from(format!("n{n}"));
         let address = |n: u8| SocketAddr::from(([10, 0, 0, n], 21_000));
@@ -64,88 +67,89 @@ impl NodeSpec {
     }
 }
 
-/// How a node is stopped at the end of the run.
+/// How to stop a node's process at the end of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StopMethod {
-    /// By SIGTERM.
+    /// Send SIGTERM to the process.
     #[default]
     Terminate,
-    /// By the signal with this number.
+    /// Send the signal with this number to the process.
     Signal(i32),
-    /// By running a command with these arguments.
+    /// Run this command line to stop the process.
     Command(Vec<String>),
 }
 
 /// How to start a node's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Launch {
-    /// The program; this one if absent.
+    /// The program to run. Defaults to the current executable.
     pub program: Option<PathBuf>,
-    /// Its arguments.
+    /// The program's arguments.
     pub args: Vec<String>,
-    /// Variables to add to its environment.
+    /// Environment variables to add for the process.
     pub env: Vec<(String, String)>,
     /// Files written before each start, with their contents.
     pub files: Vec<(PathBuf, String)>,
-    /// How it is stopped at the end of the run.
+    /// How the process is stopped at the end of the run.
     pub stop: StopMethod,
-    /// Its working directory; its own directory if absent.
+    /// The working directory. Defaults to the node's own directory.
     pub cwd: Option<PathBuf>,
-    /// The file that is its standard input; empty if absent.
+    /// The file to use as standard input. Defaults to empty input.
     pub stdin: Option<PathBuf>,
-    /// The file that gets its standard output; its log if absent.
+    /// The file that receives standard output. Defaults to the node's log.
     pub stdout: Option<PathBuf>,
-    /// The container in which it runs; among this machine's files if absent.
+    /// The container to run in. Without one, the process runs directly on the host.
     pub container: Option<Container>,
 }
 
-/// What a node's process in a container has instead of this machine's files, processes and names.
+/// A container that isolates a node from the host's files, processes and host names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Container {
-    /// The name of the image with its files, or a directory that has them.
+    /// The name of the image, or a directory with the root file system.
     pub image: String,
-    /// What it has besides.
+    /// Host files and directories to mount into the container.
     pub mounts: Vec<ContainerMount>,
-    /// The content of its `/etc/hosts`.
+    /// The content of the container's `/etc/hosts`.
     pub hosts: String,
-    /// The name of its machine.
+    /// The container's host name.
     pub hostname: String,
-    /// The name or number of a user, and perhaps `:` and a group; root if empty.
+    /// The user's name or id, optionally followed by `:` and a group. Empty means root.
     pub user: String,
-    /// Its working directory; the root if empty.
+    /// The working directory. Empty means `/`.
     pub cwd: PathBuf,
 }
 
-/// A file or directory of this machine that a container has.
+/// A host file or directory that is mounted into a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerMount {
-    /// Where it is on this machine.
+    /// The path on the host.
     pub source: PathBuf,
-    /// Where the container has it.
+    /// The path inside the container.
     pub path: PathBuf,
-    /// Whether the container cannot change it.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Whether it is made if it is missing, and begins with what the image has at this path.
+    /// Whether the mount is a volume. A missing volume is created and filled with the image's files
+    /// at `path`.
     pub is_volume: bool,
 }
 
 /// The status that a node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Whether it can serve clients now.
+    /// Whether the node can serve clients now.
     pub ready: bool,
-    /// Its role: `coordinator`, `replica`, `leader`, …
+    /// The node's role: `coordinator`, `replica`, `leader`, …
     pub role: String,
     /// The leader, as far as the node knows.
     pub leader: Option<NodeId>,
-    /// Why it is not ready, or anything else worth logging.
+    /// Free text for logs, such as the reason why the node is not ready.
     pub detail: String,
-    /// The members, as far as the node knows; `None` if they never change.
+    /// The members, as far as the node knows; `None` if the membership is fixed.
     pub members: Option<Vec<NodeId>>,
 }
 
 impl Status {
-    /// The status of a node that names no leader and no members.
+    /// Creates a status without a leader or a member list.
     pub(crate) fn new(ready: bool, role: &str, detail: impl Into<String>) -> Self {
         Self {
             ready,
@@ -155,7 +159,8 @@ impl Status {
         }
     }
 
-    /// Whether the node that reported this leads: by the named leader, or else its role.
+    /// Whether `node`, which reported this status, considers itself the leader. If the status names
+    /// no `leader`, the answer is [`has_leading_role`](Self::has_leading_role).
     pub fn is_of_leader(&self, node: &NodeId) -> bool {
         match &self.leader {
             Some(leader) => leader == node,
@@ -163,7 +168,7 @@ impl Status {
         }
     }
 
-    /// Whether its role is one of the usual names for a leader's.
+    /// Whether the role is `leader`, `primary` or `master`.
     pub fn has_leading_role(&self) -> bool {
         let role = self.role.trim();
         let names = ["leader", "primary", "master"];
@@ -174,44 +179,45 @@ impl Status {
 /// A change of the cluster's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// This node becomes a member.
+    /// Adds this node to the cluster.
     Add(NodeId),
-    /// This node is no longer a member.
+    /// Removes this node from the cluster.
     Remove(NodeId),
 }
 
 /// A named bug built into a reference target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlantedBug {
-    /// Its name, for `bug:` in suites.
+    /// The name that selects the bug with `bug:` in a suite.
     pub name: &'static str,
-    /// What is wrong, in one line.
+    /// A one-line description of the defect.
     pub about: &'static str,
-    /// The workload that shows it.
+    /// The workload that exposes the bug.
     pub workload: &'static str,
-    /// The faults that are needed to show it; empty if none.
+    /// The faults needed to expose the bug, if any.
     pub faults: &'static [&'static str],
-    /// The anomalies that it leads to; at least one must be found.
+    /// The anomalies that the bug causes. A checker must find at least one of them.
     pub anomalies: &'static [&'static str],
 }
 
-/// Which nodes are linked; always in both directions.
+/// The network topology: which nodes are linked. Links are always bidirectional.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TopologyShape {
-    /// Every node with every other.
+    /// Every node is linked to every other.
     #[default]
     Mesh,
-    /// Every node with its neighbours in the list, and the last with the first.
+    /// Each node is linked to its neighbours in the list, and the last to the first.
     Ring,
-    /// Every node with the first one.
+    /// Every node is linked to the first one.
     Star,
-    /// Each with its parent: node `i` (from 1) with node `i / 2`.
+    /// A binary tree: node `i` (counted from 1) is linked to its parent `i / 2`.
     Tree,
 }
 
 impl TopologyShape {
-    /// Whether the nodes at the positions `i` and `j` of `count` are linked.
+    /// Whether the nodes with the zero-based indices `i` and `j` are linked, in a cluster of
+    /// `count` nodes.
     pub const fn links(self, i: usize, j: usize, count: usize) -> bool {
         let (low, high) = if i < j { (i, j) } else { (j, i) };
         match self {

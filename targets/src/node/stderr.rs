@@ -2,8 +2,9 @@
 
 use std::io::{self, Write as _};
 
-/// Writes one line with its time, for reports, and in calm words, since the log is searched for
-/// crashes. A full disk must not stop the node, so errors are ignored.
-pub(super) fn note(text: &str) {
-    let _unread = writeln!(io::stderr(), "{:.6} {text}", jiff::Timestamp::now());
+/// Writes one line to standard error, prefixed with a timestamp that reports rely on. The harness
+/// searches the log for signs of a crash, so `text` must avoid text like "panicked at". Write errors
+/// are ignored, since a full disk must not stop the node.
+pub(super) fn log_line(text: &str) {
+    let _ = writeln!(io::stderr(), "{:.6} {text}", jiff::Timestamp::now());
 }

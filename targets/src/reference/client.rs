@@ -16,27 +16,29 @@ use crate::node::Status;
 use crate::node::wire::error::outcome_of;
 use crate::node::wire::{LineReader, Message, MessageBody, NextLine, WireError, operation};
 use crate::target::{
-    Client, ClientSpec, Failure, Pending, Probe, error_outcome, peek, unknown, write_request,
+    Client, ClientSpec, Failure, Pending, Probe, error_reply_to_outcome, peek_readable, unknown,
+    write_request,
 };
 
 earlier_names!(reference::client);
 
-/// The request that asks for an operation. `timeout` is how long the client waits for the answer.
+/// Builds the request for an operation. `timeout` is how long the client waits for the reply.
 pub fn request(operation: &Operation, timeout: Duration) -> MessageBody {
     let body = operation::request(operation);
     match operation {
         Operation::Acquire {
             ticket: Some(_), ..
         }
-        | Operation::AcquirePermits { .. } => body.with("wait_ms", wait_ms(timeout)),
+        | Operation::AcquirePermits { .. } => body.with("wait_ms", acquire_wait_ms(timeout)),
         _ => body,
     }
 }
 
-/// The field with a session's context. Nodes use it; clients only return it.
+/// The name of the message field that carries a session's causal context. The context is opaque to
+/// clients, which only return it with their next request.
 pub const CONTEXT: &str = "context";
 
-/// Adds the last context of the session to a request.
+/// Adds the session's latest causal context, if it has one, to a request.
 pub fn in_context(request: MessageBody, context: Option<&Json>) -> MessageBody {
     match context {
         Some(context) => request.with(CONTEXT, context.clone()),
@@ -44,39 +46,45 @@ pub fn in_context(request: MessageBody, context: Option<&Json>) -> MessageBody {
     }
 }
 
-/// How long an acquire may wait at the node, so that the answer is in time.
-fn wait_ms(timeout: Duration) -> Json {
+/// Returns how long a lock acquisition may block at the node, in milliseconds: 60% of the client's
+/// `timeout`, so that the reply arrives before the client times out.
+fn acquire_wait_ms(timeout: Duration) -> Json {
     let wait = timeout.mul_f64(0.6).as_millis();
     Json::from(u64::try_from(wait).unwrap_or(u64::MAX))
 }
 
-/// The outcome of an operation, from the answer to its request.
-pub fn outcome(operation: &Operation, answer: &MessageBody) -> Outcome {
-    if answer.kind() == "error" {
-        return error_outcome(operation, answer);
+/// Converts `response`, the node's reply to `operation`, into the outcome of that operation.
+pub fn outcome(operation: &Operation, response: &MessageBody) -> Outcome {
+    if response.kind() == "error" {
+        return error_reply_to_outcome(operation, response);
     }
-    match operation::answer(operation, answer) {
+    match operation::answer(operation, response) {
         Ok(answer) => Outcome::Ok(answer),
         Err(text) => unknown(operation, Reason::new("bad-answer", text)),
     }
 }
 
-/// Numbers the requests of all clients of this process, never twice: a late answer must not be
-/// taken for that to another request, even on a new connection.
+/// Message ids are unique across all clients of this process, so a late reply is never mistaken for
+/// the reply to another request, even on a new connection.
 static NEXT_MSG_ID: AtomicU64 = AtomicU64::new(1);
 
-/// Opens a connection as client `c<process>` and greets the node.
+/// Connects as client `c<process>` and exchanges `hello` with the node.
 ///
 /// # Errors
-/// `refused`, or `no-connection` for anything else. No operation has been sent.
+/// Fails with the code `refused` if the connection was refused, and with `no-connection` otherwise.
+/// In both cases, no operation has been sent to the node.
 pub async fn open(spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
     let connecting = async {
         let name = format!("c{}", spec.process).into();
         let mut wire = WireConnection::connect(name, spec.node.clone(), spec.address).await?;
-        match wire.ask(MessageBody::new("hello")).await?.kind() {
+        match wire
+            .send_and_await_reply(MessageBody::new("hello"))
+            .await?
+            .kind()
+        {
             "hello_ok" => Ok(wire),
             other => Err(io::Error::other(format!(
-                "hello was answered with {other:?}"
+                "expected a `hello_ok` reply to `hello`, got {other:?}"
             ))),
         }
     };
@@ -87,11 +95,11 @@ pub async fn open(spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
             broken: false,
             context: None,
         })),
-        Err(e) => Err(reason_of(&e, spec)),
+        Err(e) => Err(connect_failure(&e, spec)),
     }
 }
 
-fn reason_of(error: &io::Error, spec: &ClientSpec) -> Reason {
+fn connect_failure(error: &io::Error, spec: &ClientSpec) -> Reason {
     let code = match error.kind() {
         io::ErrorKind::ConnectionRefused => "refused",
         _ => "no-connection",
@@ -104,33 +112,36 @@ fn reason_of(error: &io::Error, spec: &ClientSpec) -> Reason {
 /// # Errors
 /// If there is no connection, or no valid answer.
 pub async fn status(address: SocketAddr) -> io::Result<Status> {
-    StatusClient::to(address).ask().await
+    StatusClient::new(address).fetch_status().await
 }
 
-/// Asks the node at an address for its status, over one connection as long as it lasts.
+/// Queries a node's status, reusing one connection while it stays open.
 pub(crate) struct StatusClient {
     address: SocketAddr,
-    /// `None` while an answer is awaited, so that dropping the request closes the connection.
+    /// The open connection, if any. A request takes the connection out of this field while it is in
+    /// flight, so that cancelling the request closes the connection.
     wire: Option<WireConnection>,
 }
 
 impl StatusClient {
-    pub(crate) const fn to(address: SocketAddr) -> Self {
+    pub(crate) const fn new(address: SocketAddr) -> Self {
         Self {
             address,
             wire: None,
         }
     }
 
-    async fn ask(&mut self) -> io::Result<Status> {
-        let kept = self.wire.take();
-        let mut wire = match kept.and_then(|mut wire| (!wire.is_closed()).then_some(wire)) {
+    async fn fetch_status(&mut self) -> io::Result<Status> {
+        let cached = self.wire.take();
+        let mut wire = match cached.and_then(|mut wire| (!wire.is_closed()).then_some(wire)) {
             Some(wire) => wire,
             None => WireConnection::connect("probe".into(), "".into(), self.address).await?,
         };
-        let answer = wire.ask(MessageBody::new("status")).await?;
+        let answer = wire
+            .send_and_await_reply(MessageBody::new("status"))
+            .await?;
         self.wire = Some(wire);
-        let read = || {
+        let parse_status = || {
             Ok(Status {
                 ready: answer.field("ready")?,
                 role: answer.field("role")?,
@@ -139,31 +150,31 @@ impl StatusClient {
                 members: answer.field("members")?,
             })
         };
-        read().map_err(|e: WireError| io::Error::new(io::ErrorKind::InvalidData, e))
+        parse_status().map_err(|e: WireError| io::Error::new(io::ErrorKind::InvalidData, e))
     }
 }
 
 impl Probe for StatusClient {
     fn status(&mut self) -> Pending<'_, io::Result<Status>> {
-        Box::pin(self.ask())
+        Box::pin(self.fetch_status())
     }
 }
 
 /// Sends an administrative request to the node at `address`.
 ///
 /// # Errors
-/// There is no connection, or the answer is an error or missing.
-pub async fn demand(
+/// The connection failed, the node did not reply, or its reply is an error.
+pub async fn send_admin_request(
     node: &NodeId,
     address: SocketAddr,
     request: MessageBody,
 ) -> Result<(), Reason> {
-    let demanding = async {
+    let exchange = async {
         let mut wire = WireConnection::connect("admin".into(), node.clone(), address).await?;
-        wire.ask(request).await
+        wire.send_and_await_reply(request).await
     };
-    let lost = |e: io::Error| Reason::new("no-answer", format!("{node} at {address}: {e}"));
-    let answer = demanding.await.map_err(lost)?;
+    let no_answer = |e: io::Error| Reason::new("no-answer", format!("{node} at {address}: {e}"));
+    let answer = exchange.await.map_err(no_answer)?;
     match outcome_of(&answer) {
         Outcome::Fail(reason) | Outcome::Info(reason) if answer.kind() == "error" => Err(reason),
         _ => Ok(()),
@@ -190,14 +201,15 @@ impl WireConnection {
         })
     }
 
-    async fn ask(&mut self, body: MessageBody) -> io::Result<MessageBody> {
-        let (msg_id, line) = self.compose(body)?;
+    /// Sends a request, and returns the reply to it. There is no timeout.
+    async fn send_and_await_reply(&mut self, body: MessageBody) -> io::Result<MessageBody> {
+        let (msg_id, line) = self.encode_request(body)?;
         self.write.write_all(&line).await?;
-        self.answer_to(msg_id).await
+        self.read_reply(msg_id).await
     }
 
-    /// Encodes a request, and returns its number and its line.
-    fn compose(&self, body: MessageBody) -> io::Result<(u64, Vec<u8>)> {
+    /// Encodes a request. Returns the message id assigned to it, and the line of JSON to send.
+    fn encode_request(&self, body: MessageBody) -> io::Result<(u64, Vec<u8>)> {
         let msg_id = NEXT_MSG_ID.fetch_add(1, Ordering::Relaxed);
         let body = body.with("msg_id", msg_id);
         let message = Message::new(self.name.clone(), self.node.clone(), body);
@@ -205,12 +217,14 @@ impl WireConnection {
         Ok((msg_id, line))
     }
 
-    /// Waits for the answer to the request `msg_id`, and ignores late ones to others.
-    async fn answer_to(&mut self, msg_id: u64) -> io::Result<MessageBody> {
+    /// Waits for the reply to the request `msg_id`, skipping late replies to earlier requests.
+    async fn read_reply(&mut self, msg_id: u64) -> io::Result<MessageBody> {
         loop {
             let line = match self.lines.next().await? {
                 NextLine::Whole(line) => line,
-                NextLine::TooLong => return Err(io::Error::other("an answer is too long")),
+                NextLine::TooLong => {
+                    return Err(io::Error::other("the reply exceeds the line length limit"));
+                }
                 NextLine::End => return Err(io::ErrorKind::UnexpectedEof.into()),
             };
             let message = Message::decode(line).map_err(io::Error::other)?;
@@ -222,7 +236,7 @@ impl WireConnection {
 
     /// Whether the connection is known to be closed. Does not wait.
     fn is_closed(&mut self) -> bool {
-        let next = peek(self.lines.source_mut().as_ref());
+        let next = peek_readable(self.lines.source_mut().as_ref());
         matches!(next, Poll::Ready(Ok(0) | Err(_)))
     }
 }
@@ -235,14 +249,15 @@ struct WireClient {
 }
 
 impl WireClient {
-    async fn perform(&mut self, operation: &Operation) -> Result<Outcome, Failure> {
+    async fn try_invoke(&mut self, operation: &Operation) -> Result<Outcome, Failure> {
         let body = request(operation, self.timeout);
         let body = in_context(body, self.context.as_ref());
-        let (msg_id, line) = self.wire.compose(body).map_err(Failure::not_sent)?;
-        // Until the answer arrives, the connection cannot be used for another operation.
+        let (msg_id, line) = self.wire.encode_request(body).map_err(Failure::not_sent)?;
+        // If this future fails or is cancelled before the reply arrives, the connection must not be
+        // reused.
         self.broken = true;
         write_request(&mut self.wire.write, &line).await?;
-        let answer = self.wire.answer_to(msg_id).await.map_err(Failure::lost)?;
+        let answer = self.wire.read_reply(msg_id).await.map_err(Failure::lost)?;
         self.broken = false;
         if let Some(context) = answer.json(CONTEXT) {
             self.context = Some(context.clone());
@@ -254,8 +269,8 @@ impl WireClient {
 impl Client for WireClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
         Box::pin(async move {
-            let ended = self.perform(operation).await;
-            ended.unwrap_or_else(|failure| failure.outcome(operation))
+            let result = self.try_invoke(operation).await;
+            result.unwrap_or_else(|failure| failure.outcome(operation))
         })
     }
 
@@ -278,24 +293,24 @@ mod tests {
 
     use super::*;
     use crate::node::wire::ErrorCode;
-    use crate::target::example;
+    use crate::target::example_operation;
 
     fn acquire() -> Operation {
-        example(r#"acquire a {"ticket":3}"#)
+        example_operation(r#"acquire a {"ticket":3}"#)
     }
 
     #[test]
-    fn an_acquire_waits_at_the_node_for_less_than_at_the_client() {
+    fn an_acquire_times_out_at_the_node_before_the_client() {
         let body = request(&acquire(), Duration::from_secs(1));
         assert_eq!(body.field::<u64>("wait_ms").unwrap(), 600);
     }
 
     #[test]
     fn a_read_of_a_missing_key_is_ok_and_absent() {
-        let read = example("read k1");
+        let read = example_operation("read k1");
         let missing = WireError::new(ErrorCode::KeyDoesNotExist, "").body();
         assert_eq!(outcome(&read, &missing), Outcome::Ok(Answer::Value(None)));
-        let cas = example("cas k1 [1,2]");
+        let cas = example_operation("cas k1 [1,2]");
         assert!(
             matches!(outcome(&cas, &missing), Outcome::Fail(r) if r.code == "key-does-not-exist")
         );

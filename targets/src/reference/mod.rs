@@ -1,20 +1,20 @@
-//! Reference targets: small distributed systems that are part of this program, each with planted
-//! bugs.
+//! Reference targets: small distributed systems that are built into Tribunal, each with planted bugs.
 //!
 //! | module | what it is |
 //! |---|---|
 //! | [`lock_lamport`], [`lock_manager`], [`lock_quorum`], [`lock_ring`], [`semaphore`] | locks |
 //! | [`quorum_register`], [`paxos_kv`], [`raft_kv`], [`primary_backup`] | registers |
-//! | [`causal_kv`], [`eventual_kv`], [`cache`] | replicated values without one order |
+//! | [`causal_kv`], [`eventual_kv`], [`cache`] | weakly consistent stores |
 //! | [`twophase_kv`], [`database`] | transactions |
 //! | `locks`, `replicated`, [`transaction`], [`clock`] | parts that several targets share |
-//! | [`client`] | the client of all of them |
+//! | [`client`] | the client for all reference targets |
 //! | `target` | the common implementation of `Target`, and of options and planted bugs |
 //!
-//! `targets/tests/scripts` plays their protocols message by message. `harness/src/explore` runs
-//! them under faults, and judges what clients see.
+//! The scripts in `targets/tests/scripts` test the targets' protocols message by message.
+//! `harness/src/explore` runs the targets under faults, and checks the histories that clients
+//! observe.
 //!
-//! A new target is a folder here, with its `mod` line and its row in [`ALL`].
+//! To add a target, create a module here, declare it below, and add its `TARGET` to [`ALL`].
 
 pub mod cache;
 pub mod causal_kv;

@@ -1,4 +1,5 @@
-//! The common part of all reference targets: their nodes are this program itself.
+//! The code that all reference targets share. Their nodes are processes of the `tribunal`
+//! executable itself.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -51,9 +52,10 @@ impl Target for ReferenceTarget {
     }
 
     fn assume(&self, options: &Json, assume: &mut Assumptions) {
-        // Its nodes have a state of their own, and keep it.
+        // A reference node answers from its own state and persists that state, so its reads are
+        // monotonic.
         assume.monotone = true;
-        // Invalid options are reported when they are checked.
+        // Ignore invalid options here, since `check_options` reports them.
         if let Ok(options) = (self.configure)(options) {
             options.assume(assume);
         }
@@ -82,7 +84,7 @@ impl Target for ReferenceTarget {
         }
     }
 
-    /// Fills the version into the options.
+    /// Substitutes the version for `{{version}}` in the options.
     fn launch_as(&self, spec: &NodeSpec, version: &str) -> Launch {
         let options = spec.options.to_string().replace("{{version}}", version);
         self.launch(&NodeSpec {
@@ -96,7 +98,7 @@ impl Target for ReferenceTarget {
     }
 
     fn probe(&self, address: SocketAddr) -> Option<Box<dyn Probe>> {
-        Some(Box::new(client::StatusClient::to(address)))
+        Some(Box::new(client::StatusClient::new(address)))
     }
 
     fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
@@ -109,7 +111,7 @@ impl Target for ReferenceTarget {
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         let request = self.change_members?(change);
-        Some(Box::pin(client::demand(node, address, request)))
+        Some(Box::pin(client::send_admin_request(node, address, request)))
     }
 
     fn reference(&self) -> Option<&Self> {
@@ -117,119 +119,122 @@ impl Target for ReferenceTarget {
     }
 }
 
-/// Runs a node of the target until SIGTERM, with [logical clocks](node::stamp) if it `stamps`.
+/// Runs a node of the target until SIGTERM. If `stamp_messages` is set, messages between nodes
+/// carry [logical clocks](node::stamp).
 ///
 /// # Errors
-/// If it cannot start, or its log cannot be written any more.
-pub async fn run(target: &str, spec: NodeSpec, stamps: bool) -> Result<(), NodeError> {
+/// The node cannot start, or a write to its log fails.
+pub async fn run(target: &str, spec: NodeSpec, stamp_messages: bool) -> Result<(), NodeError> {
     let machine = machine(target, &spec)?;
-    node::run(target, machine, spec, stamps).await
+    node::run(target, machine, spec, stamp_messages).await
 }
 
 /// Creates the machine of a node, after checking all arguments.
 ///
 /// # Errors
-/// The first wrong argument.
+/// The target, the node names, the bug or an option is invalid.
 pub fn machine(target: &str, spec: &NodeSpec) -> Result<Box<dyn Machine>, NodeError> {
-    let found = ALL.iter().find(|row| row.name() == target);
-    let reference = found
+    let target_row = ALL.iter().find(|row| row.name() == target);
+    let reference = target_row
         .and_then(|row| row.reference())
-        .ok_or_else(|| unknown_target(target))?;
-    check_names(spec)?;
+        .ok_or_else(|| unknown_target_error(target))?;
+    check_peer_list(spec)?;
     if let Some(bug) = &spec.bug
         && !reference.bugs.iter().any(|row| row.name == bug)
     {
         return Err(NodeError::UnknownBug {
             target: target.to_owned(),
             bug: bug.clone(),
-            known: listed(reference.bugs.iter().map(|row| row.name)),
+            known: join_names(reference.bugs.iter().map(|row| row.name)),
         });
     }
-    let made = (reference.configure)(&spec.options).and_then(|options| options.machine(spec));
-    made.map_err(|error| NodeError::Option {
+    let machine = (reference.configure)(&spec.options).and_then(|options| options.machine(spec));
+    machine.map_err(|error| NodeError::Option {
         target: target.to_owned(),
         error,
     })
 }
 
-fn unknown_target(name: &str) -> NodeError {
+fn unknown_target_error(name: &str) -> NodeError {
     NodeError::UnknownTarget {
         name: name.to_owned(),
-        known: listed(ALL.iter().map(|target| target.name())),
+        known: join_names(ALL.iter().map(|target| target.name())),
     }
 }
 
-fn listed(names: impl Iterator<Item = &'static str>) -> String {
+fn join_names(names: impl Iterator<Item = &'static str>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-/// The node must be in the list of nodes, and its peers must be all the others.
-fn check_names(spec: &NodeSpec) -> Result<(), NodeError> {
+/// Checks that the node is in the node list once, and that its peers are all other nodes in order.
+fn check_peer_list(spec: &NodeSpec) -> Result<(), NodeError> {
     let others: Vec<&NodeId> = spec.nodes.iter().filter(|id| **id != spec.id).collect();
     let peers: Vec<&NodeId> = spec.peers.iter().map(|(id, _)| id).collect();
     if others.len() + 1 == spec.nodes.len() && others == peers {
         return Ok(());
     }
     Err(NodeError::Spec(format!(
-        "node {} of {:?} needs the address of every other node once, in this order, but has {peers:?}",
+        "node {} must be in the node list {:?}, and its peers must be all other nodes in that order; got {peers:?}",
         spec.id, spec.nodes
     )))
 }
 
-/// A day, in milliseconds: the longest lease and wait.
+/// One day in milliseconds: the upper limit for options that set a lease or a wait time.
 pub(super) const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
-/// For numbers without an upper limit.
+/// The `MAX` of an integer option that has no upper limit.
 pub(super) const UNLIMITED: i64 = i64::MAX;
 
-/// Reads a whole number from `MIN` to `MAX`.
-pub(super) fn within<'de, const MIN: i64, const MAX: i64, D, N>(number: D) -> Result<N, D::Error>
+/// Deserializes an integer between `MIN` and `MAX`, inclusive.
+pub(super) fn int_in_range<'de, const MIN: i64, const MAX: i64, D, N>(
+    deserializer: D,
+) -> Result<N, D::Error>
 where
     D: Deserializer<'de>,
     N: TryFrom<i64>,
 {
-    let number = i64::deserialize(number)?;
-    let fits = (MIN..=MAX).contains(&number);
-    let fitting = fits.then(|| N::try_from(number).ok()).flatten();
-    fitting.ok_or_else(|| match MAX {
+    let number = i64::deserialize(deserializer)?;
+    let is_in_range = (MIN..=MAX).contains(&number);
+    let converted = is_in_range.then(|| N::try_from(number).ok()).flatten();
+    converted.ok_or_else(|| match MAX {
         UNLIMITED => D::Error::custom(format!("must be at least {MIN}")),
         _ => D::Error::custom(format!("must be from {MIN} to {MAX}")),
     })
 }
 
-/// At least one node, and no node twice.
-pub(super) fn different<'de, D: Deserializer<'de>>(
-    members: D,
+/// Deserializes an optional list of nodes that is not empty and has no duplicates.
+pub(super) fn distinct_nodes<'de, D: Deserializer<'de>>(
+    deserializer: D,
 ) -> Result<Option<Vec<NodeId>>, D::Error> {
-    let members = Option::<Vec<NodeId>>::deserialize(members)?;
-    let all = members.as_deref().unwrap_or_default();
-    let different: BTreeSet<&NodeId> = all.iter().collect();
-    if different.len() < all.len() || members.as_ref().is_some_and(Vec::is_empty) {
-        let text = "must name at least one node, and none twice";
+    let members = Option::<Vec<NodeId>>::deserialize(deserializer)?;
+    let nodes = members.as_deref().unwrap_or_default();
+    let distinct: BTreeSet<&NodeId> = nodes.iter().collect();
+    if distinct.len() < nodes.len() || members.as_ref().is_some_and(Vec::is_empty) {
+        let text = "must list at least one node, without duplicates";
         return Err(D::Error::custom(text));
     }
     Ok(members)
 }
 
-/// Declares the `enum Bug` of a target from one row for each bug: its name in code, then the fields
-/// of [`PlantedBug`](crate::node::PlantedBug). The first row has the usual workload and anomalies,
-/// which the others may leave out; without `faults`, a bug needs none. Each bug is one named branch
-/// beside the correct code.
+/// Declares a target's `enum Bug` of planted bugs. The first block sets the default `workload` and
+/// `anomalies`, and `faults` defaults to none. Each following block has a variant's name and the
+/// fields of its [`PlantedBug`](crate::node::PlantedBug). The target implements a bug as a branch
+/// on that variant, next to the correct code.
 macro_rules! planted_bugs {
-    ({ $($usual:tt)* } $($(#[$meta:meta])* $bug:ident { $($fields:tt)* })*) => {
+    ({ $($defaults:tt)* } $($(#[$meta:meta])* $bug:ident { $($fields:tt)* })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Bug {
             $($(#[$meta])* $bug,)*
         }
 
         impl Bug {
-            const USUAL: $crate::node::PlantedBug =
-                $crate::node::PlantedBug { name: "", about: "", faults: &[], $($usual)* };
+            const DEFAULTS: $crate::node::PlantedBug =
+                $crate::node::PlantedBug { name: "", about: "", faults: &[], $($defaults)* };
 
-            #[allow(clippy::needless_update, reason = "some rows have all fields")]
+            #[allow(clippy::needless_update, reason = "`..DEFAULTS` is redundant for bugs that set every field, but the macro needs it for the rest")]
             pub(crate) const ALL: &'static [$crate::node::PlantedBug] =
-                &[$($crate::node::PlantedBug { $($fields)* ..Self::USUAL }),*];
+                &[$($crate::node::PlantedBug { $($fields)* ..Self::DEFAULTS }),*];
 
-            pub(crate) fn of(spec: &$crate::node::NodeSpec) -> Option<Self> {
+            pub(crate) fn from_spec(spec: &$crate::node::NodeSpec) -> Option<Self> {
                 let name = spec.bug.as_deref()?;
                 let mut rows = Self::ALL.iter().zip([$(Self::$bug),*]);
                 rows.find_map(|(row, bug)| (row.name == name).then_some(bug))
@@ -240,15 +245,17 @@ macro_rules! planted_bugs {
 
 pub(super) use planted_bugs;
 
+/// Concatenates constant lists of fault names.
 macro_rules! faults {
     ($first:expr $(, $list:expr)*) => {
-        &$crate::joined::<&str, { $first.len() $(+ $list.len())* }>(&[$first $(, $list)*])
+        &$crate::concat_lists::<&str, { $first.len() $(+ $list.len())* }>(&[$first $(, $list)*])
     };
 }
 
 pub(super) use faults;
 
-/// Crashes, pauses, and connections that are slow, interrupted or impossible.
+/// The names of the faults that crash or pause nodes, or that delay, partition, reset or refuse
+/// connections.
 pub(super) const CRASHES: &[&str] = &[
     "kill",
     "restart",
@@ -259,7 +266,7 @@ pub(super) const CRASHES: &[&str] = &[
     "refuse",
 ];
 
-/// Those of [`CRASHES`], and messages that are lost, duplicated or reordered.
+/// The faults in [`CRASHES`], plus lost, duplicated and reordered messages.
 pub(super) const CRASHES_AND_LOST_MESSAGES: &[&str] =
     faults!(CRASHES, &["omission", "duplication", "reordering"]);
 
@@ -274,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_launch_tells_the_node_all_that_its_spec_says() {
+    fn launch_passes_the_whole_spec_as_arguments() {
         let spec = NodeSpec {
             id: "n1".into(),
             listen: ([127, 0, 0, 1], 4000).into(),
@@ -295,28 +302,28 @@ mod tests {
 
     #[derive(Debug, Deserialize)]
     struct Options {
-        #[serde(deserialize_with = "within::<2, DAY_MS, _, _>")]
+        #[serde(deserialize_with = "int_in_range::<2, DAY_MS, _, _>")]
         ms: u64,
-        #[serde(deserialize_with = "within::<0, UNLIMITED, _, _>")]
+        #[serde(deserialize_with = "int_in_range::<0, UNLIMITED, _, _>")]
         count: u32,
     }
 
     #[test]
-    fn numbers_outside_their_limits_are_refused_at_their_place() {
+    fn out_of_range_numbers_are_rejected_with_their_path() {
         let read = |ms: i64, count: i64| {
             let read = decode::<Options>(&json!({ "ms": ms, "count": count }));
             read.map(|read| (read.ms, read.count))
                 .map_err(|e| (e.path, e.message))
         };
         assert_eq!(read(2, 0), Ok((2, 0)));
-        let wrong = |path: &str, text: &str| Err((path.to_owned(), text.to_owned()));
-        assert_eq!(read(1, 0), wrong("ms", "must be from 2 to 86400000"));
-        assert_eq!(read(2, -1), wrong("count", "must be at least 0"));
+        let error = |path: &str, text: &str| Err((path.to_owned(), text.to_owned()));
+        assert_eq!(read(1, 0), error("ms", "must be from 2 to 86400000"));
+        assert_eq!(read(2, -1), error("count", "must be at least 0"));
         assert!(read(2, i64::MAX).is_err());
     }
 
     #[test]
-    fn wrong_options_are_refused_by_their_name() {
+    fn invalid_options_are_rejected_with_their_name() {
         for (target, name, value) in [
             ("lock-manager", "lease_ms", json!(0)),
             ("lock-quorum", "ttl_ms", json!(0)),

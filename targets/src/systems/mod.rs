@@ -1,7 +1,7 @@
-//! Real systems, started from installed programs, each with a client of ours. Each is a feature of
-//! the crate.
+//! Real systems, which are started from installed programs and accessed with Tribunal's own
+//! clients. Each system is enabled by a Cargo feature of this crate.
 //!
-//! `sql` is what the SQL databases share; `set_up.sh` is the beginning of start scripts.
+//! `sql` holds what the SQL databases share; `set_up.sh` is the common prelude of start scripts.
 
 pub mod database;
 #[cfg(feature = "etcd")]
@@ -22,21 +22,22 @@ pub mod zookeeper;
 
 use crate::target::Target;
 
-/// A value as JSON, as it is stored, so that 1 and "1" differ.
+/// Encodes a value for storage as JSON, so that 1 and "1" differ.
 #[cfg(any(
     feature = "etcd",
     feature = "nats",
     feature = "rabbitmq",
     feature = "redis"
 ))]
-fn stored(value: &impl serde::Serialize) -> Vec<u8> {
+fn to_json_bytes(value: &impl serde::Serialize) -> Vec<u8> {
     // Scalars and lists of them can always be serialized.
     serde_json::to_vec(value).unwrap_or_default()
 }
 
-/// The name of an option's value, which the system knows, too.
+/// Returns the name under which an enum option value is serialized. The system under test uses the
+/// same name for that setting.
 #[cfg(any(feature = "mariadb", feature = "postgres", feature = "rabbitmq"))]
-fn name_of(value: &impl serde::Serialize) -> String {
+fn serialized_name(value: &impl serde::Serialize) -> String {
     let name = serde_json::to_value(value).unwrap_or_default();
     name.as_str().unwrap_or_default().to_owned()
 }
@@ -64,11 +65,11 @@ pub static ALL: &[&dyn Target] = &[
 mod tests {
     use super::*;
     use crate::node::NodeSpec;
-    use crate::target::rows;
+    use crate::target::table_rows;
 
-    /// Each row: system, number of nodes, options, and the path of the wrong one or `ok`.
+    /// Each row: system, number of nodes, options, and the path of the invalid option or `ok`.
     #[test]
-    fn options_that_make_no_sense_are_refused_at_their_place() {
+    fn invalid_options_are_rejected_with_their_path() {
         let table = r#"
             etcd | 3 | { "reads": "serializable", "lease_ttl": 3, "guard": "fenced" } | ok
             etcd | 3 | { "lease_ttl": 1 } | lease_ttl
@@ -108,7 +109,7 @@ mod tests {
             zookeeper | 3 | { "reads": "quorum" } | reads
             zookeeper | 3 | { "tick_ms": 1 } | tick_ms
             zookeeper | 3 | { "sync_limit": 0 } | sync_limit"#;
-        for [name, count, options, expected] in rows(table) {
+        for [name, count, options, expected] in table_rows(table) {
             // Each system is a feature of the crate.
             let Some(system) = ALL.iter().find(|system| system.name() == name) else {
                 continue;

@@ -1,8 +1,8 @@
-# For start scripts: what they make themselves must not be lost with the power, or the system would be
-# blamed for it.
+# Prelude of start scripts. The files that a script creates must survive a simulated power loss, or
+# the system would be blamed for losing them.
 
-# Notes in the folder that all that a node starts from is there, once that is durable. Where nothing
-# can be lost (no layer over the folder, type 65735546) it costs no time.
+# Marks the folder as ready to start, once its files are durable. This costs no time where nothing
+# can be lost: without a FUSE layer (type 65735546) over the folder.
 complete() {
     case $(stat -f -c %t "$1") in
         65735546) sync -f "$1" ;;

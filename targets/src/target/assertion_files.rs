@@ -1,5 +1,5 @@
-//! The files to which assertions inside a program write: one for each start, since some SDKs begin
-//! the file again.
+//! The files to which assertions inside a program write. Each start of the program gets a new one,
+//! since some SDKs truncate the file.
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -9,20 +9,21 @@ use std::path::{Path, PathBuf};
 /// The folder with these files, in the directory of a node or of the clients.
 pub const FOLDER: &str = "assertions";
 
-/// Where a container has this folder.
+/// The path of this folder inside a container.
 pub const IN_CONTAINER: &str = "/run/tribunal.assertions";
 
-/// The variable that names the program with which a test command suspends faults.
+/// The environment variable with the path of the program that a test command runs to suspend faults.
 pub(crate) const STOP_FAULTS_VARIABLE: &str = "ANTITHESIS_STOP_FAULTS";
-/// That program, below [`FOLDER`]. It leaves its requests beside itself.
+/// The path of that program, relative to [`FOLDER`]. It writes its requests next to itself.
 pub(crate) const STOP_FAULTS_PROGRAM: &str = "stop-faults/stop-faults";
 
-/// The file of a start of a program whose files are in `directory`.
+/// Returns the path of the assertion file for the `number`-th start of the program whose files are
+/// in `directory`.
 pub fn path(directory: &Path, number: u32) -> PathBuf {
     directory.join(FOLDER).join(format!("{number}.jsonl"))
 }
 
-/// The numbers of the existing files, in order.
+/// Returns the start numbers of the assertion files that exist in `directory`, in ascending order.
 ///
 /// # Errors
 /// The folder exists, but cannot be read.
@@ -55,8 +56,9 @@ pub(crate) fn install_stop_faults(directory: &Path) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Returns the folder in which requests to stop faults appear, as `*.request` files with a number of
-/// seconds. From now on, a command waits until its request is removed.
+/// Starts accepting requests from test commands to suspend faults, and returns the folder in which
+/// the requests appear. Each request is a `*.request` file that contains a duration in seconds.
+/// From now on, a command that makes a request waits until the request file is removed.
 ///
 /// # Errors
 /// The folder cannot be prepared.
@@ -66,13 +68,14 @@ pub fn accept_stop_requests(directory: &Path) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Makes the file for the next start of a program whose files are in `directory`.
+/// Creates the file for the next start of the program whose files are in `directory`.
 ///
 /// # Errors
-/// It cannot be made.
+/// The file cannot be created.
 pub fn next(directory: &Path) -> io::Result<PathBuf> {
     std::fs::create_dir_all(directory.join(FOLDER))?;
     let mut number = numbers(directory)?.len() as u32;
+    // `create_new` is atomic, so concurrent callers never get the same file.
     loop {
         number += 1;
         let path = path(directory, number);
@@ -89,13 +92,14 @@ pub fn next(directory: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// The path of such a file in a container.
+/// The path of an assertion file inside a container.
 pub fn in_container(file: &Path) -> PathBuf {
     Path::new(IN_CONTAINER).join(file.file_name().unwrap_or_default())
 }
 
-/// The file of the last start; `None` if there was none.
-pub(crate) fn last(directory: &Path) -> io::Result<Option<PathBuf>> {
+/// Returns the assertion file of the program's most recent start; `None` if the program was never
+/// started.
+pub(crate) fn latest_file(directory: &Path) -> io::Result<Option<PathBuf>> {
     Ok(numbers(directory)?
         .last()
         .map(|last| path(directory, *last)))

@@ -1,4 +1,4 @@
-//! Systems whose options are parsed once, into a type of their own.
+//! Targets that parse their options once, into a typed value.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,15 +10,18 @@ use serde_json::Value as Json;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
-use super::interface::with_program;
+use super::interface::replace_program;
 use super::network::Network;
-use super::{Client, ClientSpec, Pending, Target, numbered};
+use super::{Client, ClientSpec, Pending, Target, numbered_node_names};
 use crate::node::{Launch, MemberChange, NodeSpec, Status};
 
 /// The properties of a target that do not depend on its options. Each field is the method of
 /// [`Target`] with the same name.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs, reason = "each field is described where the method is")]
+#[allow(
+    missing_docs,
+    reason = "each field is documented at the `Target` method of the same name"
+)]
 pub struct Facts {
     pub name: &'static str,
     pub about: &'static str,
@@ -31,7 +34,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The usual values.
+    /// The default values.
     pub const DEFAULT: Self = Self {
         name: "",
         about: "",
@@ -44,16 +47,19 @@ impl Facts {
     };
 }
 
-/// A system with its options, which [`Typed`] turns into a [`Target`]. Methods without a
-/// description are described there.
-#[allow(missing_docs, reason = "each method is described in `Target`")]
+/// A system with its parsed options. [`Typed`] wraps an implementation of this trait to make it a
+/// [`Target`]. Methods without documentation here are documented in [`Target`].
+#[allow(
+    missing_docs,
+    reason = "the methods are documented in the trait `Target`"
+)]
 pub trait Configured: Send + Sync + Sized + 'static {
     const FACTS: Facts;
 
     /// Creates the system with these options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     fn configure(options: &Json) -> Result<Self, OptionError>;
 
     fn understands(&self, _nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
@@ -77,7 +83,7 @@ pub trait Configured: Send + Sync + Sized + 'static {
     }
 
     fn node_names(&self, count: usize) -> Vec<String> {
-        numbered(self.first_node(), count)
+        numbered_node_names(self.first_node(), count)
     }
 
     fn runs_at(&self, _node: &NodeId) -> Option<String> {
@@ -135,7 +141,7 @@ pub trait Configured: Send + Sync + Sized + 'static {
     fn launch(&self, spec: &NodeSpec) -> Launch;
 
     fn launch_as(&self, spec: &NodeSpec, version: &str) -> Launch {
-        with_program(self.launch(spec), version)
+        replace_program(self.launch(spec), version)
     }
 
     fn status(
@@ -159,32 +165,34 @@ pub trait Configured: Send + Sync + Sized + 'static {
 
     fn change_members<'a>(
         &'a self,
-        _asked: (&'a NodeId, SocketAddr),
+        _node: (&'a NodeId, SocketAddr),
         _change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         None
     }
 }
 
-/// The [`Target`] of a [`Configured`] system: without options in the catalogue, with them in a run.
+/// Implements [`Target`] for a [`Configured`] system. The instance in the catalogue of targets has
+/// no options; the instance that is created for a run holds the parsed options.
 #[derive(Debug)]
 pub struct Typed<T>(Option<T>);
 
 impl<T: Configured> Typed<T> {
-    /// The target for the catalogue.
+    /// Creates the target without options, as the catalogue lists it.
     pub const fn unconfigured() -> Self {
         Self(None)
     }
 
-    /// Asks the system. In the catalogue, this is one that is created with `options`.
-    fn ask<R>(&self, options: &Json, question: impl FnOnce(&T) -> R) -> Result<R, OptionError> {
+    /// Runs `call` on the configured system. An unconfigured target first creates a temporary one
+    /// from `options`.
+    fn with_system<R>(&self, options: &Json, call: impl FnOnce(&T) -> R) -> Result<R, OptionError> {
         match &self.0 {
-            Some(system) => Ok(question(system)),
-            None => T::configure(options).map(|system| question(&system)),
+            Some(system) => Ok(call(system)),
+            None => T::configure(options).map(|system| call(&system)),
         }
     }
 
-    fn known(&self) -> io::Result<&T> {
+    fn configured_system(&self) -> io::Result<&T> {
         let missing = || format!("the target `{}` needs options", T::FACTS.name);
         self.0.as_ref().ok_or_else(|| io::Error::other(missing()))
     }
@@ -216,18 +224,18 @@ impl<T: Configured> Target for Typed<T> {
     }
 
     fn advertises_one_address(&self, options: &Json) -> bool {
-        self.ask(options, T::advertises_one_address)
+        self.with_system(options, T::advertises_one_address)
             .unwrap_or_default()
     }
 
     fn needs_own_address(&self, options: &Json) -> bool {
-        let asked = self.ask(options, T::needs_own_address);
-        asked.unwrap_or(T::FACTS.needs_own_address)
+        let result = self.with_system(options, T::needs_own_address);
+        result.unwrap_or(T::FACTS.needs_own_address)
     }
 
     fn installed(&self, options: &Json) -> Result<Option<String>, String> {
-        // Wrong options are reported when they are checked.
-        self.ask(options, T::installed).unwrap_or(Ok(None))
+        // Invalid options are reported by `check_options`.
+        self.with_system(options, T::installed).unwrap_or(Ok(None))
     }
 
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {
@@ -239,35 +247,35 @@ impl<T: Configured> Target for Typed<T> {
         options: &Json,
         nodes: &[NodeId],
     ) -> Result<Vec<OperationKind>, OptionError> {
-        self.ask(options, |system| system.understands(nodes))?
+        self.with_system(options, |system| system.understands(nodes))?
     }
 
     fn configured(&self, options: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
-        let made = |system| Arc::new(Self(Some(system))) as Arc<dyn Target>;
-        Some(T::configure(options).map(made))
+        let into_target = |system| Arc::new(Self(Some(system))) as Arc<dyn Target>;
+        Some(T::configure(options).map(into_target))
     }
 
     fn first_node(&self, options: &Json) -> usize {
-        self.ask(options, T::first_node).unwrap_or(1)
+        self.with_system(options, T::first_node).unwrap_or(1)
     }
 
     fn node_names(&self, options: &Json, count: usize) -> Vec<String> {
-        let names = self.ask(options, |system| system.node_names(count));
-        names.unwrap_or_else(|_| numbered(1, count))
+        let names = self.with_system(options, |system| system.node_names(count));
+        names.unwrap_or_else(|_| numbered_node_names(1, count))
     }
 
     fn serves_clients(&self, options: &Json, node: &NodeId) -> bool {
-        let asked = self.ask(options, |system| system.serves_clients(node));
-        asked.unwrap_or(true)
+        let result = self.with_system(options, |system| system.serves_clients(node));
+        result.unwrap_or(true)
     }
 
     fn runs_at(&self, node: &NodeId) -> Option<String> {
-        self.known().ok()?.runs_at(node)
+        self.configured_system().ok()?.runs_at(node)
     }
 
     fn starts_after(&self, node: &NodeId, other: &NodeId) -> bool {
-        let known = self.known();
-        known.is_ok_and(|system| system.starts_after(node, other))
+        let configured = self.configured_system();
+        configured.is_ok_and(|system| system.starts_after(node, other))
     }
 
     fn carries_lines(&self) -> Option<&'static [&'static str]> {
@@ -285,17 +293,18 @@ impl<T: Configured> Target for Typed<T> {
     }
 
     fn keep_client_files(&self, directory: &Path, asserts: bool) {
-        let known = self.0.iter();
-        known.for_each(|system| system.keep_client_files(directory, asserts));
+        let configured = self.0.iter();
+        configured.for_each(|system| system.keep_client_files(directory, asserts));
     }
 
     fn test_commands(&self) -> io::Result<Vec<String>> {
-        let known = self.0.as_ref();
-        known.map_or_else(|| Ok(Vec::new()), Configured::test_commands)
+        let configured = self.0.as_ref();
+        configured.map_or_else(|| Ok(Vec::new()), Configured::test_commands)
     }
 
     fn opens_within(&self, timeout: Duration) -> Duration {
-        self.known().map_or(timeout, |it| it.opens_within(timeout))
+        self.configured_system()
+            .map_or(timeout, |it| it.opens_within(timeout))
     }
 
     fn close(&self) -> Pending<'_, ()> {
@@ -307,33 +316,34 @@ impl<T: Configured> Target for Typed<T> {
     }
 
     fn assume(&self, options: &Json, assume: &mut Assumptions) {
-        // Wrong options are reported when they are checked.
-        let _ = self.ask(options, |system| system.assume(assume));
+        // Invalid options are reported by `check_options`.
+        let _ = self.with_system(options, |system| system.assume(assume));
     }
 
     fn images(&self, options: &Json) -> Vec<String> {
-        self.ask(options, T::images).unwrap_or_default()
+        self.with_system(options, T::images).unwrap_or_default()
     }
 
     fn starts_empty(&self, options: &Json) -> bool {
-        self.ask(options, T::starts_empty).unwrap_or(true)
+        self.with_system(options, T::starts_empty).unwrap_or(true)
     }
 
     fn knows_holders(&self, options: &Json) -> bool {
-        self.ask(options, T::knows_holders).unwrap_or(true)
+        self.with_system(options, T::knows_holders).unwrap_or(true)
     }
 
     fn names_leader(&self, options: &Json) -> bool {
-        self.ask(options, T::names_leader).unwrap_or(true)
+        self.with_system(options, T::names_leader).unwrap_or(true)
     }
 
     fn reset<'a>(&'a self, spec: &'a NodeSpec) -> Pending<'a, io::Result<()>> {
-        Box::pin(async { self.known()?.reset(spec).await })
+        Box::pin(async { self.configured_system()?.reset(spec).await })
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
-        let launch = self.ask(&spec.options, |system| system.launch(spec));
-        // Without a program, `tribunal` itself would be started.
+        let launch = self.with_system(&spec.options, |system| system.launch(spec));
+        // If the options are invalid, launch `false`, which exits with an error. A launch without a
+        // program would start `tribunal` itself.
         launch.unwrap_or_else(|_| Launch {
             program: Some("false".into()),
             ..Launch::default()
@@ -341,12 +351,12 @@ impl<T: Configured> Target for Typed<T> {
     }
 
     fn launch_as(&self, spec: &NodeSpec, version: &str) -> Launch {
-        let launch = self.ask(&spec.options, |system| system.launch_as(spec, version));
+        let launch = self.with_system(&spec.options, |system| system.launch_as(spec, version));
         launch.unwrap_or_else(|_| self.launch(spec))
     }
 
     fn status(&self, address: SocketAddr) -> Pending<'_, io::Result<Status>> {
-        Box::pin(async move { self.known()?.status(None, address).await })
+        Box::pin(async move { self.configured_system()?.status(None, address).await })
     }
 
     fn status_of<'a>(
@@ -354,7 +364,7 @@ impl<T: Configured> Target for Typed<T> {
         node: &'a NodeId,
         address: SocketAddr,
     ) -> Pending<'a, io::Result<Status>> {
-        Box::pin(async move { self.known()?.status(Some(node), address).await })
+        Box::pin(async move { self.configured_system()?.status(Some(node), address).await })
     }
 
     fn told_version<'a>(
@@ -362,21 +372,26 @@ impl<T: Configured> Target for Typed<T> {
         node: &'a NodeId,
         address: SocketAddr,
     ) -> Pending<'a, Option<String>> {
-        Box::pin(async move { self.known().ok()?.told_version(node, address).await })
+        Box::pin(async move {
+            self.configured_system()
+                .ok()?
+                .told_version(node, address)
+                .await
+        })
     }
 
     fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
         Box::pin(async {
             let missing = |e: io::Error| Reason::new("no-connection", e.to_string());
-            self.known().map_err(missing)?.open(spec).await
+            self.configured_system().map_err(missing)?.open(spec).await
         })
     }
 
     fn change_members<'a>(
         &'a self,
-        asked: (&'a NodeId, SocketAddr),
+        node: (&'a NodeId, SocketAddr),
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
-        self.known().ok()?.change_members(asked, change)
+        self.configured_system().ok()?.change_members(node, change)
     }
 }

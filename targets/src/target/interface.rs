@@ -12,40 +12,41 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::network::Network;
-use super::{Client, ClientSpec, Pending, Probe, numbered};
+use super::{Client, ClientSpec, Pending, Probe, numbered_node_names};
 use crate::node::{
     Launch, MemberChange, NodeSpec, PlantedBug, ReferenceTarget, Status, TopologyShape,
 };
 
 /// A system that can be tested.
 ///
-/// The methods come in groups: the target's properties, the meaning of its options, its nodes, its
-/// clients, and, for the few targets that need it, what the target itself starts or carries.
-/// Options are those in the suite, as JSON.
+/// The methods come in groups: the target's properties, its options, its nodes, its clients, and
+/// the processes and messages that a few targets manage themselves. Options are passed as JSON, as
+/// the suite has them.
 pub trait Target: Send + Sync {
-    /// Its name in suites.
+    /// The target's name in suites.
     fn name(&self) -> &'static str;
 
-    /// One line that says what it is.
+    /// A one-line description.
     fn about(&self) -> &'static str;
 
-    /// One line that says what it guarantees.
+    /// A one-line summary of the guarantees that the system claims to provide.
     fn claims(&self) -> &'static str;
 
     /// The operations that it supports.
     fn operations(&self) -> &'static [OperationKind];
 
-    /// The faults under which it keeps its guarantees, by name.
+    /// The names of the faults under which the system is expected to keep its guarantees.
     fn survives(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// The option that names its program, or the directory of its programs; `None` if it has none.
+    /// The name of the target option that sets the path of the system's executable or executables;
+    /// `None` if there is no such option.
     fn binary(&self) -> Option<&'static str> {
         None
     }
 
-    /// The links between nodes that it needs.
+    /// The network topology that its nodes need.
     fn shape(&self) -> TopologyShape {
         TopologyShape::Mesh
     }
@@ -58,13 +59,13 @@ pub trait Target: Send + Sync {
     /// Checks its options before anything starts.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     fn check_options(&self, options: &Json) -> Result<(), OptionError>;
 
     /// The operations that it supports with these options, in a cluster of these nodes.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     fn understands(
         &self,
         options: &Json,
@@ -74,24 +75,24 @@ pub trait Target: Send + Sync {
         Ok(self.operations().to_vec())
     }
 
-    /// Creates a target for one run, which knows these options, and may keep state during the run.
-    /// `None` if this one serves every run.
+    /// Creates a target for one run, which holds these options and may keep state. Returns `None`
+    /// if no separate instance is needed, because this one can be used for every run.
     fn configured(&self, _options: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
         None
     }
 
-    /// Finds the installed programs that its nodes need, and returns their name and version. `None`
-    /// if the target is part of this program, or the version is not known. May wait for programs
-    /// that print their version.
+    /// Checks that the programs for its nodes are installed, and returns the system's name and
+    /// version. Returns `None` if the target is built in, or if the version is unknown. May block
+    /// while a program prints its version.
     ///
     /// # Errors
-    /// What is missing, and how to install it.
+    /// A program is missing. The message says how to install it.
     fn installed(&self, _options: &Json) -> Result<Option<String>, String> {
         Ok(None)
     }
 
-    /// Whether a node tells other nodes, and perhaps clients, one address at which all of them dial
-    /// it, as etcd, Redis, ZooKeeper and NATS do. It must then advertise [`NodeSpec::advertised`]
+    /// Whether each node advertises a single address, which all other nodes and perhaps clients
+    /// dial, as in etcd, Redis, ZooKeeper and NATS. It must then advertise [`NodeSpec::advertised`]
     /// and listen at [`NodeSpec::listen`]. The proxy identifies a caller by the process that owns
     /// its socket, which takes some milliseconds for each connection, and works only on Linux.
     /// Otherwise each node gets its own set of addresses for its peers.
@@ -99,9 +100,9 @@ pub trait Target: Send + Sync {
         false
     }
 
-    /// Whether each node needs a network address of its own with all ports, as if it had a machine
-    /// of its own, since it listens at several ports, or tells others its address. Its runs then
-    /// use `fabric: switch`, and clients reach it at [`NodeSpec::listen`].
+    /// Whether each node needs its own IP address with all ports, because it listens on several
+    /// ports or advertises its address. Its runs then use `fabric: switch`, and clients reach it at
+    /// [`NodeSpec::listen`].
     fn needs_own_address(&self, _options: &Json) -> bool {
         false
     }
@@ -111,10 +112,10 @@ pub trait Target: Send + Sync {
         1
     }
 
-    /// The names of its nodes, if the run asks for so many. A target with several kinds of nodes
-    /// decides itself how many there are.
+    /// The names of its nodes in a run with `count` nodes. A target with several kinds of nodes
+    /// ignores `count`.
     fn node_names(&self, options: &Json, count: usize) -> Vec<String> {
-        numbered(self.first_node(options), count)
+        numbered_node_names(self.first_node(options), count)
     }
 
     /// The address of a node that the run does not start itself: `HOST:PORT`.
@@ -127,18 +128,17 @@ pub trait Target: Send + Sync {
         true
     }
 
-    /// Whether a node can start only when another one is ready, which stands before it in the order
-    /// of all.
+    /// Whether a node must wait until `other`, which precedes it in the list of nodes, is ready.
     fn starts_after(&self, _node: &NodeId, _other: &NodeId) -> bool {
         false
     }
 
-    /// The images in whose files its nodes run, which are unpacked before the run.
+    /// The container images of its nodes, which are unpacked before the run.
     fn images(&self, _options: &Json) -> Vec<String> {
         Vec::new()
     }
 
-    /// Sets what checkers may assume about it.
+    /// Updates the assumptions that checkers may make about the system.
     fn assume(&self, _options: &Json, _assume: &mut Assumptions) {}
 
     /// Whether its nodes have no data when a run begins. Otherwise each run uses new names for its
@@ -147,13 +147,13 @@ pub trait Target: Send + Sync {
         true
     }
 
-    /// Whether it refuses a client that releases a lock or a permit of another client, even with
-    /// the holder's token.
+    /// Whether the system tracks which client holds a lock or semaphore permit, and so rejects a
+    /// release by any other client, even one that presents the holder's token.
     fn knows_holders(&self, _options: &Json) -> bool {
         true
     }
 
-    /// Whether the status of its nodes can name the leader.
+    /// Whether its nodes report the leader in their status.
     fn names_leader(&self, _options: &Json) -> bool {
         true
     }
@@ -164,19 +164,19 @@ pub trait Target: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// How to start a node.
+    /// Returns the program, arguments and files that start a node.
     fn launch(&self, spec: &NodeSpec) -> Launch;
 
-    /// How to start a node with one of several versions of the system: by default with another
-    /// program, or with the program of the same name in another directory.
+    /// Like [`launch`](Self::launch), for one of several versions of the system. By default,
+    /// `version` is the path of another program, or of a directory with a program of the same name.
     fn launch_as(&self, spec: &NodeSpec, version: &str) -> Launch {
-        with_program(self.launch(spec), version)
+        replace_program(self.launch(spec), version)
     }
 
-    /// Asks the node at `address` for its status. The caller limits the time.
+    /// Requests the status of the node at `address`. The caller applies the timeout.
     fn status(&self, address: SocketAddr) -> Pending<'_, std::io::Result<Status>>;
 
-    /// Like [`status`](Self::status), if the answer depends on the node.
+    /// Like [`status`](Self::status), for targets that need the node's name.
     fn status_of<'a>(
         &'a self,
         _node: &'a NodeId,
@@ -185,8 +185,8 @@ pub trait Target: Send + Sync {
         self.status(address)
     }
 
-    /// Asks a node, given by its name and address, which version it has; `None` if it does not tell. The
-    /// caller limits the time.
+    /// Requests the version of a node. Returns `None` if the node does not report one. The caller
+    /// applies the timeout.
     fn told_version<'a>(
         &'a self,
         _node: &'a NodeId,
@@ -195,18 +195,18 @@ pub trait Target: Send + Sync {
         Box::pin(async { None })
     }
 
-    /// Creates a probe that asks the node at `address` for its status repeatedly; `None` if each
-    /// request needs a connection of its own.
+    /// Creates a probe that polls the status of the node at `address`; `None` if each request needs
+    /// its own connection.
     fn probe(&self, _address: SocketAddr) -> Option<Box<dyn Probe>> {
         None
     }
 
     /// Asks a node, given by its name and address, to add or remove a member; `None` if the target
-    /// does not support this. A change that failed, or whose outcome is unknown, may be requested
-    /// again; [`Status::members`] shows when it has taken effect. The caller limits the time.
+    /// does not support this. A failed or indeterminate change may be retried. [`Status::members`]
+    /// shows when it has taken effect. The caller applies the timeout.
     fn change_members<'a>(
         &'a self,
-        _asked: (&'a NodeId, SocketAddr),
+        _node: (&'a NodeId, SocketAddr),
         _change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         None
@@ -216,44 +216,46 @@ pub trait Target: Send + Sync {
     /// connections even for a dead node.
     ///
     /// # Errors
-    /// Why there is no connection. No operation has been sent.
+    /// The connection or the handshake failed. No operation has been sent.
     fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>>;
 
-    /// How long opening a connection may take, if an operation may take `timeout`.
+    /// The timeout for opening a connection, given the timeout of an operation.
     fn opens_within(&self, timeout: Duration) -> Duration {
         timeout
     }
 
-    /// Called before the first node starts, with a variable for the environment of every process
-    /// that the target itself starts: the guard finds these processes by it.
+    /// Sets an environment variable for every process that the target itself starts, so that the
+    /// cleanup guard can identify these processes as part of the run. Called before the first node
+    /// starts.
     fn mark(&self, _name: &str, _value: &str) {}
 
-    /// Called before the first node starts, with a directory for what the programs of clients write, and
-    /// whether assertions inside them are collected: then each gets a [file](super::assertion_files).
+    /// Sets the directory for the output of client programs. If `asserts` is set, each program gets
+    /// a [file](super::assertion_files) for its assertions. Called before the first node starts.
     fn keep_client_files(&self, _directory: &Path, _asserts: bool) {}
 
-    /// The commands of the project's own tests, if its clients run these. Called when the nodes are ready.
+    /// Lists the names of the tested project's own test commands, if the target's clients run such
+    /// commands. Called once the nodes are ready.
     ///
     /// # Errors
-    /// They cannot be found.
+    /// The commands cannot be listed.
     fn test_commands(&self) -> std::io::Result<Vec<String>> {
         Ok(Vec::new())
     }
 
-    /// Ends all processes that the target itself has started.
+    /// Stops all processes that the target itself has started.
     fn close(&self) -> Pending<'_, ()> {
         Box::pin(async {})
     }
 
-    /// The names of the target's services, if it carries the messages between nodes, services and
-    /// clients itself, line by line, through a [`Network`].
+    /// If the target routes its nodes' messages itself through a [`Network`], returns the names of
+    /// the built-in services that nodes can send messages to, such as Maelstrom's `lin-kv`. Returns
+    /// `None` for all other targets.
     fn carries_lines(&self) -> Option<&'static [&'static str]> {
         None
     }
 
-    /// Called before the first node starts, if the target [carries lines](Self::carries_lines),
-    /// with the network that decides what happens to each line, and a seed for the target's own
-    /// random choices.
+    /// Gives a target that [routes its own messages](Self::carries_lines) the network, and a seed
+    /// for its random choices. Called before the first node starts.
     fn attach(&self, _network: Arc<dyn Network>, _seed: u64) {}
 
     /// The target itself, if it is a reference target.
@@ -262,8 +264,9 @@ pub trait Target: Send + Sync {
     }
 }
 
-/// The same launch of another program, or of the one with the same name in another directory.
-pub(super) fn with_program(launch: Launch, version: &str) -> Launch {
+/// Replaces the program of `launch` with another version. `version` is the path of the new program,
+/// or of a directory that contains a program with the same name as the original.
+pub(super) fn replace_program(launch: Launch, version: &str) -> Launch {
     let path = PathBuf::from(version);
     let name = launch
         .program
@@ -292,7 +295,7 @@ impl System {
     /// Returns the target with these options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn new(target: &'static dyn Target, options: &Json) -> Result<Self, OptionError> {
         Ok(match target.configured(options) {
             Some(configured) => Self::Configured(configured?),

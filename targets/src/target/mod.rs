@@ -2,11 +2,12 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | `interface` | the trait [`Target`]: a system that can be tested; a target as a run uses it |
-//! | `configured` | the trait [`Configured`]: a system of ours with its options, and its target |
-//! | `client` | the trait [`Client`]: one connection to one node; sessions over several connections |
-//! | [`assertion_files`] | where assertions inside nodes and clients write |
-//! | [`network`] | the fate of single messages, for targets whose messages the controller carries |
+//! | `interface` | the trait [`Target`]: a system that can be tested |
+//! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
+//! | `client` | the trait [`Client`]: one connection to one node |
+//! | `session` | [`Session`]: a worker's connections, with timeouts |
+//! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
+//! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
 //! | [`program`] | finds installed programs and their versions |
 //! | `tls` | TLS settings of clients |
 
@@ -16,6 +17,7 @@ mod configured;
 mod interface;
 pub mod network;
 pub mod program;
+mod session;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 
@@ -23,18 +25,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tribunal_results::Assumptions;
 
-pub use client::{Client, ClientSpec, Failure, Pending, Probe, Session, unknown};
-pub(crate) use client::{error_outcome, peek, write_request};
+pub use client::{Client, ClientSpec, Failure, Pending, Probe, unknown};
+pub(crate) use client::{error_reply_to_outcome, peek_readable, write_request};
 pub use configured::{Configured, Facts, Typed};
 pub use interface::{System, Target};
+pub use session::Session;
 
-/// Names of nodes: `n1`, `n2` and so on.
-pub(crate) fn numbered(first: usize, count: usize) -> Vec<String> {
+/// Returns `count` node names, numbered from `first`: `n1`, `n2` and so on.
+pub(crate) fn numbered_node_names(first: usize, count: usize) -> Vec<String> {
     (first..first + count).map(|n| format!("n{n}")).collect()
 }
 
-/// Locks a mutex, even if a thread has panicked while it held it.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Locks a mutex, and ignores poisoning.
+pub(crate) fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -45,19 +48,19 @@ pub(crate) struct SplitMix64(pub(crate) u64);
 
 impl SplitMix64 {
     /// A random number below `limit`, which must not be 0.
-    pub(crate) fn below(&mut self, limit: usize) -> usize {
+    pub(crate) fn next_below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        (Self::mix(self.0) % limit.max(1) as u64) as usize
+        (Self::mix_bits(self.0) % limit.max(1) as u64) as usize
     }
 
-    pub(crate) const fn mix(seed: u64) -> u64 {
+    pub(crate) const fn mix_bits(seed: u64) -> u64 {
         let z = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     }
 }
 
-/// The accounts that every bank has.
+/// The accounts of the bank workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bank {
     /// The number of accounts, which are called 0, 1 and so on.
@@ -84,7 +87,7 @@ impl Bank {
 
 /// An operation for tests, written as its kind, its key, and its value as JSON: `cas k1 [1,2]`.
 #[cfg(test)]
-pub(crate) fn example(text: &str) -> tribunal_results::Operation {
+pub(crate) fn example_operation(text: &str) -> tribunal_results::Operation {
     let mut words = text.splitn(3, ' ');
     let kind = tribunal_results::OperationKind::from_name(words.next().unwrap());
     let key = words.next().map(Into::into);
@@ -94,9 +97,10 @@ pub(crate) fn example(text: &str) -> tribunal_results::Operation {
     tribunal_results::Operation::parse(kind.unwrap(), key, value).unwrap()
 }
 
-/// Whether an operation ended as a test says: `ok 5`, `fail timeout`, `fail timeout: after 2 s`.
+/// Whether an outcome matches an expectation such as `ok 5`, `fail timeout` or `fail timeout: after
+/// 2 s`.
 #[cfg(test)]
-pub(crate) fn ended(outcome: &tribunal_results::Outcome, expected: &str) -> bool {
+pub(crate) fn outcome_matches(outcome: &tribunal_results::Outcome, expected: &str) -> bool {
     use tribunal_results::Outcome::{Fail, Info, Ok};
     let text = match outcome {
         Ok(answer) => format!("ok {answer}"),
@@ -106,9 +110,9 @@ pub(crate) fn ended(outcome: &tribunal_results::Outcome, expected: &str) -> bool
     text.trim_end() == expected || text.starts_with(&format!("{expected}: "))
 }
 
-/// The rows of a test's table, with their cells, which `|` separates.
+/// Splits a table of test cases into rows, and each row into `N` cells separated by `|`.
 #[cfg(test)]
-pub(crate) fn rows<const N: usize>(table: &str) -> Vec<[&str; N]> {
+pub(crate) fn table_rows<const N: usize>(table: &str) -> Vec<[&str; N]> {
     let rows = table.trim().lines().map(|row| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         cells.try_into().unwrap()

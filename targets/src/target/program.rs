@@ -9,13 +9,13 @@ use std::thread;
 use std::time::Duration;
 
 /// How long a program may take to print its version.
-const VERSION_WITHIN: Duration = Duration::from_secs(5);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An installed program that nodes need.
 #[derive(Clone, Copy, Debug)]
 pub struct Program {
-    /// The program's name, or its path if packages install it outside of `PATH`. The first one
-    /// found is used.
+    /// The alternative names of the program, or its paths if packages install it outside of `PATH`.
+    /// The first one that is found is used.
     pub names: &'static [&'static str],
     /// The arguments with which it prints its version.
     pub version: &'static [&'static str],
@@ -27,10 +27,10 @@ impl Program {
     /// Finds the program at the given path, or by the first of its names that exists.
     ///
     /// # Errors
-    /// Where it was searched, and how to install it.
-    pub fn find(&self, given: Option<&str>) -> Result<PathBuf, String> {
-        if let Some(given) = given {
-            return find(given);
+    /// The program is not found. The message says how to install it.
+    pub fn find(&self, explicit_path: Option<&str>) -> Result<PathBuf, String> {
+        if let Some(explicit_path) = explicit_path {
+            return find(explicit_path);
         }
         let found = self.names.iter().find_map(|name| find(name).ok());
         found.ok_or_else(|| {
@@ -43,11 +43,13 @@ impl Program {
         })
     }
 
-    /// Like [`find`](Self::find), for a launch. Returns the name if the program is not found, which
-    /// was reported before the run.
-    pub fn path(&self, given: Option<&str>) -> PathBuf {
-        let name = given.or(self.names.first().copied()).unwrap_or_default();
-        self.find(given).unwrap_or_else(|_| name.into())
+    /// Like [`find`](Self::find), but never fails, for use when launching a node. Falls back to the
+    /// program's bare name, since a missing program was already reported before the run.
+    pub fn path(&self, explicit_path: Option<&str>) -> PathBuf {
+        let name = explicit_path
+            .or(self.names.first().copied())
+            .unwrap_or_default();
+        self.find(explicit_path).unwrap_or_else(|_| name.into())
     }
 
     /// The first line that the program prints about its version.
@@ -57,7 +59,7 @@ impl Program {
     pub fn version(&self, path: &Path) -> Result<String, String> {
         let mut command = Command::new(path);
         command.args(self.version);
-        let text = output_of(command)?.text;
+        let text = run_with_timeout(command)?.text;
         let line = text.lines().map(str::trim).find(|line| !line.is_empty());
         line.map(str::to_owned)
             .ok_or_else(|| format!("{} does not print its version", path.display()))
@@ -70,14 +72,15 @@ pub(crate) struct ProgramOutput {
     pub(crate) text: String,
 }
 
-/// Runs a command that prints a version, with a time limit.
-pub(crate) fn output_of(mut command: Command) -> Result<ProgramOutput, String> {
+/// Runs a short command, and returns its combined standard output and error. Fails after
+/// [`VERSION_TIMEOUT`].
+pub(crate) fn run_with_timeout(mut command: Command) -> Result<ProgramOutput, String> {
     let shown = Path::new(command.get_program()).display().to_string();
     command.stdin(Stdio::null());
-    let (said, heard) = mpsc::channel();
-    // If the program hangs, it is left alone with its thread.
-    thread::spawn(move || said.send(command.output()));
-    match heard.recv_timeout(VERSION_WITHIN) {
+    let (sender, receiver) = mpsc::channel();
+    // If the program hangs, it and its thread are abandoned.
+    thread::spawn(move || sender.send(command.output()));
+    match receiver.recv_timeout(VERSION_TIMEOUT) {
         Ok(Ok(output)) => {
             let text = [output.stdout, output.stderr].concat();
             Ok(ProgramOutput {
@@ -87,7 +90,7 @@ pub(crate) fn output_of(mut command: Command) -> Result<ProgramOutput, String> {
         }
         Ok(Err(e)) => Err(format!("{shown} cannot be started: {e}")),
         Err(_) => Err(format!(
-            "{shown} did not print its version within {VERSION_WITHIN:?}"
+            "{shown} did not print its version within {VERSION_TIMEOUT:?}"
         )),
     }
 }
@@ -95,39 +98,40 @@ pub(crate) fn output_of(mut command: Command) -> Result<ProgramOutput, String> {
 /// Finds a program by its path, or by its name in `PATH`.
 ///
 /// # Errors
-/// Where it was searched, or why it cannot be started, and what to do.
+/// The program is not found or not executable. The message says what to do.
 pub fn find(program: &str) -> Result<PathBuf, String> {
     if program.is_empty() {
         return Err("the program's name is empty".into());
     }
     if program.contains('/') {
         let path = PathBuf::from(program);
-        return executable(&path).map(|()| path);
+        return check_executable(&path).map(|()| path);
     }
-    let searched = env::var_os("PATH").unwrap_or_default();
-    let folders: Vec<PathBuf> = env::split_paths(&searched).collect();
-    let mut refused = None;
+    let search_path = env::var_os("PATH").unwrap_or_default();
+    let folders: Vec<PathBuf> = env::split_paths(&search_path).collect();
+    let mut first_error = None;
     for folder in &folders {
         let path = folder.join(program);
-        match executable(&path) {
+        match check_executable(&path) {
             Ok(()) => return Ok(path),
-            Err(why) if path.exists() => refused = refused.or(Some(why)),
+            // Keep searching, as a shell does, but remember why an existing file was unusable.
+            Err(reason) if path.exists() => first_error = first_error.or(Some(reason)),
             Err(_) => {}
         }
     }
-    Err(refused.unwrap_or_else(|| {
+    Err(first_error.unwrap_or_else(|| {
         format!(
             "program not found: `{program}` is not in PATH ({}); install it, or give its path",
-            searched.display()
+            search_path.display()
         )
     }))
 }
 
-fn executable(path: &Path) -> Result<(), String> {
+fn check_executable(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let meta = path.metadata().map_err(|e| match e.kind() {
         std::io::ErrorKind::NotFound => format!(
-            "program not found: {shown}; correct the path (relative ones start where `tribunal` \
+            "program not found: {shown}; correct the path (relative paths start where `tribunal` \
              was started; {{{{suite.dir}}}} is the folder of the suite)"
         ),
         _ => format!("cannot access {shown}: {e}"),
@@ -137,7 +141,7 @@ fn executable(path: &Path) -> Result<(), String> {
     }
     if meta.permissions().mode() & 0o111 == 0 {
         return Err(format!(
-            "{shown} is not executable: `chmod +x {shown}`, or name the interpreter before it"
+            "{shown} is not executable: `chmod +x {shown}`, or put its interpreter first in the command"
         ));
     }
     Ok(())
@@ -148,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_told_with_how_to_install_it() {
+    fn a_missing_program_is_reported_with_how_to_install_it() {
         let shell = Program {
             names: &["no-such-shell", "sh"],
             version: &["-c", "echo; echo shell 5; echo more"],
@@ -168,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_found_by_name_or_path_and_otherwise_it_is_said_why_not() {
+    fn a_program_is_found_by_name_or_path_or_the_error_explains_why() {
         assert!(find("sh").unwrap().ends_with("sh"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("server");

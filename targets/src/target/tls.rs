@@ -14,9 +14,10 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 /// The certificate authorities that a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TrustRoots {
-    /// Those of the operating system, or of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    /// The authorities that the operating system trusts, or those given by `SSL_CERT_FILE` and
+    /// `SSL_CERT_DIR`.
     System,
-    /// Only those in this PEM file.
+    /// Only the authorities in this PEM file.
     File(PathBuf),
 }
 
@@ -24,14 +25,18 @@ pub(crate) enum TrustRoots {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
     not(any(feature = "mariadb", feature = "postgres")),
-    expect(dead_code, reason = "HTTP always verifies in full")
+    expect(
+        dead_code,
+        reason = "only the SQL clients use the weaker modes; HTTPS always verifies in full"
+    )
 )]
 pub(crate) enum ServerVerification {
     /// Nothing: the connection is encrypted, but the server may be anyone.
     None,
-    /// That a trusted authority issued it.
+    /// Checks that a trusted authority issued the certificate, but does not check the host name.
     Issuer(TrustRoots),
-    /// That a trusted authority issued it for this host.
+    /// Checks that a trusted authority issued the certificate, and that it is valid for the
+    /// server's host name.
     Full(TrustRoots),
 }
 
@@ -43,7 +48,7 @@ pub(crate) struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Pairs the two files, of which neither is of use alone.
+    /// Pairs the two files. Fails if only one is given.
     pub(crate) fn from_paths(
         chain: Option<PathBuf>,
         key: Option<PathBuf>,
@@ -64,7 +69,7 @@ pub(crate) struct TlsSettings {
 
 impl TrustRoots {
     /// Reads the certificates. There is at least one, and rustls accepts each as a root.
-    pub(crate) fn load(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+    pub(crate) fn load_certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         static SYSTEM: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
         let is_usable =
             |root: &CertificateDer<'_>| RootCertStore::empty().add(root.clone()).is_ok();
@@ -79,7 +84,7 @@ impl TrustRoots {
                 });
                 if roots.is_empty() {
                     return Err("this machine has no root certificates; install \
-                                `ca-certificates`, or name a CA file"
+                                `ca-certificates`, or specify a CA file"
                         .into());
                 }
                 Ok(roots.clone())
@@ -91,7 +96,8 @@ impl TrustRoots {
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = read_file(path)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    // The parser's errors quote the file, which may also hold a key.
+    // Discard the parser's error message: it quotes the file's content, which may include a private
+    // key.
     let certificates = certificates.ok().filter(|all| !all.is_empty());
     certificates.ok_or_else(|| format!("{} contains no valid PEM certificate", path.display()))
 }
@@ -105,14 +111,14 @@ impl TlsSettings {
     pub(crate) fn client_config(&self) -> Result<ClientConfig, String> {
         #[allow(
             deprecated,
-            reason = "ring lacks post-quantum key exchange, but needs only a C compiler"
+            reason = "ring is used although it lacks post-quantum key exchange: it builds with only a C compiler"
         )]
         let provider = Arc::new(crypto::ring::default_provider());
         let roots = match &self.verification {
             ServerVerification::None => None,
             ServerVerification::Issuer(roots) | ServerVerification::Full(roots) => {
                 let mut store = RootCertStore::empty();
-                store.add_parsable_certificates(roots.load()?);
+                store.add_parsable_certificates(roots.load_certificates()?);
                 Some(store)
             }
         };

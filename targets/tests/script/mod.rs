@@ -35,9 +35,9 @@ use std::fmt::Write as _;
 use serde_json::Value as Json;
 use tribunal_results::NodeId;
 use tribunal_targets::NodeSpec;
+use tribunal_targets::node::wire::{Message, MessageBody};
 use tribunal_targets::node::{Input, MILLISECOND, Machine, Nanos, Outbox};
 use tribunal_targets::reference;
-use tribunal_targets::wire::{Message, MessageBody};
 
 /// More messages than this after one step are a loop.
 const MESSAGES_MAX: usize = 10_000;

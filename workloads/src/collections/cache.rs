@@ -1,8 +1,8 @@
-//! Reads, writes and deletes of a cache, and questions to its nodes.
+//! Reads, writes and deletes cache entries, and inspects the cache's nodes.
 //!
-//! A few keys are in constant use, so that entries are replaced, expire and are evicted; every
-//! value is written once. Now and then a node is asked to `inspect` a key: which node owns it, and
-//! how full the node is. At the end keys are written once more, and read.
+//! A few keys are in constant use, so that entries are replaced, expire and are evicted. Every
+//! value is written once. Occasionally a client sends `inspect` for a key, which reports the node
+//! that owns the key and how full that node is. At the end, keys are written once more and read.
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -13,15 +13,16 @@ use tribunal_results::{Operation, OperationKind, Scalar};
 
 use crate::generator::{EachThread, FromFn, Seed, Sequence, Stagger};
 use crate::workload::{
-    LoadSetting, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
-    check_range, until_ok,
+    LoadContext, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_in_range, retry_until_ok,
 };
 
 earlier_names!(collections::cache);
 
-/// Number of keys whose owners are asked for: few lie at the boundaries of a ring.
+/// The number of distinct keys whose owner is queried. Many keys are needed, because ownership bugs
+/// tend to affect only the few keys near the boundaries of a hash ring.
 const KEYS_INSPECTED: u64 = 2_000;
-/// Limit of the padding of a value, in characters.
+/// Maximum padding of a value, in characters.
 const PADDING_MAX: usize = 60;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -38,7 +39,7 @@ impl Default for Options {
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_range("keys", self.keys, 1..=10_000)
+        check_in_range("keys", self.keys, 1..=10_000)
     }
 }
 
@@ -50,7 +51,7 @@ impl TypedWorkload for CacheWorkload {
 
     const NAME: &'static str = "cache";
     const ABOUT: &'static str =
-        "reads, writes and deletes of a cache, and questions to its nodes about owners and room";
+        "reads, writes and deletes of a cache, plus queries for key ownership and capacity";
     const NEEDS: &'static [OperationKind] = &[
         OperationKind::Read,
         OperationKind::Write,
@@ -58,47 +59,51 @@ impl TypedWorkload for CacheWorkload {
     ];
     const CHECKERS: &'static [&'static str] = &["cache"];
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let Options { keys } = options;
-        let seed = Seed::new(setting.seed).named("cache");
-        let names = setting.names().clone();
-        let main = FromFn::new(seed, move |draws: &mut Pcg64Mcg, turn| {
-            Some(operation(draws, turn, keys, &names))
+        let seed = Seed::new(context.seed).named("cache");
+        let names = context.object_names().clone();
+        let main = FromFn::new(seed, move |rng: &mut Pcg64Mcg, turn| {
+            Some(draw_operation(rng, turn, keys, &names))
         });
-        let main = Stagger::new(seed.named("rate"), setting.rate, main);
-        let finale = EachThread::new(setting.clients, |thread| {
-            let key = || key_of(thread as u64 % keys, setting.names());
+        let main = Stagger::new(seed.named("rate"), context.rate, main);
+        let finale = EachThread::new(context.clients, |thread| {
+            let key = || key_name(thread as u64 % keys, context.object_names());
             let value = format!("last{thread}").into();
             let write = Operation::Write { key: key(), value };
             let read = Operation::Read { key: key() };
-            Box::new(Sequence::new(vec![until_ok(write), until_ok(read)]))
+            Box::new(Sequence::new(vec![
+                retry_until_ok(write),
+                retry_until_ok(read),
+            ]))
         });
-        setting.limited(main, finale)
+        context.with_time_limits(main, finale)
     }
 }
 
-fn key_of(number: u64, names: &ObjectNames) -> Scalar {
-    names.name(format_args!("k{number}"))
+fn key_name(key_index: u64, names: &ObjectNames) -> Scalar {
+    names.name(format_args!("k{key_index}"))
 }
 
-fn operation(draws: &mut Pcg64Mcg, turn: u64, keys: u64, names: &ObjectNames) -> Operation {
-    let key = key_of(draws.random_range(0..keys), names);
-    match draws.random_range(0..20) {
+fn draw_operation(rng: &mut Pcg64Mcg, turn: u64, keys: u64, names: &ObjectNames) -> Operation {
+    let key = key_name(rng.random_range(0..keys), names);
+    // 50 % reads, 30 % writes, 10 % deletes, 10 % inspections.
+    match rng.random_range(0..20) {
         0..10 => Operation::Read { key },
         10..16 => {
-            let padding = "x".repeat(draws.random_range(0..PADDING_MAX));
+            let padding = "x".repeat(rng.random_range(0..PADDING_MAX));
             let value = format!("v{turn}{padding}").into();
             Operation::Write { key, value }
         }
-        16..18 => custom("delete", &key),
+        16..18 => custom_operation("delete", &key),
         _ => {
-            let inspected = draws.random_range(0..KEYS_INSPECTED);
-            custom("inspect", &key_of(inspected, names))
+            let inspected = rng.random_range(0..KEYS_INSPECTED);
+            custom_operation("inspect", &key_name(inspected, names))
         }
     }
 }
 
-fn custom(name: &str, key: &Scalar) -> Operation {
+fn custom_operation(name: &str, key: &Scalar) -> Operation {
     Operation::Custom {
         name: name.into(),
         value: json!({ "key": key }),

@@ -1,13 +1,15 @@
-//! Increments and reads of counters: does each acknowledged increment count at once, and only once?
+//! Increments and reads counters. Each acknowledged increment must be visible to reads immediately,
+//! and must be applied exactly once.
 //!
-//! Every other counter is decremented too. At the end, after a pause, every counter is read at
-//! every node. With the option `eventual` an increment need not count at once, only in the end.
+//! Every second counter is also decremented. At the end, after a pause, every counter is read at
+//! every node. With the option `eventual`, an increment only has to be visible by the end of the
+//! run.
 
 use tribunal_results::{Nanos, OperationKind};
 
 use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options};
 use crate::generator::Seed;
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
+use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
 earlier_names!(collections::counter);
 
@@ -18,12 +20,12 @@ impl TypedWorkload for CounterWorkload {
     type Options = Options;
 
     const NAME: &'static str = "counter";
-    const ABOUT: &'static str = "increments of counters, and reads of what they stand at";
+    const ABOUT: &'static str = "increments of counters, and reads of their values";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Increment, OperationKind::Count];
     const CHECKERS: &'static [&'static str] = &["counter", "convergence"];
 
     fn judges(options: &Options) -> &'static [&'static str] {
-        if options.eventual() {
+        if options.is_eventual() {
             &["convergence"]
         } else {
             &["counter"]
@@ -31,12 +33,12 @@ impl TypedWorkload for CounterWorkload {
     }
 
     fn extra_finale_time(options: &Options) -> Nanos {
-        options.catch_up_time()
+        options.catch_up_nanos()
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("counter");
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("counter");
         let families = vec![ObjectLoadKind::Counter { falls: true }];
-        ObjectLoad::program(families, seed, &options, setting)
+        ObjectLoad::build_generators(families, seed, &options, context)
     }
 }

@@ -1,6 +1,6 @@
-//! Sends messages to logs, and polls them; each client continues at its own offsets.
+//! Sends messages to logs and polls them. Each client tracks its own offsets.
 //!
-//! Clients also commit their offsets, and ask for committed ones. Every message is unique in the
+//! Clients also commit their offsets and list the committed ones. Every message is unique in the
 //! run. At the end every log is polled from its beginning at every node.
 
 use std::collections::BTreeMap;
@@ -16,15 +16,15 @@ use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, Offer, Proposal, Seed, StartDelay, TurnRng,
 };
 use crate::workload::{
-    LoadSetting, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions, check_range,
-    check_share,
+    LoadContext, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_fraction, check_in_range,
 };
 
 earlier_names!(collections::log);
 
-/// Pause before the last polls, in nanoseconds.
-const SETTLE: u64 = 500_000_000;
-/// Number of empty final polls after which a thread stops.
+/// The pause before the final polls, in nanoseconds.
+const SETTLE_TIME: u64 = 500_000_000;
+/// At the end of the run, a thread stops polling after this many polls have returned no messages.
 const FINAL_EMPTY_MAX: u32 = 3;
 
 #[derive(Debug, Deserialize)]
@@ -49,8 +49,8 @@ pub struct LogWorkload;
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_range("keys", self.keys, 1..=1_000)?;
-        check_share("send_share", self.send_share)
+        check_in_range("keys", self.keys, 1..=1_000)?;
+        check_fraction("send_share", self.send_share)
     }
 }
 
@@ -59,7 +59,7 @@ impl TypedWorkload for LogWorkload {
 
     const NAME: &'static str = "log";
     const ABOUT: &'static str =
-        "messages sent to logs and polled from them; offsets committed (Maelstrom's kafka)";
+        "sends, polls and offset commits on append-only logs (Maelstrom's kafka)";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Custom];
     const CHECKERS: &'static [&'static str] = &["log"];
 
@@ -67,30 +67,31 @@ impl TypedWorkload for LogWorkload {
         Some(ReadBackGoal::Visible)
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("log");
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("log");
         let keys: Vec<String> = (0..options.keys)
-            .map(|key| setting.names().name(key).to_string())
+            .map(|key| context.object_names().name(key).to_string())
             .collect();
         let logs = LogGenerator {
-            positions: vec![PollOffsets::at_start(&keys); setting.clients],
+            positions: vec![PollOffsets::from_beginning(&keys); context.clients],
             send_share: options.send_share,
-            next: 1,
-            chance: TurnRng::new(seed.named("steps")),
+            next_message: 1,
+            rng: TurnRng::new(seed.named("steps")),
             keys: keys.clone(),
         };
-        let nodes = setting.nodes;
-        let finale = EachThread::new(setting.clients, |thread| {
+        let nodes = context.nodes;
+        let finale = EachThread::new(context.clients, |thread| {
             Box::new(FinalPollGenerator {
-                positions: PollOffsets::at_start(&keys),
-                left: if thread < nodes { FINAL_EMPTY_MAX } else { 0 },
+                positions: PollOffsets::from_beginning(&keys),
+                // Thread `t` is bound to node `t % nodes`, so this selects one poller per node.
+                empty_polls_left: if thread < nodes { FINAL_EMPTY_MAX } else { 0 },
             })
         });
-        setting.staggered(seed, logs, StartDelay::new(SETTLE, finale))
+        context.with_rate_and_time_limits(seed, logs, StartDelay::new(SETTLE_TIME, finale))
     }
 }
 
-fn custom(name: &str, value: Json) -> Operation {
+fn custom_operation(name: &str, value: Json) -> Operation {
     Operation::Custom {
         name: name.into(),
         value,
@@ -102,107 +103,109 @@ fn custom(name: &str, value: Json) -> Operation {
 struct PollOffsets(BTreeMap<String, u64>);
 
 impl PollOffsets {
-    fn at_start(keys: &[String]) -> Self {
+    fn from_beginning(keys: &[String]) -> Self {
         Self(keys.iter().map(|key| (key.clone(), 0)).collect())
     }
 
-    fn poll(&self) -> Operation {
-        custom("poll", json!({ "offsets": self.0 }))
+    fn poll_operation(&self) -> Operation {
+        custom_operation("poll", json!({ "offsets": self.0 }))
     }
 
-    /// Moves past the polled messages. Returns whether there were any.
-    fn advance(&mut self, outcome: &Outcome) -> bool {
+    /// Advances the offsets past the messages that a poll returned. Returns whether it returned any
+    /// messages.
+    fn advance_past_polled(&mut self, outcome: &Outcome) -> bool {
         let Outcome::Ok(Answer::Custom(answer)) = outcome else {
             return false;
         };
-        let mut is_any = false;
+        let mut has_messages = false;
         for (key, position) in &mut self.0 {
             let messages = answer.get("msgs").and_then(|logs| logs.get(key));
             let offsets = messages.and_then(Json::as_array).into_iter().flatten();
-            for offset in offsets.filter_map(|placed| placed.get(0)?.as_u64()) {
+            for offset in offsets.filter_map(|entry| entry.get(0)?.as_u64()) {
                 *position = (*position).max(offset.saturating_add(1));
-                is_any = true;
+                has_messages = true;
             }
         }
-        is_any
+        has_messages
     }
 
-    /// The last offset polled of each log.
-    fn done(&self) -> BTreeMap<&String, u64> {
-        let done = |(key, next): (_, &u64)| Some((key, next.checked_sub(1)?));
-        self.0.iter().filter_map(done).collect()
+    /// Returns the offset of the last polled message of each log. Logs from which nothing was
+    /// polled are omitted.
+    fn last_polled_offsets(&self) -> BTreeMap<&String, u64> {
+        let last = |(key, next): (_, &u64)| Some((key, next.checked_sub(1)?));
+        self.0.iter().filter_map(last).collect()
     }
 }
 
 struct LogGenerator {
     keys: Vec<String>,
-    /// By thread.
+    /// The poll offsets of each thread.
     positions: Vec<PollOffsets>,
     send_share: f64,
-    next: u64,
-    chance: TurnRng,
+    next_message: u64,
+    rng: TurnRng,
 }
 
 impl LogGenerator {
-    fn operation(&self, thread: usize) -> Operation {
-        let mut draws = self.chance.draws();
-        let nothing = PollOffsets(BTreeMap::new());
-        let positions = self.positions.get(thread).unwrap_or(&nothing);
-        let committable = positions.done();
-        if draws.random::<f64>() < self.send_share {
-            let at = draws.random_range(0..self.keys.len().max(1));
-            let key = self.keys.get(at).cloned().unwrap_or_default();
-            return custom("send", json!({ "key": key, "msg": self.next }));
+    fn draw_operation(&self, thread: usize) -> Operation {
+        let mut rng = self.rng.draws();
+        let empty = PollOffsets(BTreeMap::new());
+        let positions = self.positions.get(thread).unwrap_or(&empty);
+        let committable = positions.last_polled_offsets();
+        if rng.random::<f64>() < self.send_share {
+            let index = rng.random_range(0..self.keys.len().max(1));
+            let key = self.keys.get(index).cloned().unwrap_or_default();
+            return custom_operation("send", json!({ "key": key, "msg": self.next_message }));
         }
-        match draws.random_range(0..10) {
+        match rng.random_range(0..10) {
             0 | 1 if !committable.is_empty() => {
-                custom("commit-offsets", json!({ "offsets": committable }))
+                custom_operation("commit-offsets", json!({ "offsets": committable }))
             }
-            2 => custom("list-committed-offsets", json!({ "keys": self.keys })),
-            _ => positions.poll(),
+            2 => custom_operation("list-committed-offsets", json!({ "keys": self.keys })),
+            _ => positions.poll_operation(),
         }
     }
 }
 
 impl Generator for LogGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        view.propose(view.time, |thread| self.operation(thread))
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        context.propose_on_free_thread(context.time, |thread| self.draw_operation(thread))
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        self.chance.advance();
+        self.rng.advance();
         if matches!(&proposal.operation, Operation::Custom { name, .. } if name == "send") {
-            self.next += 1;
+            self.next_message += 1;
         }
     }
 
     fn completed(&mut self, _: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
         if let Some(positions) = self.positions.get_mut(completion.thread) {
-            positions.advance(completion.outcome);
+            positions.advance_past_polled(completion.outcome);
         }
     }
 }
 
-/// Polls from the beginning until nothing more comes, in one thread.
+/// Polls all logs from the beginning on one thread, until no more messages arrive.
 struct FinalPollGenerator {
     positions: PollOffsets,
-    /// How many polls may still bring nothing.
-    left: u32,
+    /// How many more polls may return no messages before this generator stops.
+    empty_polls_left: u32,
 }
 
 impl Generator for FinalPollGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        match self.left {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        match self.empty_polls_left {
             0 => Offer::Exhausted,
-            _ => view.propose(view.time, |_| self.positions.poll()),
+            _ => context.propose_on_free_thread(context.time, |_| self.positions.poll_operation()),
         }
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {}
 
     fn completed(&mut self, _: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
-        if !self.positions.advance(completion.outcome) {
-            self.left = self.left.saturating_sub(1);
+        if !self.positions.advance_past_polled(completion.outcome) {
+            self.empty_polls_left = self.empty_polls_left.saturating_sub(1);
         }
     }
 }

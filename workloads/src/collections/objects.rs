@@ -1,4 +1,6 @@
-//! The load on registers, sets and counters: a few objects at a time, read everywhere at the end.
+//! The generators that the register, set and counter workloads share. They work on a few objects at
+//! a time, and finally read all objects at every node. A *turn* is the sequence number of an
+//! operation within its generator.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,26 +16,27 @@ use crate::generator::{
     Seed, Sequence, Stagger, StartDelay, TimeLimit,
 };
 use crate::workload::{
-    FINALE_MAX, LoadSetting, ObjectNames, WorkloadContext, WorkloadGenerators, WorkloadOptions,
-    check_range, count_readers, until_ok,
+    FINALE_MAX, LoadContext, ObjectNames, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_in_range, count_readers, retry_until_ok,
 };
 
 const READERS_SHARE: f64 = 0.4;
-/// There are no more objects than this, so that all can be read at every node in the end.
+/// Maximum number of objects, so that all can be read at every node at the end.
 const OBJECTS_MAX: u64 = 1_000;
-/// How many objects of each family are worked on at once.
-const AT_ONCE: u64 = 2;
-/// A removal looks this many turns back for an element to remove.
-const REMOVES_BACK: u64 = 60;
+/// The number of objects of each type (register, set, counter) that are in use at the same time.
+const ACTIVE_OBJECTS: u64 = 2;
+/// A removal from a set picks an element that a recent update added. This is the number of
+/// preceding updates that are searched for such an element.
+const REMOVAL_LOOKBACK: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObjectLoadKind {
     Register,
-    /// A set; elements are removed from some of them if `removes`.
+    /// A set. If `removes` is true, clients also remove elements from some of the sets.
     Set {
         removes: bool,
     },
-    /// A counter; some are decremented too if `falls`.
+    /// A counter. If `falls` is true, clients also decrement some of the counters.
     Counter {
         falls: bool,
     },
@@ -42,21 +45,24 @@ pub(crate) enum ObjectLoadKind {
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// About how many operations each object gets while clients are at work.
+    /// The approximate number of operations per object during the main phase.
     operations_per_key: u64,
-    /// How long, in milliseconds, nothing is asked before the final reads.
+    /// The idle time before the final reads, in milliseconds.
     settle_ms: u64,
-    /// Number of objects; if absent, it follows from the other options and the rate.
+    /// The number of objects. By default it is computed from `operations_per_key` and the run's
+    /// rate and duration.
     objects: Option<u64>,
-    /// Whether counters fall as well as rise; every other one does if absent.
+    /// Whether counters are also decremented. By default, every second counter is decremented.
     falls: Option<bool>,
-    /// Whether updates of counters may be seen late.
+    /// Whether counters are only eventually consistent, so that updates may become visible late.
     eventual: bool,
-    /// How long, in ms, the final reads of such counters wait for all updates.
+    /// How long the final reads of eventually consistent counters wait for all updates to become
+    /// visible, in milliseconds.
     catch_up_ms: u64,
-    /// How old, in milliseconds, acknowledged updates may be that the system loses in a fault.
+    /// A fault may lose updates that were acknowledged at most this many milliseconds before it.
     may_lose_ms: Option<u64>,
-    /// Whether a node never goes back behind what it has shown; if absent, as the target says.
+    /// Whether reads at one node must be monotonic, never returning older state than before.
+    /// Defaults to what the target claims.
     monotone: Option<bool>,
 }
 
@@ -77,31 +83,31 @@ impl Default for Options {
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_range("operations_per_key", self.operations_per_key, 1..=100_000)?;
+        check_in_range("operations_per_key", self.operations_per_key, 1..=100_000)?;
         if self.settle_ms > 60_000 {
             return Err(OptionError::new("settle_ms", "must be at most 60000"));
         }
         if self.catch_up_ms > 600_000 {
             return Err(OptionError::new("catch_up_ms", "must be at most 600000"));
         }
-        check_range("objects", self.objects.unwrap_or(1), 1..=OBJECTS_MAX)
+        check_in_range("objects", self.objects.unwrap_or(1), 1..=OBJECTS_MAX)
     }
 
-    /// Replicas have as long to agree as the workload rests before its final reads.
-    fn assume(&self, assume: &mut Assumptions) {
-        assume.settle_ms = self.settle_ms;
-        assume.may_lose_ms = self.may_lose_ms.or(assume.may_lose_ms);
-        assume.monotone = self.monotone.unwrap_or(assume.monotone);
+    /// Passes `settle_ms`, `may_lose_ms` and `monotone` on to the checkers.
+    fn assume(&self, assumptions: &mut Assumptions) {
+        assumptions.settle_ms = self.settle_ms;
+        assumptions.may_lose_ms = self.may_lose_ms.or(assumptions.may_lose_ms);
+        assumptions.monotone = self.monotone.unwrap_or(assumptions.monotone);
     }
 }
 
 impl Options {
-    pub(crate) const fn eventual(&self) -> bool {
+    pub(crate) const fn is_eventual(&self) -> bool {
         self.eventual
     }
 
-    /// How long final reads may wait for updates that are seen late.
-    pub(crate) const fn catch_up_time(&self) -> Nanos {
+    /// How long the final reads may wait for late updates.
+    pub(crate) const fn catch_up_nanos(&self) -> Nanos {
         match self.eventual {
             true => self.catch_up_ms.saturating_mul(1_000_000),
             false => 0,
@@ -109,7 +115,8 @@ impl Options {
     }
 }
 
-/// The objects of a run. The seed and the turn's number decide what a turn does.
+/// Generates the operations on the registers, sets and counters of a run. Each operation is a pure
+/// function of the seed and of the operation's sequence number.
 #[derive(Clone, Debug)]
 pub(crate) struct ObjectLoad {
     families: Vec<ObjectLoadKind>,
@@ -120,60 +127,62 @@ pub(crate) struct ObjectLoad {
 }
 
 impl ObjectLoad {
-    /// Clients update and read the objects, and in the end each is read at each node.
-    pub(crate) fn program(
-        families: Vec<ObjectLoadKind>,
+    /// Builds generators that update and read the objects, and finally read each at every node.
+    pub(crate) fn build_generators(
+        object_kinds: Vec<ObjectLoadKind>,
         seed: Seed,
         options: &Options,
-        setting: &LoadSetting<'_>,
+        context: &LoadContext<'_>,
     ) -> WorkloadGenerators {
-        let turns = setting.turns();
-        let least = AT_ONCE * families.len() as u64;
-        let count = (turns / options.operations_per_key).clamp(least, OBJECTS_MAX.max(least));
+        let turns = context.estimated_operations();
+        let min = ACTIVE_OBJECTS * object_kinds.len() as u64;
+        let count = (turns / options.operations_per_key).clamp(min, OBJECTS_MAX.max(min));
         let count = options.objects.unwrap_or(count);
         let objects = Self {
-            families,
+            families: object_kinds,
             count,
             falls: options.falls,
-            names: setting.names().clone(),
+            names: context.object_names().clone(),
             seed: seed.named("objects"),
         };
-        let readers = count_readers(setting.clients, READERS_SHARE);
-        let share = readers as f64 / setting.clients.max(1) as f64;
+        let readers = count_readers(context.clients, READERS_SHARE);
+        let share = readers as f64 / context.clients.max(1) as f64;
         let turns_of = |share: f64| ((turns as f64 * share) as u64).max(1);
-        let updates = objects.clone().updates(turns_of(1.0 - share));
-        let reads = objects.clone().reads(seed.named("reads"), turns_of(share));
+        let updates = objects.clone().into_update_generator(turns_of(1.0 - share));
+        let reads = objects
+            .clone()
+            .into_read_generator(seed.named("reads"), turns_of(share));
         let main = Reserve::new(
             seed.named("reserve"),
-            vec![(setting.clients - readers, Box::new(updates))],
+            vec![(context.clients - readers, Box::new(updates))],
             Box::new(reads),
         );
-        let main = Stagger::new(seed.named("rate"), setting.rate, main);
-        let main = TimeLimit::new(setting.time_limit, main);
+        let main = Stagger::new(seed.named("rate"), context.rate, main);
+        let main = TimeLimit::new(context.time_limit, main);
         let sums = CounterSums::default();
         let main = WithSums {
             child: main,
             sums: sums.clone(),
         };
         let settle = options.settle_ms.saturating_mul(1_000_000);
-        let finale = objects.finale(setting, settle, (options.catch_up_time(), &sums));
+        let finale = objects.into_final_reads(context, settle, (options.catch_up_nanos(), &sums));
         WorkloadGenerators {
             main: Box::new(main),
-            finale: Box::new(Stagger::new(seed.named("finale"), setting.rate, finale)),
+            finale: Box::new(Stagger::new(seed.named("finale"), context.rate, finale)),
         }
     }
 
-    fn family(&self, object: u64) -> ObjectLoadKind {
+    fn object_kind(&self, object: u64) -> ObjectLoadKind {
         let families = self.families.len().max(1) as u64;
-        let at = usize::try_from(object % families).unwrap_or_default();
+        let index = usize::try_from(object % families).unwrap_or_default();
         self.families
-            .get(at)
+            .get(index)
             .copied()
             .unwrap_or(ObjectLoadKind::Register)
     }
 
-    fn key(&self, object: u64) -> Scalar {
-        let letter = match self.family(object) {
+    fn object_key(&self, object: u64) -> Scalar {
+        let letter = match self.object_kind(object) {
             ObjectLoadKind::Register => 'r',
             ObjectLoadKind::Set { .. } => 's',
             ObjectLoadKind::Counter { .. } => 'c',
@@ -181,59 +190,64 @@ impl ObjectLoad {
         self.names.name(format_args!("{letter}{object}"))
     }
 
-    /// Draws one of the few objects that are in use at a turn.
-    fn object(&self, turn: u64, turns: u64, draws: &mut Pcg64Mcg) -> u64 {
-        let window = (AT_ONCE * self.families.len() as u64).min(self.count);
+    /// Chooses the index of a random object among the few that are in use for operation number
+    /// `turn`. `total_turns` is the expected number of operations.
+    fn draw_object(&self, turn: u64, total_turns: u64, rng: &mut Pcg64Mcg) -> u64 {
+        // Only a few consecutive objects are in use at a time. This window moves from the first
+        // objects to the last ones during the run.
+        let window = (ACTIVE_OBJECTS * self.families.len() as u64).min(self.count);
         let last = self.count.saturating_sub(window);
-        let first = (turn.min(turns) * (last + 1) / turns.max(1)).min(last);
-        first + draws.random_range(0..window)
+        let first = (turn.min(total_turns) * (last + 1) / total_turns.max(1)).min(last);
+        first + rng.random_range(0..window)
     }
 
-    fn read(&self, object: u64) -> Operation {
-        let key = self.key(object);
-        match self.family(object) {
+    fn read_operation(&self, object: u64) -> Operation {
+        let key = self.object_key(object);
+        match self.object_kind(object) {
             ObjectLoadKind::Register => Operation::Read { key },
             ObjectLoadKind::Set { .. } => Operation::Members { key },
             ObjectLoadKind::Counter { .. } => Operation::Count { key },
         }
     }
 
-    fn reads(self, seed: Seed, turns: u64) -> impl Generator {
-        FromFn::new(seed, move |draws: &mut Pcg64Mcg, turn| {
-            Some(self.read(self.object(turn, turns, draws)))
+    fn into_read_generator(self, seed: Seed, total_turns: u64) -> impl Generator {
+        FromFn::new(seed, move |rng: &mut Pcg64Mcg, turn| {
+            Some(self.read_operation(self.draw_object(turn, total_turns, rng)))
         })
     }
 
-    fn updates(self, turns: u64) -> impl Generator {
+    fn into_update_generator(self, total_turns: u64) -> impl Generator {
         FromFn::new(self.seed, move |_: &mut Pcg64Mcg, turn| {
-            Some(self.update(turn, turns))
+            Some(self.update_operation(turn, total_turns))
         })
     }
 
-    /// Whether some updates remove or decrement: by default for every other object.
-    fn takes_back(&self, object: u64) -> bool {
-        match (self.falls, self.family(object)) {
+    /// Whether elements are also removed from this set, or this counter is also decremented. By
+    /// default, this is true for every second object.
+    fn has_removals(&self, object: u64) -> bool {
+        match (self.falls, self.object_kind(object)) {
             (Some(falls), ObjectLoadKind::Counter { .. }) => falls,
             _ => (object / self.families.len() as u64) % 2 == 1,
         }
     }
 
-    /// The object of a turn's update, and whether it adds.
-    fn choice(&self, turn: u64, turns: u64) -> (u64, bool) {
-        let mut draws = self.seed.numbered(turn).draws();
-        let object = self.object(turn, turns, &mut draws);
-        let adds = !self.takes_back(object) || draws.random_range(0..4) > 0;
+    /// Chooses the target of update number `turn`. Returns the object's index, and whether the
+    /// update adds (`true`) or removes (`false`).
+    fn choose_update(&self, turn: u64, total_turns: u64) -> (u64, bool) {
+        let mut rng = self.seed.numbered(turn).draws();
+        let object = self.draw_object(turn, total_turns, &mut rng);
+        let adds = !self.has_removals(object) || rng.random_range(0..4) > 0;
         (object, adds)
     }
 
-    fn update(&self, turn: u64, turns: u64) -> Operation {
-        let (object, adds) = self.choice(turn, turns);
-        let key = self.key(object);
-        let value = value_of(turn);
-        match self.family(object) {
+    fn update_operation(&self, turn: u64, total_turns: u64) -> Operation {
+        let (object, adds) = self.choose_update(turn, total_turns);
+        let key = self.object_key(object);
+        let value = unique_value(turn);
+        match self.object_kind(object) {
             ObjectLoadKind::Register => Operation::Write { key, value },
             ObjectLoadKind::Set { removes: true } if !adds => {
-                let value = value_of(self.added_before(object, turn, turns));
+                let value = unique_value(self.find_recent_addition(object, turn, total_turns));
                 Operation::Remove { key, value }
             }
             ObjectLoadKind::Set { .. } => Operation::Add { key, value },
@@ -245,41 +259,50 @@ impl ObjectLoad {
         }
     }
 
-    /// The turn of a recent addition to a set; `turn` itself if there is none.
-    fn added_before(&self, set: u64, turn: u64, turns: u64) -> u64 {
-        let back = turn.saturating_sub(REMOVES_BACK)..turn;
-        let mut added = back
+    /// Returns the sequence number of a recent update that added an element to `set`. Returns
+    /// `turn`, the number of the current update, if there is none.
+    fn find_recent_addition(&self, set: u64, turn: u64, total_turns: u64) -> u64 {
+        // Each update is a pure function of its sequence number, so earlier updates can be
+        // recomputed.
+        let earlier_turns = turn.saturating_sub(REMOVAL_LOOKBACK)..turn;
+        let mut added = earlier_turns
             .rev()
-            .filter(|turn| self.choice(*turn, turns) == (set, true));
+            .filter(|turn| self.choose_update(*turn, total_turns) == (set, true));
         let skipped = usize::try_from(turn % 3).unwrap_or_default();
         added.nth(skipped).unwrap_or(turn)
     }
 
-    /// After a pause, the threads of each node read all objects there until answered. If there is
-    /// time to catch up, they then read counters until these show all acknowledged increments.
-    fn finale(
+    /// Builds the final reads. After the `settle` pause, every object is read at every node until
+    /// the read succeeds. If `catch_up` is positive, each counter is then reread until it shows all
+    /// acknowledged increments.
+    fn into_final_reads(
         self,
-        setting: &LoadSetting<'_>,
+        context: &LoadContext<'_>,
         settle: Nanos,
         (catch_up, sums): (Nanos, &CounterSums),
     ) -> impl Generator + use<> {
-        let (clients, nodes) = (setting.clients, setting.nodes.max(1));
+        let (clients, nodes) = (context.clients, context.nodes.max(1));
         let reads = EachThread::new(clients, |thread| {
-            let of_node = (clients - 1 - thread % nodes) / nodes + 1;
-            let mine = (0..self.count).filter(|object| {
-                let turn = usize::try_from(*object).unwrap_or_default() % of_node;
+            // The threads that are bound to one node divide the objects among themselves.
+            let node_threads = (clients - 1 - thread % nodes) / nodes + 1;
+            let own_objects = (0..self.count).filter(|object| {
+                let turn = usize::try_from(*object).unwrap_or_default() % node_threads;
                 turn == thread / nodes
             });
-            let reads = mine.clone().map(|object| until_ok(self.read(object)));
+            let reads = own_objects
+                .clone()
+                .map(|object| retry_until_ok(self.read_operation(object)));
             let is_late = |object: &u64| {
-                let is_counter = matches!(self.family(*object), ObjectLoadKind::Counter { .. });
+                let is_counter =
+                    matches!(self.object_kind(*object), ObjectLoadKind::Counter { .. });
                 is_counter && catch_up > 0
             };
-            let late = mine.filter(is_late).map(|object| {
-                let read = FromFn::repeat(self.read(object));
+            let late = own_objects.filter(is_late).map(|object| {
+                let read = FromFn::repeat(self.read_operation(object));
                 Box::new(UntilSummedUp::new(read, sums.clone())) as _
             });
-            // Side by side: a counter that never catches up must not keep the others from being read.
+            // Interleave the repeated reads of all counters, so that a counter that never catches
+            // up does not block the reads of the others.
             let late = Any::new(self.seed.named("late"), late.collect());
             Box::new(Sequence::new(reads.chain([Box::new(late) as _]).collect()))
         });
@@ -290,51 +313,54 @@ impl ObjectLoad {
     }
 }
 
-/// The value that a turn writes or adds; no two turns the same.
-const fn value_of(turn: u64) -> Scalar {
+/// Returns the value that update number `turn` writes or adds. No other update uses the same value.
+const fn unique_value(turn: u64) -> Scalar {
     Scalar::Int(turn as i64 + 1)
 }
 
-pub(crate) fn has_operation(setting: &LoadSetting<'_>, kind: OperationKind) -> bool {
-    setting.available.contains(&kind)
+pub(crate) fn supports_operation(context: &LoadContext<'_>, kind: OperationKind) -> bool {
+    context.available.contains(&kind)
 }
 
-/// Pause between two reads of a counter that lacks increments.
+/// The pause between two reads of a counter that has not caught up.
 const READ_PAUSE: Nanos = 500_000_000;
 
-/// How many answers in a row must show all increments.
-const ANSWERS_NEEDED: u32 = 2;
+/// How many consecutive reads of a counter must include all acknowledged increments before the
+/// counter is considered up to date.
+const MATCHING_READS_NEEDED: u32 = 2;
 
-/// The possible sums of a counter's increments: indeterminate ones may count or not.
+/// The range of values that a counter may have. It is a range because an indeterminate increment
+/// may or may not have taken effect.
 #[derive(Clone, Copy, Debug, Default)]
 struct SumRange {
-    least: i128,
-    most: i128,
+    min: i128,
+    max: i128,
 }
 
-/// The sums of all counters of a run; clones share them.
+/// The range of possible values of each counter in a run. Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CounterSums(Arc<Mutex<BTreeMap<Scalar, SumRange>>>);
 
 impl CounterSums {
-    fn add(&self, completion: &Completion<'_>) {
+    fn record_increment(&self, completion: &Completion<'_>) {
         let Operation::Increment { key, by } = completion.operation else {
             return;
         };
         let by = i128::from(*by);
-        let (least, most) = match completion.outcome {
+        // An indeterminate increment widens the range; an acknowledged one shifts it.
+        let (min, max) = match completion.outcome {
             Outcome::Ok(_) => (by, by),
             Outcome::Info(_) => (by.min(0), by.max(0)),
             Outcome::Fail(_) => return,
         };
         let mut sums = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let sum = sums.entry(key.clone()).or_default();
-        sum.least += least;
-        sum.most += most;
+        sum.min += min;
+        sum.max += max;
     }
 
-    /// Whether a read shows a possible sum.
-    fn explains(&self, completion: &Completion<'_>) -> bool {
+    /// Whether a read returned a sum in the possible range.
+    fn is_possible_read(&self, completion: &Completion<'_>) -> bool {
         let (Operation::Count { key }, Outcome::Ok(Answer::Value(Some(Scalar::Int(count))))) =
             (completion.operation, completion.outcome)
         else {
@@ -342,38 +368,44 @@ impl CounterSums {
         };
         let sums = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let sum = sums.get(key).copied().unwrap_or_default();
-        (sum.least..=sum.most).contains(&i128::from(*count))
+        (sum.min..=sum.max).contains(&i128::from(*count))
     }
 }
 
-/// Adds up the increments of another generator.
+/// Wraps a generator, and adds the increments that it completes to the expected sums of the counters.
 pub(super) struct WithSums<G> {
     pub(super) child: G,
     pub(super) sums: CounterSums,
 }
 
 impl<G: Generator> Generator for WithSums<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        self.child.offer(view)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        self.child.offer(context)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.child.taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.sums.add(ended);
-        self.child.completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.sums.record_increment(completion);
+        self.child.completed(context, completion, route);
     }
 }
 
-/// Repeats the read of a counter until several answers in a row show all acknowledged increments: a
-/// counter that still rises may pass the right sum.
+/// Repeats the read of a counter until several consecutive reads show all acknowledged increments.
+/// One read is not enough: a counter that is still changing may pass through the right sum.
 pub(super) struct UntilSummedUp<G> {
     child: G,
     sums: CounterSums,
-    /// How many answers in a row showed them.
-    explained: u32,
+    /// The number of consecutive reads that returned a value within the range that the increments
+    /// allow.
+    matching_reads: u32,
     not_before: Nanos,
 }
 
@@ -382,30 +414,35 @@ impl<G: Generator> UntilSummedUp<G> {
         Self {
             child,
             sums,
-            explained: 0,
+            matching_reads: 0,
             not_before: 0,
         }
     }
 }
 
 impl<G: Generator> Generator for UntilSummedUp<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        if self.explained >= ANSWERS_NEEDED {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        if self.matching_reads >= MATCHING_READS_NEEDED {
             return Offer::Exhausted;
         }
-        self.child.offer(view).not_before(self.not_before)
+        self.child.offer(context).delayed_until(self.not_before)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.child.taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.explained = match self.sums.explains(ended) {
-            true => self.explained + 1,
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.matching_reads = match self.sums.is_possible_read(completion) {
+            true => self.matching_reads + 1,
             false => 0,
         };
-        self.not_before = view.time + READ_PAUSE;
-        self.child.completed(view, ended, route);
+        self.not_before = context.time + READ_PAUSE;
+        self.child.completed(context, completion, route);
     }
 }

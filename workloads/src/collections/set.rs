@@ -1,12 +1,13 @@
-//! Additions to sets, and reads of all their elements: does every acknowledged element stay?
+//! Adds elements to sets, and reads whole sets. An element whose addition was acknowledged must
+//! never be lost.
 //!
-//! Each element is added once. At the end, after a rest, every set is read at every node.
+//! Each element is added once. At the end, after a pause, every set is read at every node.
 
 use tribunal_results::OperationKind;
 
 use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options};
 use crate::generator::Seed;
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
+use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
 earlier_names!(collections::set);
 
@@ -21,9 +22,9 @@ impl TypedWorkload for SetWorkload {
     const NEEDS: &'static [OperationKind] = &[OperationKind::Add, OperationKind::Members];
     const CHECKERS: &'static [&'static str] = &["set", "set-full", "convergence"];
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("set");
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("set");
         let families = vec![ObjectLoadKind::Set { removes: false }];
-        ObjectLoad::program(families, seed, &options, setting)
+        ObjectLoad::build_generators(families, seed, &options, context)
     }
 }

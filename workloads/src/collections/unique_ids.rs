@@ -8,7 +8,9 @@ use tribunal_results::{Assumptions, Operation, OperationKind};
 
 use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Seed, Stagger};
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, WorkloadOptions, until_ok};
+use crate::workload::{
+    LoadContext, TypedWorkload, WorkloadGenerators, WorkloadOptions, retry_until_ok,
+};
 
 earlier_names!(collections::unique_ids);
 
@@ -25,7 +27,7 @@ impl TypedWorkload for UniqueIdsWorkload {
     type Options = Options;
 
     const NAME: &'static str = "unique-ids";
-    const ABOUT: &'static str = "identifiers asked for at all nodes";
+    const ABOUT: &'static str = "requests for unique identifiers at all nodes";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Generate];
     const CHECKERS: &'static [&'static str] = &["unique-ids"];
 
@@ -33,12 +35,12 @@ impl TypedWorkload for UniqueIdsWorkload {
         None
     }
 
-    fn program(_: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("unique-ids");
-        let key = setting.names().name("ids");
+    fn program(_: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("unique-ids");
+        let key = context.object_names().name("ids");
         let generate = || Operation::Generate { key: key.clone() };
-        let main = Stagger::new(seed, setting.rate, FromFn::repeat(generate()));
-        let finale = EachThread::new(setting.clients, |_| until_ok(generate()));
-        setting.limited(main, finale)
+        let main = Stagger::new(seed, context.rate, FromFn::repeat(generate()));
+        let finale = EachThread::new(context.clients, |_| retry_until_ok(generate()));
+        context.with_time_limits(main, finale)
     }
 }

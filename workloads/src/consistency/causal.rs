@@ -1,8 +1,8 @@
-//! Sessions that read and write registers while they move from node to node: does a read ever miss
-//! a write that it causally depends on?
+//! Sessions read and write registers while they move between nodes. A read must never miss a write
+//! on which it causally depends.
 //!
-//! Every client moves to the next node after a few operations, with its session. Every value is
-//! written once. Clients work on a few keys at a time, so that a session that saw a new value of
+//! After a few operations, every client moves to the next node and keeps its session. Every value
+//! is written once. Clients work on a few keys at a time, so that a session that saw a new value of
 //! one key soon reads another. At the end the last keys are read at every node.
 
 use rand::RngExt;
@@ -14,24 +14,24 @@ use tribunal_results::{Assumptions, Operation, OperationKind, Scalar};
 use crate::ReadBackGoal;
 use crate::generator::{EachThread, FromFn, Generator, Seed, Sequence};
 use crate::workload::{
-    LoadSetting, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
-    check_range, check_share, until_ok,
+    LoadContext, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_fraction, check_in_range, retry_until_ok,
 };
 
 earlier_names!(consistency::causal);
 
-/// How many keys are worked on at once.
-const AT_ONCE: u64 = 4;
-/// How many of the last keys are read in the end.
+/// The number of keys in use at once.
+const ACTIVE_KEYS: u64 = 4;
+/// The number of most recent keys that are read at the end.
 const FINAL_KEYS: u64 = 12;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// About how many operations each key gets.
+    /// The approximate number of operations per key.
     operations_per_key: u64,
     read_share: f64,
-    /// After how many operations a client moves to the next node; 0 if it never does.
+    /// The number of operations after which a client moves to the next node; 0 for never.
     moves_after: u64,
 }
 
@@ -47,8 +47,8 @@ impl Default for Options {
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_range("operations_per_key", self.operations_per_key, 1..=100_000)?;
-        check_share("read_share", self.read_share)
+        check_in_range("operations_per_key", self.operations_per_key, 1..=100_000)?;
+        check_fraction("read_share", self.read_share)
     }
 }
 
@@ -79,13 +79,14 @@ impl TypedWorkload for CausalWorkload {
         Some(ReadBackGoal::Visible)
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("causal");
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("causal");
         let per_key = options.operations_per_key;
-        let (read_share, names) = (options.read_share, setting.names().clone());
-        let main = FromFn::new(seed, move |draws: &mut Pcg64Mcg, turn| {
-            let key = key(turn / per_key + draws.random_range(0..AT_ONCE), &names);
-            Some(if draws.random_bool(read_share) {
+        let (read_share, names) = (options.read_share, context.object_names().clone());
+        let main = FromFn::new(seed, move |rng: &mut Pcg64Mcg, turn| {
+            // The window of keys in use advances by one key every `per_key` operations.
+            let key = key_name(turn / per_key + rng.random_range(0..ACTIVE_KEYS), &names);
+            Some(if rng.random_bool(read_share) {
                 Operation::Read { key }
             } else {
                 Operation::Write {
@@ -94,22 +95,26 @@ impl TypedWorkload for CausalWorkload {
                 }
             })
         });
-        let finale = final_reads(setting.turns() / per_key + AT_ONCE, setting);
-        setting.staggered(seed, main, finale)
+        let finale = final_reads(
+            context.estimated_operations() / per_key + ACTIVE_KEYS,
+            context,
+        );
+        context.with_rate_and_time_limits(seed, main, finale)
     }
 }
 
-fn key(number: u64, names: &ObjectNames) -> Scalar {
-    names.name(format_args!("k{number}"))
+fn key_name(key_index: u64, names: &ObjectNames) -> Scalar {
+    names.name(format_args!("k{key_index}"))
 }
 
-/// Each thread reads the last of `keys` keys until answered.
-fn final_reads(keys: u64, setting: &LoadSetting<'_>) -> impl Generator + use<> {
-    EachThread::new(setting.clients, |_| {
-        let last = keys.saturating_sub(FINAL_KEYS)..keys;
+/// Makes each thread read the last [`FINAL_KEYS`] of the run's `key_count` keys, retrying failed
+/// reads.
+fn final_reads(key_count: u64, context: &LoadContext<'_>) -> impl Generator + use<> {
+    EachThread::new(context.clients, |_| {
+        let last = key_count.saturating_sub(FINAL_KEYS)..key_count;
         let reads = last.map(|number| {
-            let key = key(number, setting.names());
-            until_ok(Operation::Read { key })
+            let key = key_name(number, context.object_names());
+            retry_until_ok(Operation::Read { key })
         });
         Box::new(Sequence::new(reads.collect()))
     })

@@ -1,16 +1,16 @@
-//! Write everywhere, settle, read everywhere: do all replicas agree in the end?
+//! Writes at all nodes, waits, and reads at all nodes. All replicas must agree in the end.
 //!
-//! Registers, sets and counters, as far as the target has them, are updated and read through all
-//! nodes, a few at a time, while some threads only read. Every other set and counter only grows, so
-//! that a replica that goes back is noticed. At the end, after a pause, every object is read at
-//! every node.
+//! Clients update and read registers, sets and counters (whichever the target supports) through all
+//! nodes, a few objects at a time. Some threads only read. Every second set and counter only grows,
+//! so that a read that shrinks exposes a replica that lost updates. At the end, after a pause,
+//! every object is read at every node.
 
 use tribunal_results::{Assumptions, OperationKind};
 
 use crate::ReadBackGoal;
-use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options, has_operation};
+use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options, supports_operation};
 use crate::generator::Seed;
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
+use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
 earlier_names!(consistency::convergence);
 
@@ -21,8 +21,8 @@ impl TypedWorkload for ConvergenceWorkload {
     type Options = Options;
 
     const NAME: &'static str = "convergence";
-    const ABOUT: &'static str = "updates of registers, sets and counters at all nodes; when all is \
-                                 settled, reads of each at each node";
+    const ABOUT: &'static str = "updates of registers, sets and counters at all nodes; after a \
+                                 settling time, reads of every object at every node";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Read, OperationKind::Write];
     const USES: &'static [OperationKind] = &[
         OperationKind::Add,
@@ -33,7 +33,9 @@ impl TypedWorkload for ConvergenceWorkload {
     ];
     const CHECKERS: &'static [&'static str] = &["convergence", "staleness"];
 
-    /// Replicas may order writes by any clock, but on a single node a client's later write must win.
+    /// Returns what the final read-back must verify. With a single node, it must find the latest
+    /// acknowledged write. With several nodes it need not, because replicas may order writes by any
+    /// clock, so that an earlier write can win.
     fn read_back(_: &Assumptions, nodes: usize) -> Option<ReadBackGoal> {
         Some(if nodes == 1 {
             ReadBackGoal::Visible
@@ -42,20 +44,20 @@ impl TypedWorkload for ConvergenceWorkload {
         })
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let mut families = vec![ObjectLoadKind::Register];
-        if has_operation(setting, OperationKind::Add)
-            && has_operation(setting, OperationKind::Members)
+        if supports_operation(context, OperationKind::Add)
+            && supports_operation(context, OperationKind::Members)
         {
-            let removes = has_operation(setting, OperationKind::Remove);
+            let removes = supports_operation(context, OperationKind::Remove);
             families.push(ObjectLoadKind::Set { removes });
         }
-        if has_operation(setting, OperationKind::Increment)
-            && has_operation(setting, OperationKind::Count)
+        if supports_operation(context, OperationKind::Increment)
+            && supports_operation(context, OperationKind::Count)
         {
             families.push(ObjectLoadKind::Counter { falls: true });
         }
-        let seed = Seed::new(setting.seed).named("convergence");
-        ObjectLoad::program(families, seed, &options, setting)
+        let seed = Seed::new(context.seed).named("convergence");
+        ObjectLoad::build_generators(families, seed, &options, context)
     }
 }

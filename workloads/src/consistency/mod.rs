@@ -1,4 +1,4 @@
-//! What clients and replicas see of each other's writes.
+//! Workloads for weak consistency models: causal consistency and convergence.
 
 pub mod causal;
 pub mod convergence;

@@ -6,16 +6,20 @@ use smallvec::SmallVec;
 
 use super::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng, follow};
 
-/// The child to which a route leads, with its place and the rest of the route.
-fn child<'a, C>(children: &'a mut [C], route: &'a [u32]) -> Option<(usize, &'a mut C, &'a [u32])> {
-    let (at, rest) = follow(route)?;
-    Some((at, children.get_mut(at)?, rest))
+/// Finds the child generator that made a proposal, from the proposal's `route` of child indexes.
+/// Returns the child's index, the child, and the rest of the route.
+fn child_on_route<'a, C>(
+    children: &'a mut [C],
+    route: &'a [u32],
+) -> Option<(usize, &'a mut C, &'a [u32])> {
+    let (index, rest) = follow(route)?;
+    Some((index, children.get_mut(index)?, rest))
 }
 
-/// Proposes the soonest proposal of all children, chosen randomly among equals.
+/// Offers the earliest proposal of all children. Ties are broken at random.
 pub struct Any {
     children: Vec<Box<dyn Generator>>,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl Any {
@@ -23,60 +27,68 @@ impl Any {
     pub fn new(seed: Seed, children: Vec<Box<dyn Generator>>) -> Self {
         Self {
             children,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 }
 
 impl Generator for Any {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let mut soonest = SoonestProposal::new(&self.chance);
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let mut soonest = SoonestProposal::new(&self.rng);
         for (i, child) in self.children.iter().enumerate() {
-            soonest.show(i, 1, child.offer(view));
+            soonest.consider_offer(i, 1, child.offer(context));
         }
-        soonest.offer()
+        soonest.into_offer()
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.chance.advance();
-        if let Some((_, child, rest)) = child(&mut self.children, route) {
-            child.taken(view, proposal, rest);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.rng.advance();
+        if let Some((_, child, rest)) = child_on_route(&mut self.children, route) {
+            child.taken(context, proposal, rest);
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        if let Some((_, child, rest)) = child(&mut self.children, route) {
-            child.completed(view, ended, rest);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        if let Some((_, child, rest)) = child_on_route(&mut self.children, route) {
+            child.completed(context, completion, rest);
         }
     }
 }
 
-/// Chooses a child for each operation by weight. One that has nothing to propose now does not block
-/// the others; if none can begin now, the soonest proposal wins. Ends when all have ended.
+/// Chooses a child generator for each operation at random, by weight. A child that has no operation
+/// ready now does not block the others. If no child has one ready, the earliest proposal is used.
+/// Ends when all children have ended.
 pub struct Mix {
     children: Vec<(u32, Box<dyn Generator>)>,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl Mix {
-    /// Of these children, with their weights. A child of weight 0 is left out.
+    /// Creates a mix of weighted children. Children with weight 0 are dropped.
     pub fn new(seed: Seed, mut children: Vec<(u32, Box<dyn Generator>)>) -> Self {
         children.retain(|(weight, _)| *weight > 0);
         Self {
             children,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 
-    /// Draws one of the children that were not tried yet.
-    fn draw(&self, tried: &[bool], draw: u64) -> Option<usize> {
-        let left = || {
+    /// Picks one of the untried children, with probability proportional to its weight.
+    fn pick_child(&self, tried: &[bool], random: u64) -> Option<usize> {
+        let untried = || {
             let children = self.children.iter().zip(tried).enumerate();
             children.filter(|(_, (_, tried))| !**tried)
         };
-        let total: u64 = left().map(|(_, ((weight, _), _))| u64::from(*weight)).sum();
-        let mut point = draw.checked_rem(total)?;
-        for (i, ((weight, _), _)) in left() {
+        let total: u64 = untried()
+            .map(|(_, ((weight, _), _))| u64::from(*weight))
+            .sum();
+        let mut point = random.checked_rem(total)?;
+        for (i, ((weight, _), _)) in untried() {
             match point.checked_sub(u64::from(*weight)) {
                 Some(rest) => point = rest,
                 None => return Some(i),
@@ -87,17 +99,18 @@ impl Mix {
 }
 
 impl Generator for Mix {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let mut tried: SmallVec<[bool; 16]> = SmallVec::from_elem(false, self.children.len());
         let mut best: Option<Proposal> = None;
         let mut pending = false;
+        // Sample children without replacement until one can start now.
         for n in 0..self.children.len() as u64 {
-            let Some(i) = self.draw(&tried, self.chance.number(n)) else {
+            let Some(i) = self.pick_child(&tried, self.rng.number(n)) else {
                 break;
             };
             tried[i] = true;
-            match self.children[i].1.offer(view) {
-                Offer::Invoke(proposal) if proposal.at <= view.time => {
+            match self.children[i].1.offer(context) {
+                Offer::Invoke(proposal) if proposal.at <= context.time => {
                     return Offer::Invoke(proposal.through(i));
                 }
                 Offer::Invoke(proposal) => {
@@ -116,29 +129,36 @@ impl Generator for Mix {
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.chance.advance();
-        if let Some((_, (_, child), rest)) = child(&mut self.children, route) {
-            child.taken(view, proposal, rest);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.rng.advance();
+        if let Some((_, (_, child), rest)) = child_on_route(&mut self.children, route) {
+            child.taken(context, proposal, rest);
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        if let Some((_, (_, child), rest)) = child(&mut self.children, route) {
-            child.completed(view, ended, rest);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        if let Some((_, (_, child), rest)) = child_on_route(&mut self.children, route) {
+            child.completed(context, completion, rest);
         }
     }
 }
 
-/// Gives each child threads of its own, so that (for example) blocked writes can't starve reads.
-/// The soonest proposal wins, of equals by threads. Ends when all have ended.
+/// Reserves separate threads for each child generator, so that, for example, blocked writes cannot
+/// starve reads. The earliest proposal is used. Ties are broken at random, weighted by the
+/// children's thread counts. Ends when all children have ended.
 pub struct Reserve {
     parts: Vec<(usize, Box<dyn Generator>)>,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl Reserve {
-    /// The first threads of the range for the first part, and so on, then for `rest`.
+    /// Creates the generator from `parts`, which pair a number of threads with a child generator.
+    /// Threads are assigned to the parts in order, and `rest` gets the remaining threads.
     pub fn new(
         seed: Seed,
         mut parts: Vec<(usize, Box<dyn Generator>)>,
@@ -147,51 +167,57 @@ impl Reserve {
         parts.push((usize::MAX, rest));
         Self {
             parts,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 
-    fn range(&self, view: &GeneratorContext<'_>, part: usize) -> Range<usize> {
+    /// Returns the threads that are reserved for the part with this index.
+    fn thread_range(&self, context: &GeneratorContext<'_>, part: usize) -> Range<usize> {
         let start = self.parts.iter().take(part);
-        let start = start.fold(view.range.start, |sum, (count, _)| {
+        let start = start.fold(context.range.start, |sum, (count, _)| {
             sum.saturating_add(*count)
         });
         let count = self.parts.get(part).map_or(0, |(count, _)| *count);
-        start.min(view.range.end)..start.saturating_add(count).min(view.range.end)
+        start.min(context.range.end)..start.saturating_add(count).min(context.range.end)
     }
 }
 
 impl Generator for Reserve {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let mut soonest = SoonestProposal::new(&self.chance);
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let mut soonest = SoonestProposal::new(&self.rng);
         for (i, (_, child)) in self.parts.iter().enumerate() {
-            let range = self.range(view, i);
-            // A part without threads would be pending for ever.
+            let range = self.thread_range(context, i);
+            // Skip a child without threads, because it would stay pending forever.
             if !range.is_empty() {
-                soonest.show(i, range.len(), child.offer(&view.narrowed(range)));
+                soonest.consider_offer(i, range.len(), child.offer(&context.narrowed(range)));
             }
         }
-        soonest.offer()
+        soonest.into_offer()
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.chance.advance();
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.rng.advance();
         let Some((i, rest)) = follow(route) else {
             return;
         };
-        let view = view.narrowed(self.range(view, i));
+        let context = context.narrowed(self.thread_range(context, i));
         if let Some((_, child)) = self.parts.get_mut(i) {
-            child.taken(&view, proposal, rest);
+            child.taken(&context, proposal, rest);
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
         let Some((i, rest)) = follow(route) else {
             return;
         };
-        let view = view.narrowed(self.range(view, i));
+        let context = context.narrowed(self.thread_range(context, i));
         if let Some((_, child)) = self.parts.get_mut(i) {
-            child.completed(&view, ended, rest);
+            child.completed(&context, completion, rest);
         }
     }
 }
@@ -204,7 +230,7 @@ pub struct Sequence {
 }
 
 impl Sequence {
-    /// Each child begins as soon as the one before is exhausted.
+    /// Creates a sequence in which each child starts as soon as the previous one is exhausted.
     pub fn new(children: Vec<Box<dyn Generator>>) -> Self {
         Self {
             children,
@@ -213,7 +239,8 @@ impl Sequence {
         }
     }
 
-    /// Each child begins when the one before is exhausted *and* all threads are free.
+    /// Like [`new`](Self::new), but each child also waits until all operations of the previous one
+    /// have completed.
     pub fn phases(children: Vec<Box<dyn Generator>>) -> Self {
         Self {
             barrier: true,
@@ -223,14 +250,17 @@ impl Sequence {
 }
 
 impl Generator for Sequence {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        // `offer` takes `&self` and cannot advance `current`, so it must skip exhausted children on
+        // every call.
         for (i, child) in self.children.iter().enumerate().skip(self.current) {
-            match child.offer(view) {
+            match child.offer(context) {
                 Offer::Invoke(proposal) => return Offer::Invoke(proposal.through(i)),
                 Offer::Pending => return Offer::Pending,
                 Offer::Exhausted => {
                     let last = i + 1 == self.children.len();
-                    if self.barrier && !last && !view.all_free() {
+                    // Do not start the next phase until all operations of this phase have completed.
+                    if self.barrier && !last && !context.all_free() {
                         return Offer::Pending;
                     }
                 }
@@ -239,52 +269,60 @@ impl Generator for Sequence {
         Offer::Exhausted
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        if let Some((i, child, rest)) = child(&mut self.children, route) {
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        if let Some((i, child, rest)) = child_on_route(&mut self.children, route) {
             self.current = self.current.max(i);
-            child.taken(view, proposal, rest);
+            child.taken(context, proposal, rest);
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        if let Some((_, child, rest)) = child(&mut self.children, route) {
-            child.completed(view, ended, rest);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        if let Some((_, child, rest)) = child_on_route(&mut self.children, route) {
+            child.completed(context, completion, rest);
         }
     }
 }
 
-/// One generator for each thread. Of equally soon proposals, the thread that was taken the longest
-/// ago goes first. Ends when all have ended.
+/// Runs a separate child generator on each thread. If several children propose the same time, the
+/// least recently used thread goes first. Ends when all children have ended.
 pub struct EachThread {
     children: Vec<Box<dyn Generator>>,
 }
 
 impl EachThread {
-    /// Calls `make(i)` for each thread `i` of a range of `count` threads.
+    /// Creates the children for `count` threads, by calling `make` with each thread's index.
     pub fn new(count: usize, make: impl FnMut(usize) -> Box<dyn Generator>) -> Self {
         Self {
             children: (0..count).map(make).collect(),
         }
     }
 
-    fn child_offer(&self, view: &GeneratorContext<'_>, thread: usize) -> (usize, Offer) {
-        let i = thread - view.range.start;
+    fn offer_for_thread(&self, context: &GeneratorContext<'_>, thread: usize) -> (usize, Offer) {
+        let i = thread - context.range.start;
         let offer = self.children.get(i).map_or(Offer::Exhausted, |child| {
-            child.offer(&view.narrowed(thread..thread + 1))
+            child.offer(&context.narrowed(thread..thread + 1))
         });
         (i, offer)
     }
 }
 
 impl Generator for EachThread {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let mut best: Option<Proposal> = None;
-        for thread in view.free() {
-            let (i, offer) = self.child_offer(view, thread);
+        for thread in context.free() {
+            let (i, offer) = self.offer_for_thread(context, thread);
             if let Offer::Invoke(proposal) = offer
                 && best.as_ref().is_none_or(|best| proposal.at < best.at)
             {
-                let due = proposal.at <= view.time;
+                // Stop at the first proposal that is already due, because no other proposal can
+                // start earlier. This is fair, since `free` yields the least recently used thread
+                // first.
+                let due = proposal.at <= context.time;
                 best = Some(proposal.through(i));
                 if due {
                     break;
@@ -294,32 +332,39 @@ impl Generator for EachThread {
         if let Some(proposal) = best {
             return Offer::Invoke(proposal);
         }
-        let ended = |thread| self.child_offer(view, thread).1 == Offer::Exhausted;
-        if view.range.clone().all(ended) {
+        // This generator is exhausted only if the children of all threads are. That includes busy
+        // threads, whose children may propose more operations once the current one completes.
+        let is_exhausted = |thread| self.offer_for_thread(context, thread).1 == Offer::Exhausted;
+        if context.range.clone().all(is_exhausted) {
             Offer::Exhausted
         } else {
             Offer::Pending
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        if let Some((i, child, rest)) = child(&mut self.children, route) {
-            let thread = view.range.start + i;
-            child.taken(&view.narrowed(thread..thread + 1), proposal, rest);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        if let Some((i, child, rest)) = child_on_route(&mut self.children, route) {
+            let thread = context.range.start + i;
+            child.taken(&context.narrowed(thread..thread + 1), proposal, rest);
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        if let Some((i, child, rest)) = child(&mut self.children, route) {
-            let thread = view.range.start + i;
-            child.completed(&view.narrowed(thread..thread + 1), ended, rest);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        if let Some((i, child, rest)) = child_on_route(&mut self.children, route) {
+            let thread = context.range.start + i;
+            child.completed(&context.narrowed(thread..thread + 1), completion, rest);
         }
     }
 }
 
-/// Keeps the soonest of several proposals; of equally soon ones, by their weights.
+/// Keeps the earliest of several proposals, and breaks ties at random by weight.
 pub(super) struct SoonestProposal<'a> {
-    chance: &'a TurnRng,
+    rng: &'a TurnRng,
     best: Option<Proposal>,
     weight: u64,
     seen: u64,
@@ -327,9 +372,9 @@ pub(super) struct SoonestProposal<'a> {
 }
 
 impl<'a> SoonestProposal<'a> {
-    pub(super) fn new(chance: &'a TurnRng) -> Self {
+    pub(super) fn new(rng: &'a TurnRng) -> Self {
         Self {
-            chance,
+            rng,
             best: None,
             weight: 0,
             seen: 0,
@@ -337,21 +382,22 @@ impl<'a> SoonestProposal<'a> {
         }
     }
 
-    pub(super) fn show(&mut self, child: usize, weight: usize, offer: Offer) {
+    pub(super) fn consider_offer(&mut self, child: usize, weight: usize, offer: Offer) {
         self.seen += 1;
         match offer {
             Offer::Exhausted => {}
             Offer::Pending => self.pending = true,
             Offer::Invoke(proposal) => {
-                if self.prefers(&proposal, weight as u64) {
+                if self.should_replace(&proposal, weight as u64) {
                     self.best = Some(proposal.through(child));
                 }
             }
         }
     }
 
-    /// The soonest proposal; otherwise pending if any child was.
-    pub(super) fn offer(self) -> Offer {
+    /// Returns the earliest proposal. If there is none, returns `Pending` if any child was pending,
+    /// and `Exhausted` otherwise.
+    pub(super) fn into_offer(self) -> Offer {
         match self.best {
             Some(proposal) => Offer::Invoke(proposal),
             None if self.pending => Offer::Pending,
@@ -359,14 +405,15 @@ impl<'a> SoonestProposal<'a> {
         }
     }
 
-    /// Reservoir sampling of one: the later of two equals replaces the earlier with the share of
-    /// its weight in the weight of all equals so far.
-    fn prefers(&mut self, proposal: &Proposal, weight: u64) -> bool {
+    /// Whether `proposal` should replace the best proposal so far. An earlier proposal always does.
+    /// On a tie, it does with a probability of `weight` divided by the total weight of all tied
+    /// proposals (weighted reservoir sampling).
+    fn should_replace(&mut self, proposal: &Proposal, weight: u64) -> bool {
         match &self.best {
             Some(best) if best.at < proposal.at => false,
             Some(best) if best.at == proposal.at => {
                 self.weight += weight;
-                self.weight > 0 && self.chance.number(self.seen) % self.weight < weight
+                self.weight > 0 && self.rng.number(self.seen) % self.weight < weight
             }
             _ => {
                 self.weight = weight;

@@ -1,4 +1,4 @@
-//! Generators that limit another one: its number of operations, its time, its rate.
+//! Generators that limit another generator's number of operations, duration or rate.
 
 use std::cell::OnceCell;
 
@@ -9,53 +9,58 @@ use super::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, Turn
 
 /// Limits the number of the child's operations.
 pub struct Limit<G> {
-    left: u64,
+    remaining: u64,
     child: G,
 }
 
 impl<G: Generator> Limit<G> {
-    /// At most `operations` of the child's.
+    /// Allows at most `operations` operations.
     pub const fn new(operations: u64, child: G) -> Self {
         Self {
-            left: operations,
+            remaining: operations,
             child,
         }
     }
 
-    /// One of the child's operations.
+    /// Allows a single operation.
     pub const fn once(child: G) -> Self {
         Self::new(1, child)
     }
 }
 
 impl<G: Generator> Generator for Limit<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        match self.left {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        match self.remaining {
             0 => Offer::Exhausted,
-            _ => self.child.offer(view),
+            _ => self.child.offer(context),
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.left = self.left.saturating_sub(1);
-        self.child.taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.remaining = self.remaining.saturating_sub(1);
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.child.completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.child.completed(context, completion, route);
     }
 }
 
-/// Ends the child's *invocations* at a time; operations in progress go on.
+/// Stops the child's *invocations* at a deadline. Operations in progress continue.
 pub struct TimeLimit<G> {
     window: Nanos,
-    /// Known from the first operation on.
+    /// The deadline. If only a duration was given, it is set when the first operation is invoked.
     end: Option<Nanos>,
     child: G,
 }
 
 impl<G: Generator> TimeLimit<G> {
-    /// The time limit begins with the first operation and lasts `window` nanoseconds.
+    /// Allows invocations for `window` nanoseconds, counted from the first invocation.
     pub const fn new(window: Nanos, child: G) -> Self {
         Self {
             window,
@@ -64,7 +69,7 @@ impl<G: Generator> TimeLimit<G> {
         }
     }
 
-    /// Invocations before `end`, in nanoseconds since the run's origin.
+    /// Allows invocations before `end`, in nanoseconds since the run's origin.
     pub const fn until(end: Nanos, child: G) -> Self {
         Self {
             window: 0,
@@ -75,17 +80,19 @@ impl<G: Generator> TimeLimit<G> {
 }
 
 impl<G: Generator> Generator for TimeLimit<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let Some(end) = self.end else {
-            return self.child.offer(view);
+            return self.child.offer(context);
         };
-        if view.time >= end {
+        if context.time >= end {
             return Offer::Exhausted;
         }
-        match self.child.offer(view) {
-            // Too late, but an operation in progress may still lead to an earlier proposal.
+        match self.child.offer(context) {
+            // The proposal is past the deadline, but the generator is exhausted only once no
+            // operation is in progress. A completion may still cause the child to propose an
+            // earlier time.
             Offer::Invoke(proposal) if proposal.at >= end => {
-                if view.all_free() {
+                if context.all_free() {
                     Offer::Exhausted
                 } else {
                     Offer::Pending
@@ -95,34 +102,42 @@ impl<G: Generator> Generator for TimeLimit<G> {
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
         self.end
-            .get_or_insert(view.time.saturating_add(self.window));
-        self.child.taken(view, proposal, route);
+            .get_or_insert(context.time.saturating_add(self.window));
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.child.completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.child.completed(context, completion, route);
     }
 }
 
-/// How many operations may be made up for in one burst when invoking has fallen behind.
+/// The maximum number of operations that may be invoked in a burst, when the scheduler has fallen
+/// behind the rate.
 const BURST_MAX: f64 = 16.0;
 
-/// Limits the total rate of the child's operations, whatever the number of threads. Each operation
-/// is scheduled an exponentially distributed gap after the *scheduled* time of the one before, like
-/// arrivals of independent clients. So delays are made up for, in bounded bursts.
+/// Limits the total rate of the child's operations, regardless of the number of threads.
+///
+/// Operations arrive as a Poisson process, with exponentially distributed gaps. Each gap is
+/// measured from the time at which the previous operation was *scheduled*, not invoked. So after a
+/// delay, the generator catches up with a burst of limited size.
 pub struct Stagger<G> {
     child: G,
     gap_mean: f64,
     exponential: bool,
-    /// When the next operation is scheduled; nothing before the first.
+    /// The scheduled time of the next operation; `None` before the first.
     next: Option<Nanos>,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl<G: Generator> Stagger<G> {
-    /// `rate` operations a second on average; as fast as threads allow if it is not positive.
+    /// Allows `rate` operations per second on average. A rate that is not positive means no limit.
     pub fn new(seed: Seed, rate: f64, child: G) -> Self {
         let gap_mean = if rate > 0.0 && rate.is_finite() {
             1e9 / rate
@@ -134,88 +149,105 @@ impl<G: Generator> Stagger<G> {
             gap_mean,
             exponential: true,
             next: None,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 
-    /// One operation each `gap`, exactly.
+    /// Allows one operation every `gap` nanoseconds, without randomness.
     pub const fn every(gap: Nanos, child: G) -> Self {
         Self {
             child,
             gap_mean: gap as f64,
             exponential: false,
             next: None,
-            chance: TurnRng::new(Seed::new(0)),
+            rng: TurnRng::new(Seed::new(0)),
         }
     }
 
-    /// The gap after this turn's operation: by inversion of the exponential distribution.
-    fn gap(&self) -> f64 {
+    /// Samples the time until the next operation, in nanoseconds, from an exponential distribution.
+    fn sample_gap_nanos(&self) -> f64 {
         if !self.exponential {
             return self.gap_mean;
         }
-        let share: f64 = self.chance.draws().random();
+        let share: f64 = self.rng.draws().random();
         -(1.0 - share).ln() * self.gap_mean
     }
 }
 
 impl<G: Generator> Generator for Stagger<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        self.child.offer(view).not_before(self.next.unwrap_or(0))
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        self.child
+            .offer(context)
+            .delayed_until(self.next.unwrap_or(0))
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        let earliest = view
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        // Limit the backlog to `BURST_MAX` operations. Otherwise a long stall would be followed by
+        // a flood of operations.
+        let earliest = context
             .time
             .saturating_sub((BURST_MAX * self.gap_mean) as Nanos);
-        let scheduled = self.next.unwrap_or(view.time).max(earliest);
-        self.next = Some(scheduled + self.gap() as Nanos);
-        self.chance.advance();
-        self.child.taken(view, proposal, route);
+        let scheduled = self.next.unwrap_or(context.time).max(earliest);
+        self.next = Some(scheduled + self.sample_gap_nanos() as Nanos);
+        self.rng.advance();
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.child.completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.child.completed(context, completion, route);
     }
 }
 
-/// Delays the child for some time after the first offer, so that a system can settle.
+/// Starts the child generator only after a delay, so that the system has time to settle. The delay
+/// is measured from the first call of `offer`.
 pub struct StartDelay<G> {
     pause: Nanos,
-    /// The end of the delay; known after the first offer.
-    over: OnceCell<Nanos>,
+    /// The time at which the delay ends. It is set by the first call of `offer`.
+    starts_at: OnceCell<Nanos>,
     child: G,
 }
 
 impl<G: Generator> StartDelay<G> {
-    /// Nothing for `pause` nanoseconds, and then the child.
+    /// Starts the child after `pause` nanoseconds.
     pub const fn new(pause: Nanos, child: G) -> Self {
         Self {
             pause,
-            over: OnceCell::new(),
+            starts_at: OnceCell::new(),
             child,
         }
     }
 }
 
 impl<G: Generator> Generator for StartDelay<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let over = *self
-            .over
-            .get_or_init(|| view.time.saturating_add(self.pause));
-        self.child.offer(view).not_before(over)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        // The delay starts at the first call of `offer`. That method takes `&self`, so the start
+        // time is stored in a cell.
+        let starts_at = *self
+            .starts_at
+            .get_or_init(|| context.time.saturating_add(self.pause));
+        self.child.offer(context).delayed_until(starts_at)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.child.taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.child.completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.child.completed(context, completion, route);
     }
 }
 
-/// Repeats the child's operations until one of them is ok, or the attempts are used up.
+/// Repeats the child's operations until one succeeds or the attempts are used up.
 pub struct UntilOk<G> {
     child: G,
     attempts_left: u64,
@@ -224,7 +256,7 @@ pub struct UntilOk<G> {
 }
 
 impl<G: Generator> UntilOk<G> {
-    /// At most `attempts`, with `pause` nanoseconds after each failure.
+    /// Allows at most `attempts` attempts, with `pause` nanoseconds after each failure.
     pub const fn new(attempts: u64, pause: Nanos, child: G) -> Self {
         Self {
             child,
@@ -236,35 +268,41 @@ impl<G: Generator> UntilOk<G> {
 }
 
 impl<G: Generator> Generator for UntilOk<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         if self.attempts_left == 0 {
             return Offer::Exhausted;
         }
-        self.child.offer(view).not_before(self.not_before)
+        self.child.offer(context).delayed_until(self.not_before)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
         self.attempts_left = self.attempts_left.saturating_sub(1);
-        self.child.taken(view, proposal, route);
+        self.child.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        match ended.outcome {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        match completion.outcome {
             Outcome::Ok(_) => self.attempts_left = 0,
-            _ => self.not_before = view.time + self.pause,
+            _ => self.not_before = context.time + self.pause,
         }
-        self.child.completed(view, ended, route);
+        self.child.completed(context, completion, route);
     }
 }
 
-/// Creates its child when it is first asked: for operations that depend on earlier ones.
+/// Creates its child generator only on the first call of `offer`. Use it if the child's operations
+/// depend on the results of earlier operations.
 pub struct LazyGenerator<F> {
     make: F,
     child: OnceCell<Box<dyn Generator>>,
 }
 
 impl<F: Fn() -> Box<dyn Generator> + Send> LazyGenerator<F> {
-    /// `make` is called once.
+    /// Creates a generator that calls `make` once, on its first offer.
     pub const fn new(make: F) -> Self {
         Self {
             make,
@@ -274,19 +312,24 @@ impl<F: Fn() -> Box<dyn Generator> + Send> LazyGenerator<F> {
 }
 
 impl<F: Fn() -> Box<dyn Generator> + Send> Generator for LazyGenerator<F> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        self.child.get_or_init(&self.make).offer(view)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        self.child.get_or_init(&self.make).offer(context)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
         if let Some(child) = self.child.get_mut() {
-            child.taken(view, proposal, route);
+            child.taken(context, proposal, route);
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
         if let Some(child) = self.child.get_mut() {
-            child.completed(view, ended, route);
+            child.completed(context, completion, route);
         }
     }
 }

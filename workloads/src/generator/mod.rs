@@ -1,36 +1,36 @@
-//! Generators: what to ask next, as pure values.
+//! Generators decide which operation to invoke next. They are pure values without I/O.
 //!
 //! # Contract
-//! The scheduler asks a generator with [`Generator::offer`], which takes `&self`: an offer that
-//! is not taken changes nothing, and is asked for again. So random numbers drawn for an offer must be
-//! the same until something is taken; see [`TurnRng`]. Only [`Generator::taken`] (the scheduler invokes
-//! the operation) and [`Generator::completed`] (the operation has ended) change the generator. Both
-//! carry the proposal's [`GeneratorPath`], by which each combinator finds the child that made it.
+//! The scheduler calls [`Generator::offer`], which takes `&self`: an offer that is not taken
+//! changes nothing, and is requested again later. The random numbers of an offer must therefore
+//! stay the same until one is taken; see [`TurnRng`]. Only [`Generator::taken`] (the operation was
+//! invoked) and [`Generator::completed`] (it has completed) change the generator. Both receive the
+//! proposal's [`GeneratorPath`], by which each combinator finds the child that made it.
 //!
-//! - A generator that is exhausted stays exhausted, whatever happens.
-//! - A generator that waits for a time proposes for that time ([`Proposal::at`]); [`Offer::Pending`]
-//!   is for what only a taken or completed operation can change. So a pending generator without
-//!   outstanding operations is wrong; [`simulate`] reports it as
+//! - An exhausted generator stays exhausted.
+//! - A generator that waits for a time makes a proposal for that time ([`Proposal::at`]).
+//!   [`Offer::Pending`] means that only an invocation or a completion can unblock it. A pending
+//!   generator without outstanding operations is a bug, which [`simulate`] reports as
 //!   [`Stuck`](simulate::SimulationOutcome::Stuck).
-//! - Time never runs backwards, and the range of threads given to a generator never changes.
-//! - The scheduler reports each taken operation once, and its end once. It may take the latest offer, at
-//!   any time from [`Proposal::at`] on. It reports completions before it asks for new offers.
+//! - Time never runs backwards, and a generator's range of threads never changes.
+//! - The scheduler reports each invocation and each completion once. It may take the latest offer
+//!   at any time from [`Proposal::at`] on. It reports completions before it requests new offers.
 //!
 //! # Generators
 //! | generator | what it does |
 //! |---|---|
 //! | [`FromFn`], [`FromFn::list`] | operations from a seeded function, or from a list |
 //! | [`Mix`] | a weighted choice for each operation |
-//! | [`Any`] | whichever child is soonest |
-//! | [`Reserve`] | each child has threads of its own, so that none starves another |
-//! | [`EachThread`] | a fresh copy for each thread |
-//! | [`PerKey`] | groups of threads, each on one key at a time, keys never used again |
-//! | [`Sequence`], [`Sequence::phases`] | one child after another; or with a barrier between |
-//! | [`Stagger`] | a total rate |
-//! | [`Limit`], [`TimeLimit`] | a limited number of operations; a limited time |
-//! | [`StartDelay`] | begins after some time |
-//! | [`UntilOk`] | repeats until one succeeds |
-//! | [`LazyGenerator`] | created when it is first asked |
+//! | [`Any`] | the earliest proposal of its children |
+//! | [`Reserve`] | separate threads for each child, so that none starves another |
+//! | [`EachThread`] | a separate generator for each thread |
+//! | [`PerKey`] | groups of threads, each on one key at a time; keys are not reused |
+//! | [`Sequence`], [`Sequence::phases`] | one child after another, optionally with a barrier |
+//! | [`Stagger`] | limits the total rate |
+//! | [`Limit`], [`TimeLimit`] | limits the number of operations, or the time |
+//! | [`StartDelay`] | starts after a delay |
+//! | [`UntilOk`] | retries until an operation succeeds |
+//! | [`LazyGenerator`] | creates its child on the first offer |
 //!
 //! [`simulate`] runs any of them in virtual time.
 
@@ -50,23 +50,26 @@ earlier_names!(generator);
 use smallvec::SmallVec;
 use tribunal_results::{Nanos, Operation, Outcome};
 
-/// Which child of each combinator made a proposal, the innermost first: combinators `push` when
-/// they offer and `split_last` when they are told.
+/// Identifies the generator that made a proposal, within a tree of combinators. It lists the index
+/// of the child at each combinator, innermost first. A combinator appends its child's index in
+/// `offer`, and removes it again in `taken` and `completed`.
 pub type GeneratorPath = SmallVec<[u32; 6]>;
 
-/// The client threads as the scheduler sees them. A thread carries one process at a time; after
-/// an unknown outcome it goes on as a new process.
+/// The scheduler's view of the client threads. A thread runs one process at a time, and continues
+/// as a new process after an indeterminate outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientThreads {
     process: Vec<u64>,
     free: Vec<bool>,
-    /// For each thread, the value of `takes` when it was last taken; 0 if never.
+    /// Records when each thread last started an operation, to find the least recently used thread.
+    /// Each entry is the value of the counter `takes` at that moment, or 0 if the thread was never
+    /// used.
     last: Vec<u64>,
     takes: u64,
 }
 
 impl ClientThreads {
-    /// `count` free threads; thread `t` carries process `t`.
+    /// Creates `count` free threads. Thread `t` starts as process `t`.
     pub fn new(count: usize) -> Self {
         Self {
             process: (0..count as u64).collect(),
@@ -81,18 +84,18 @@ impl ClientThreads {
         self.free.len()
     }
 
-    /// Whether the thread waits for something to do.
+    /// Whether the thread has no operation in progress.
     pub fn is_free(&self, thread: usize) -> bool {
         self.free.get(thread).copied().unwrap_or(false)
     }
 
-    /// The process that a thread carries.
+    /// Returns the number of the logical process that the thread currently runs.
     pub fn process(&self, thread: usize) -> u64 {
         self.process.get(thread).copied().unwrap_or_default()
     }
 
-    /// The free threads among `range`, beginning with the one that was taken the longest ago, so
-    /// that work is spread fairly within each range, however ranges take turns.
+    /// Returns the free threads in `range`, starting with the least recently used one. This order
+    /// spreads operations fairly over the threads of each range.
     pub fn free_in(&self, range: std::ops::Range<usize>) -> impl Iterator<Item = usize> + '_ {
         let range = range.start..range.end.min(self.count());
         let start = range
@@ -114,7 +117,8 @@ impl ClientThreads {
         }
     }
 
-    /// Marks a thread as free again; as a new process if the old one ended unknown.
+    /// Marks a thread as free. With `retire`, the thread continues under a new process number, as
+    /// it must after an indeterminate outcome.
     pub fn give_back(&mut self, thread: usize, retire: bool) {
         let count = self.free.len() as u64;
         if let (Some(free), Some(process)) =
@@ -122,16 +126,17 @@ impl ClientThreads {
         {
             *free = true;
             if retire {
+                // As in Jepsen: adding the thread count keeps process numbers unique across threads.
                 *process += count;
             }
         }
     }
 }
 
-/// What a generator may look at.
+/// The scheduler's state, as far as a generator may read it.
 #[derive(Clone, Debug)]
 pub struct GeneratorContext<'a> {
-    /// Now, in nanoseconds since the run's origin.
+    /// The current time, in nanoseconds since the run's origin.
     pub time: Nanos,
     /// All threads.
     pub threads: &'a ClientThreads,
@@ -140,13 +145,18 @@ pub struct GeneratorContext<'a> {
 }
 
 impl GeneratorContext<'_> {
-    /// The free threads that this generator may use, fairly ordered.
+    /// The free threads that this generator may use, starting with the least recently used one.
     pub fn free(&self) -> impl Iterator<Item = usize> + '_ {
         self.threads.free_in(self.range.clone())
     }
 
-    /// Proposes what `make` makes for a free thread, not before `time`; else pending.
-    pub(crate) fn propose(&self, time: Nanos, make: impl FnOnce(usize) -> Operation) -> Offer {
+    /// Proposes the operation `make(thread)` for a free thread, not before `time`. Returns
+    /// `Pending` if no thread is free.
+    pub(crate) fn propose_on_free_thread(
+        &self,
+        time: Nanos,
+        make: impl FnOnce(usize) -> Operation,
+    ) -> Offer {
         match self.free().next() {
             Some(thread) => Offer::Invoke(Proposal::new(thread, time.max(self.time), make(thread))),
             None => Offer::Pending,
@@ -160,7 +170,7 @@ impl GeneratorContext<'_> {
             .all(|thread| self.threads.is_free(thread))
     }
 
-    /// Narrows the view to a range of threads.
+    /// Restricts the context to a range of threads.
     pub fn narrowed(&self, range: std::ops::Range<usize>) -> GeneratorContext<'_> {
         let start = range.start.max(self.range.start);
         let end = range.end.min(self.range.end).max(start);
@@ -175,18 +185,19 @@ impl GeneratorContext<'_> {
 /// An operation that could be invoked.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {
-    /// The thread to invoke it; free, and within the view's range.
+    /// The invoking thread. It must be free and within the context's range.
     pub thread: usize,
-    /// Not before this time. The scheduler waits, and asks again if anything happens.
+    /// The earliest time at which the operation may be invoked. The scheduler waits until then, but
+    /// requests a new offer if anything happens meanwhile.
     pub at: Nanos,
-    /// What to invoke.
+    /// The operation to invoke.
     pub operation: Operation,
     /// The path to the generator that proposed it.
     pub route: GeneratorPath,
 }
 
 impl Proposal {
-    /// An operation for a thread, proposed by the generator at the root of the route.
+    /// Creates a proposal with an empty route.
     pub fn new(thread: usize, at: Nanos, operation: Operation) -> Self {
         Self {
             thread,
@@ -196,7 +207,8 @@ impl Proposal {
         }
     }
 
-    /// Adds a step to the route: a combinator passes on the proposal of its child number `child`.
+    /// Appends the index of the child generator that made this proposal to the proposal's route. A
+    /// combinator calls this before it returns the proposal to its parent.
     #[must_use]
     pub fn through(mut self, child: usize) -> Self {
         self.route.push(child as u32);
@@ -204,26 +216,27 @@ impl Proposal {
     }
 }
 
-/// The child that a route leads to, and the rest of it: the inverse of [`Proposal::through`].
+/// Splits a proposal's route into the index of the child generator to forward to, and the remaining
+/// route for that child. This is the inverse of [`Proposal::through`].
 pub fn follow(route: &[u32]) -> Option<(usize, &[u32])> {
     let (child, rest) = route.split_last()?;
     Some((*child as usize, rest))
 }
 
-/// A generator's answer to the question for the next operation.
+/// The result of [`Generator::offer`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Offer {
-    /// This operation can be next.
+    /// This operation can be invoked next.
     Invoke(Proposal),
-    /// Nothing until another operation is taken or completed.
+    /// No operation is available until another one is invoked or completes.
     Pending,
-    /// Nothing any more.
+    /// The generator has no more operations.
     Exhausted,
 }
 
 impl Offer {
     /// Delays a proposal until `time`.
-    pub(crate) fn not_before(mut self, time: Nanos) -> Self {
+    pub(crate) fn delayed_until(mut self, time: Nanos) -> Self {
         if let Self::Invoke(proposal) = &mut self {
             proposal.at = proposal.at.max(time);
         }
@@ -231,9 +244,13 @@ impl Offer {
     }
 }
 
-/// The end of an operation. Its thread is free, and still carries the same process.
+/// The completion of an operation. At this point the operation's thread is free again, but has not
+/// yet been given a new process number.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields need no doc comments: their names are self-explanatory"
+)]
 pub struct Completion<'a> {
     pub thread: usize,
     pub process: u64,
@@ -241,29 +258,40 @@ pub struct Completion<'a> {
     pub outcome: &'a Outcome,
 }
 
-/// Decides what to ask next. See the module's description for the contract.
+/// Decides which operation to invoke next. See the module documentation for the contract.
 pub trait Generator: Send {
-    /// What could be asked next. Changes nothing.
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer;
+    /// Proposes the next operation, without changing any state.
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer;
 
-    /// A proposal of this generator was taken, and is invoked at the view's time. `route` is the
-    /// part below this generator. The thread may be marked as busy already.
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]);
+    /// Notifies the generator that its proposal was invoked, at the time `context.time`. A
+    /// combinator uses `route` to find the child that made the proposal. The proposal's thread may
+    /// already be marked as busy.
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]);
 
-    /// An operation that this generator proposed has ended.
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]);
+    /// Reports that an operation of this generator has completed.
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    );
 }
 
 impl<G: Generator + ?Sized> Generator for Box<G> {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        (**self).offer(view)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        (**self).offer(context)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        (**self).taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        (**self).taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        (**self).completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        (**self).completed(context, completion, route);
     }
 }

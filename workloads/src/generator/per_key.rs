@@ -1,4 +1,4 @@
-//! Independent keys, worked on by groups of threads.
+//! Runs groups of threads on independent keys.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,25 +10,27 @@ use tribunal_results::Outcome;
 use super::combine::SoonestProposal;
 use super::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng, follow};
 
-/// How many processes may work on one key: unfinished operations make checking costly.
+/// The maximum number of logical processes per key. Each indeterminate operation starts a new
+/// process, which makes the key's history more expensive to check.
 const PROCESSES_MAX: usize = 20;
 
 /// A key, and the threads that work on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyAssignment {
-    /// The key, from 1; never given twice.
+    /// The key's number, from 1. Keys are never reused.
     pub key: u64,
     /// How many threads work on it.
     pub threads: usize,
-    /// Its own seed.
+    /// The seed for this key's generator.
     pub seed: Seed,
 }
 
-/// Divides the threads into groups of neighbours. Each group works on one key, with a generator
-/// made for it, until that is exhausted, has made its number of operations, or too many processes
-/// would have to work on it; then on the next key. Keys are never used again, and each key's
-/// number of operations is drawn from 0.9 to 1.1 times the given one, so that keys don't end in
-/// lockstep. A group ends for good when the generator made for a new key is exhausted at once.
+/// Divides the threads into contiguous groups, each of which works on one key at a time.
+///
+/// A group moves to a new key when the key's generator is exhausted, has reached its number of
+/// operations, or would need too many processes. Keys are never reused. Each key gets between 0.9
+/// and 1.1 times the given number of operations, so that the groups do not all change keys at the
+/// same time. A group stops for good if the generator of a new key has no operations at all.
 pub struct PerKey<F> {
     threads: usize,
     groups: Vec<ThreadGroup>,
@@ -36,7 +38,7 @@ pub struct PerKey<F> {
     keys: u64,
     make: F,
     seed: Seed,
-    chance: TurnRng,
+    rng: TurnRng,
     recent: RecentKeys,
 }
 
@@ -51,8 +53,8 @@ impl<F> PerKey<F>
 where
     F: Fn(KeyAssignment) -> Box<dyn Generator> + Send,
 {
-    /// `threads` threads in `groups` groups (as equal as can be, at most one per thread), with
-    /// about `operations` operations a key. `make` makes the generator of a key.
+    /// Divides `threads` threads as evenly as possible into `groups` groups (at most one per
+    /// thread), with about `operations` operations per key. `make` creates the generator of a key.
     pub fn new(seed: Seed, threads: usize, groups: usize, operations: u64, make: F) -> Self {
         let groups = groups.min(threads).max(1);
         let mut per_key = Self {
@@ -62,46 +64,49 @@ where
             keys: 0,
             make,
             seed: seed.named("keys"),
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
             recent: RecentKeys::new(groups),
         };
         for i in 0..groups {
-            let group = per_key.begin(i, threads * (i + 1) / groups - threads * i / groups);
+            // Split the threads with the same formula as `thread_range`, so that group sizes differ
+            // by at most one.
+            let group = per_key.start_new_key(i, threads * (i + 1) / groups - threads * i / groups);
             per_key.groups.push(group);
         }
         per_key
     }
 
-    /// The keys that groups worked on last, kept up to date while this generator runs.
+    /// Returns a shared handle to the keys that the groups used most recently. It stays up to date
+    /// as the run continues.
     pub fn recent(&self) -> RecentKeys {
         self.recent.clone()
     }
 
-    fn begin(&mut self, group: usize, threads: usize) -> ThreadGroup {
+    fn start_new_key(&mut self, group: usize, thread_count: usize) -> ThreadGroup {
         self.keys += 1;
-        self.recent.note(group, self.keys);
+        self.recent.record_key(group, self.keys);
         let seed = self.seed.numbered(self.keys);
         let share = seed.named("operations").draws().random_range(0.9..=1.1);
         ThreadGroup {
             key: self.keys,
             child: (self.make)(KeyAssignment {
                 key: self.keys,
-                threads,
+                threads: thread_count,
                 seed,
             }),
             operations_left: ((self.operations as f64 * share) as u64).max(1),
-            processes: threads,
+            processes: thread_count,
         }
     }
 
-    fn range(&self, view: &GeneratorContext<'_>, group: usize) -> Range<usize> {
-        let bound = |i: usize| view.range.start + self.threads * i / self.groups.len();
+    fn thread_range(&self, context: &GeneratorContext<'_>, group: usize) -> Range<usize> {
+        let bound = |i: usize| context.range.start + self.threads * i / self.groups.len();
         bound(group)..bound(group + 1)
     }
 
-    fn next_key(&mut self, view: &GeneratorContext<'_>, i: usize) {
-        let next = self.begin(i, view.range.len());
-        if let Some(group) = self.groups.get_mut(i) {
+    fn move_to_next_key(&mut self, context: &GeneratorContext<'_>, group_index: usize) {
+        let next = self.start_new_key(group_index, context.range.len());
+        if let Some(group) = self.groups.get_mut(group_index) {
             *group = next;
         }
     }
@@ -111,54 +116,63 @@ impl<F> Generator for PerKey<F>
 where
     F: Fn(KeyAssignment) -> Box<dyn Generator> + Send,
 {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let mut soonest = SoonestProposal::new(&self.chance);
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let mut soonest = SoonestProposal::new(&self.rng);
         for (i, group) in self.groups.iter().enumerate() {
-            let view = view.narrowed(self.range(view, i));
-            let offer = match group.child.offer(&view) {
+            let context = context.narrowed(self.thread_range(context, i));
+            let offer = match group.child.offer(&context) {
+                // Record the key in the proposal's route. If the operation completes after the
+                // group has moved to another key, `completed` can then ignore it.
                 Offer::Invoke(proposal) => Offer::Invoke(proposal.through(group.key as usize)),
-                // The next key begins when the last operation of this one has ended.
-                Offer::Exhausted if !view.all_free() => Offer::Pending,
+                // The group moves to its next key only after all operations on the current key have
+                // completed.
+                Offer::Exhausted if !context.all_free() => Offer::Pending,
                 other => other,
             };
-            soonest.show(i, view.range.len(), offer);
+            soonest.consider_offer(i, context.range.len(), offer);
         }
-        soonest.offer()
+        soonest.into_offer()
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.chance.advance();
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.rng.advance();
         let Some((i, rest)) = follow(route) else {
             return;
         };
-        let view = view.narrowed(self.range(view, i));
+        let context = context.narrowed(self.thread_range(context, i));
         if let Some((group, rest)) = self.groups.get_mut(i).zip(follow(rest).map(|f| f.1)) {
-            group.child.taken(&view, proposal, rest);
+            group.child.taken(&context, proposal, rest);
             group.operations_left -= 1;
             if group.operations_left == 0 {
-                self.next_key(&view, i);
+                self.move_to_next_key(&context, i);
             }
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
         let Some((i, rest)) = follow(route) else {
             return;
         };
-        let view = view.narrowed(self.range(view, i));
+        let context = context.narrowed(self.thread_range(context, i));
         let (Some(group), Some((key, rest))) = (self.groups.get_mut(i), follow(rest)) else {
             return;
         };
         if group.key as usize != key {
-            return; // of a key that this group is done with
+            return; // The group has already retired this key.
         }
-        group.child.completed(&view, ended, rest);
-        if matches!(ended.outcome, Outcome::Info(_)) {
+        group.child.completed(&context, completion, rest);
+        // After an indeterminate outcome, the thread continues as a new process.
+        if matches!(completion.outcome, Outcome::Info(_)) {
             group.processes += 1;
         }
-        let crowded = group.processes > PROCESSES_MAX.max(view.range.len());
-        if crowded || group.child.offer(&view) == Offer::Exhausted {
-            self.next_key(&view, i);
+        let has_too_many_processes = group.processes > PROCESSES_MAX.max(context.range.len());
+        if has_too_many_processes || group.child.offer(&context) == Offer::Exhausted {
+            self.move_to_next_key(&context, i);
         }
     }
 }
@@ -166,8 +180,9 @@ where
 /// How many of each group's keys are remembered.
 const RECENT_MAX: usize = 3;
 
-/// The last few keys of each group, shared with the final reads. They depend only on the operations
-/// taken and completed, so that equal answers give equal keys.
+/// A shared list of the last few keys that each group of threads used. The final phase of the run
+/// reads these keys. The list depends only on invocations and completions, so it is the same for
+/// equal histories.
 #[derive(Clone, Debug, Default)]
 pub struct RecentKeys(Arc<Mutex<Vec<VecDeque<u64>>>>);
 
@@ -176,7 +191,7 @@ impl RecentKeys {
         Self(Arc::new(Mutex::new(vec![VecDeque::new(); groups])))
     }
 
-    pub(crate) fn note(&self, group: usize, key: u64) {
+    pub(crate) fn record_key(&self, group: usize, key: u64) {
         let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(keys) = groups.get_mut(group) {
             keys.push_back(key);
@@ -186,7 +201,8 @@ impl RecentKeys {
         }
     }
 
-    /// The keys, group by group, the oldest first.
+    /// Returns the recent keys of all groups, ordered by group and, within a group, from oldest to
+    /// newest.
     pub fn keys(&self) -> Vec<u64> {
         let groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         groups.iter().flatten().copied().collect()

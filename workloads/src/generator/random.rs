@@ -1,4 +1,5 @@
-//! Random streams that an offer can read without changing them, and operations drawn from them.
+//! Seeded random streams that a generator's `offer` method can use without changing any state, and
+//! [`FromFn`], a generator that is built on them.
 
 use const_fnv1a_hash::fnv1a_hash_str_64;
 use rand_pcg::Pcg64Mcg;
@@ -6,8 +7,8 @@ use tribunal_results::Operation;
 
 use super::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
-/// The seed of a random stream. Parts of a workload derive their own by name or number, so that a
-/// new part does not change the others.
+/// The seed of a random stream. Each part of a workload derives its own seed by name or number, so
+/// that adding a part does not change the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Seed(u64);
 
@@ -17,37 +18,38 @@ impl Seed {
         Self(seed)
     }
 
-    /// The seed of the part of that name (FNV-1a over the name, then mixed with this seed).
+    /// Derives a seed from a name (FNV-1a of the name, mixed with this seed).
     #[must_use]
     pub fn named(self, name: &str) -> Self {
         self.numbered(fnv1a_hash_str_64(name))
     }
 
-    /// The seed of the part of that number.
+    /// Derives a seed from a number.
     #[must_use]
     pub const fn numbered(self, number: u64) -> Self {
-        Self(scramble(scramble(self.0) ^ number))
+        Self(splitmix64(splitmix64(self.0) ^ number))
     }
 
-    /// The random stream of this seed.
+    /// Returns a new random number generator that is seeded with this seed.
     pub fn draws(self) -> Pcg64Mcg {
-        let high = scramble(self.0) as u128;
-        let low = scramble(self.0 ^ 0x5851_f42d_4c95_7f2d) as u128;
+        let high = splitmix64(self.0) as u128;
+        let low = splitmix64(self.0 ^ 0x5851_f42d_4c95_7f2d) as u128;
         Pcg64Mcg::new(high << 64 | low)
     }
 }
 
 /// The output function of SplitMix64 (Steele, Lea, Flood: *Fast splittable pseudorandom number
-/// generators*, OOPSLA 2014): neighbouring numbers come out unrelated.
-const fn scramble(number: u64) -> u64 {
+/// generators*, OOPSLA 2014). It maps consecutive inputs to unrelated outputs.
+const fn splitmix64(number: u64) -> u64 {
     let z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
 }
 
-/// A random stream for each turn, which always draws the same numbers. Generators
-/// [`advance`](Self::advance) when an offer is taken, never when they make one.
+/// Provides a separate, reproducible random stream for each *turn*, that is, for each operation of
+/// a generator. A generator calls [`advance`](Self::advance) when its operation is invoked, so
+/// repeated offers before that see the same random numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TurnRng {
     seed: Seed,
@@ -55,61 +57,64 @@ pub struct TurnRng {
 }
 
 impl TurnRng {
-    /// The first turn.
+    /// Creates the random streams for `seed`, positioned at the generator's first operation (turn 0).
     pub const fn new(seed: Seed) -> Self {
         Self { seed, turn: 0 }
     }
 
-    /// This turn's stream, from its beginning.
+    /// Returns the random stream of the current turn. Every call starts that stream from its
+    /// beginning.
     pub fn draws(&self) -> Pcg64Mcg {
         self.seed.numbered(self.turn).draws()
     }
 
-    /// One random number of this turn, without a stream.
+    /// Returns the `n`th random number of the current turn. It is computed directly, without
+    /// creating a random number generator.
     pub const fn number(&self, n: u64) -> u64 {
         self.seed.numbered(self.turn).numbered(n).0
     }
 
-    /// The turn, from 0.
+    /// Returns the number of the current turn, counting from 0.
     pub const fn turn(&self) -> u64 {
         self.turn
     }
 
-    /// Begins the next turn.
+    /// Switches to the random stream of the next operation.
     pub const fn advance(&mut self) {
         self.turn += 1;
     }
 }
 
-/// Proposes what a function makes of a turn's random stream and number (from 0), on any free
-/// thread, until it returns `None`. It must depend on nothing else: it may be called again.
+/// Proposes the operations that a function returns, on any free thread, until it returns `None`.
+/// The function receives a random stream and the operation's sequence number (from 0). It must be
+/// pure, because it may be called several times for the same operation.
 pub struct FromFn<F> {
     make: F,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl<F> FromFn<F>
 where
     F: Fn(&mut Pcg64Mcg, u64) -> Option<Operation> + Send,
 {
-    /// `make` makes the operation of each turn.
+    /// Creates a generator that calls `make` for the operation of each turn.
     pub const fn new(seed: Seed, make: F) -> Self {
         Self {
             make,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 }
 
 impl FromFn<()> {
-    /// The operations of a list, in order, each once.
+    /// Proposes each operation of a list once, in order.
     pub fn list(operations: Vec<Operation>) -> impl Generator {
         FromFn::new(Seed::new(0), move |_: &mut Pcg64Mcg, turn| {
             operations.get(usize::try_from(turn).ok()?).cloned()
         })
     }
 
-    /// The same operation for ever.
+    /// Proposes the same operation forever.
     pub fn repeat(operation: Operation) -> impl Generator {
         FromFn::new(Seed::new(0), move |_: &mut Pcg64Mcg, _| {
             Some(operation.clone())
@@ -121,15 +126,15 @@ impl<F> Generator for FromFn<F>
 where
     F: Fn(&mut Pcg64Mcg, u64) -> Option<Operation> + Send,
 {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let Some(operation) = (self.make)(&mut self.chance.draws(), self.chance.turn()) else {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let Some(operation) = (self.make)(&mut self.rng.draws(), self.rng.turn()) else {
             return Offer::Exhausted;
         };
-        view.propose(view.time, |_| operation)
+        context.propose_on_free_thread(context.time, |_| operation)
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {
-        self.chance.advance();
+        self.rng.advance();
     }
 
     fn completed(&mut self, _: &GeneratorContext<'_>, _: &Completion<'_>, _: &[u32]) {}
@@ -142,11 +147,11 @@ mod tests {
 
     #[test]
     fn a_turn_draws_the_same_until_the_next_begins() {
-        let mut chance = TurnRng::new(Seed::new(1));
-        let first: u64 = chance.draws().random();
-        assert_eq!(first, chance.draws().random::<u64>());
-        chance.advance();
-        assert_ne!(first, chance.draws().random::<u64>());
+        let mut rng = TurnRng::new(Seed::new(1));
+        let first: u64 = rng.draws().random();
+        assert_eq!(first, rng.draws().random::<u64>());
+        rng.advance();
+        assert_ne!(first, rng.draws().random::<u64>());
     }
 
     #[test]

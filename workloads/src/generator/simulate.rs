@@ -1,4 +1,4 @@
-//! Generators in virtual time: a scheduler without clients, for tests and to try things out.
+//! Runs generators in virtual time, without real clients, for tests and experiments.
 //!
 //! ```
 //! use tribunal_workloads::generator::{FromFn, Limit, Stagger, simulate};
@@ -25,12 +25,15 @@ use super::{ClientThreads, Completion, Generator, GeneratorContext, Offer, Propo
 
 earlier_names!(generator::simulate);
 
-/// How many operations are simulated at most.
+/// Maximum number of simulated operations.
 pub const STEPS_MAX: usize = 2_000_000;
 
 /// An operation as the simulated system sees it.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields need no doc comments: their names are self-explanatory"
+)]
 pub struct SimulatedRequest {
     pub time: Nanos,
     pub thread: usize,
@@ -40,34 +43,35 @@ pub struct SimulatedRequest {
 
 /// A simulated system, such as a function from a request to a latency and an outcome.
 pub trait SimulatedSystem {
-    /// Answers a request with a latency and an outcome, or with `None` if these depend on later
-    /// events; then [`late`](Self::late) must give them.
-    fn ask(&mut self, asked: &SimulatedRequest) -> Option<(Nanos, Outcome)>;
+    /// Returns the latency and the outcome of a request. Returns `None` if they depend on future
+    /// events. In that case, [`late`](Self::late) must return the response once it is known.
+    fn ask(&mut self, request: &SimulatedRequest) -> Option<(Nanos, Outcome)>;
 
-    /// The next answer to an earlier request: its thread, time and outcome. Called after each event
-    /// until it returns `None`. Answers are final.
+    /// Returns the next deferred response: its thread, time and outcome. Called after each event
+    /// until it returns `None`. A response cannot be revised.
     fn late(&mut self, _now: Nanos) -> Option<(usize, Nanos, Outcome)> {
         None
     }
 
-    /// When [`late`](Self::late) must be called even if nothing else happens.
+    /// Returns the next time at which [`late`](Self::late) must be called, even if no other event
+    /// occurs before then.
     fn wakes_at(&self) -> Option<Nanos> {
         None
     }
 }
 
 impl<F: FnMut(&SimulatedRequest) -> (Nanos, Outcome)> SimulatedSystem for F {
-    fn ask(&mut self, asked: &SimulatedRequest) -> Option<(Nanos, Outcome)> {
-        Some(self(asked))
+    fn ask(&mut self, request: &SimulatedRequest) -> Option<(Nanos, Outcome)> {
+        Some(self(request))
     }
 }
 
-/// One operation, from its invocation to its end.
+/// One operation, from invocation to completion.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SimulatedOperation {
     /// The request.
     pub asked: SimulatedRequest,
-    /// When it ended, and how; nothing if the simulation ended first.
+    /// The time and outcome of the completion; `None` if the simulation ended first.
     pub ended: Option<(Nanos, Outcome)>,
 }
 
@@ -76,9 +80,9 @@ pub struct SimulatedOperation {
 pub enum SimulationOutcome {
     /// The generator is exhausted.
     Exhausted,
-    /// The generator is pending, and nothing is outstanding: a mistake in a generator.
+    /// The generator is pending although nothing is outstanding, which is a bug in the generator.
     Stuck,
-    /// [`STEPS_MAX`] operations were simulated.
+    /// The simulation was stopped because it reached the limit of [`STEPS_MAX`] operations.
     Cut,
 }
 
@@ -100,22 +104,22 @@ pub fn run(
     run_from(generator, threads, 0, system)
 }
 
-/// Like [`run`], from another start time.
+/// Like [`run`], but starts the virtual clock at `start_time` instead of 0.
 pub fn run_from(
     generator: &mut dyn Generator,
     threads: usize,
-    time: Nanos,
+    start_time: Nanos,
     system: impl SimulatedSystem,
 ) -> SimulationTrace {
     let mut simulation = GeneratorSimulation {
-        time,
+        time: start_time,
         threads: ClientThreads::new(threads),
         running: vec![None; threads],
         steps: Vec::new(),
         system,
     };
     let end = loop {
-        match simulation.advance(generator) {
+        match simulation.run_next_event(generator) {
             None => {}
             Some(end) => break end,
         }
@@ -142,25 +146,31 @@ struct GeneratorSimulation<S> {
 }
 
 impl<S: SimulatedSystem> GeneratorSimulation<S> {
-    /// Does the next thing that happens: completions first, then invocations.
-    fn advance(&mut self, generator: &mut dyn Generator) -> Option<SimulationOutcome> {
-        self.hear_late_answers();
-        let event = self.next_event();
-        if event.is_some_and(|at| at <= self.time) && self.complete_due(generator) {
+    /// Completes or invokes one operation, or advances the clock. Completions go first. Returns the
+    /// outcome once the simulation is over.
+    fn run_next_event(&mut self, generator: &mut dyn Generator) -> Option<SimulationOutcome> {
+        self.collect_late_responses();
+        let event = self.next_event_time();
+        if event.is_some_and(|at| at <= self.time) && self.complete_next_due(generator) {
             return None;
         }
         if self.steps.len() >= STEPS_MAX {
             return Some(SimulationOutcome::Cut);
         }
-        match generator.offer(&self.view()) {
-            Offer::Invoke(proposal) if proposal.at <= self.time => self.take(generator, proposal),
+        match generator.offer(&self.context()) {
+            Offer::Invoke(proposal) if proposal.at <= self.time => {
+                self.invoke_operation(generator, proposal)
+            }
+            // The proposal is not due yet. Handle any earlier event first, because that event may
+            // change the proposal.
             Offer::Invoke(proposal) => match event {
                 Some(at) if at <= proposal.at => self.time = at,
                 _ => {
                     self.time = proposal.at;
-                    self.take(generator, proposal);
+                    self.invoke_operation(generator, proposal);
                 }
             },
+            // Outstanding operations still complete, even after the generator is exhausted.
             Offer::Pending | Offer::Exhausted if event.is_some() => {
                 self.time = event.unwrap_or(self.time);
             }
@@ -170,7 +180,7 @@ impl<S: SimulatedSystem> GeneratorSimulation<S> {
         None
     }
 
-    fn view(&self) -> GeneratorContext<'_> {
+    fn context(&self) -> GeneratorContext<'_> {
         GeneratorContext {
             time: self.time,
             threads: &self.threads,
@@ -178,7 +188,7 @@ impl<S: SimulatedSystem> GeneratorSimulation<S> {
         }
     }
 
-    fn hear_late_answers(&mut self) {
+    fn collect_late_responses(&mut self) {
         while let Some((thread, at, outcome)) = self.system.late(self.time) {
             if let Some(Some(running)) = self.running.get_mut(thread) {
                 running.end = Some((at.max(self.time), outcome));
@@ -186,14 +196,15 @@ impl<S: SimulatedSystem> GeneratorSimulation<S> {
         }
     }
 
-    fn next_event(&self) -> Option<Nanos> {
+    fn next_event_time(&self) -> Option<Nanos> {
         let ends = self.running.iter().flatten();
         let ends = ends.filter_map(|running| running.end.as_ref().map(|(at, _)| *at));
         let wake = self.system.wakes_at().filter(|at| *at > self.time);
         ends.chain(wake).min()
     }
 
-    fn complete_due(&mut self, generator: &mut dyn Generator) -> bool {
+    /// Completes one operation that is due. Returns `false` if there is none.
+    fn complete_next_due(&mut self, generator: &mut dyn Generator) -> bool {
         let due = |running: &Option<OutstandingOperation>| {
             let end = running.as_ref().and_then(|running| running.end.as_ref());
             end.is_some_and(|(at, _)| *at <= self.time)
@@ -215,7 +226,9 @@ impl<S: SimulatedSystem> GeneratorSimulation<S> {
             operation: &running.proposal.operation,
             outcome: &outcome,
         };
-        generator.completed(&self.view(), &completion, &running.proposal.route);
+        generator.completed(&self.context(), &completion, &running.proposal.route);
+        // Give the thread a new process number only now, because `completed` must still see the old
+        // number.
         if matches!(outcome, Outcome::Info(_)) {
             self.threads.give_back(thread, true);
         }
@@ -225,19 +238,22 @@ impl<S: SimulatedSystem> GeneratorSimulation<S> {
         true
     }
 
-    fn take(&mut self, generator: &mut dyn Generator, proposal: Proposal) {
-        generator.taken(&self.view(), &proposal, &proposal.route);
+    fn invoke_operation(&mut self, generator: &mut dyn Generator, proposal: Proposal) {
+        generator.taken(&self.context(), &proposal, &proposal.route);
         self.threads.take(proposal.thread);
-        let asked = SimulatedRequest {
+        let request = SimulatedRequest {
             time: self.time,
             thread: proposal.thread,
             process: self.threads.process(proposal.thread),
             operation: proposal.operation.clone(),
         };
-        let answer = self.system.ask(&asked);
+        let answer = self.system.ask(&request);
         let end = answer.map(|(latency, outcome)| (self.time + latency, outcome));
         let step = self.steps.len();
-        self.steps.push(SimulatedOperation { asked, ended: None });
+        self.steps.push(SimulatedOperation {
+            asked: request,
+            ended: None,
+        });
         if let Some(running) = self.running.get_mut(proposal.thread) {
             *running = Some(OutstandingOperation {
                 step,
@@ -248,7 +264,7 @@ impl<S: SimulatedSystem> GeneratorSimulation<S> {
     }
 }
 
-/// Milliseconds, with as many decimals as needed.
+/// Displays a time in milliseconds, with as many decimal places as needed.
 struct Millis(Nanos);
 
 impl fmt::Display for Millis {
@@ -280,7 +296,7 @@ impl fmt::Display for SimulatedOperation {
 }
 
 impl fmt::Display for SimulationTrace {
-    /// A line for each operation, and one that says why there are no more.
+    /// Writes one line per operation, and a last line with the reason why the simulation ended.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.steps {
             writeln!(f, "{step}")?;

@@ -1,13 +1,13 @@
 //! Critical sections under locks with leases and fencing tokens.
 //!
-//! Threads compete for a few locks in rounds: request, acquire, write under the fencing token,
-//! release. Some rounds also renew the lease, re-enter the lock, try without queueing, hold beyond
-//! the first lease, let the lease expire, or release a lock that another thread holds. At the end,
-//! late grants are released, and every lock is acquired and released once more, to show that it
-//! still works.
+//! Threads compete for a few locks in rounds. In each round, a thread requests a lock, acquires it,
+//! writes under the fencing token, and releases the lock. Some rounds also renew the lease,
+//! re-enter the lock, use `try-acquire`, hold the lock beyond its first lease, let the lease
+//! expire, or release a lock that another thread holds. At the end, locks that are still held are
+//! released. Then every lock is acquired and released once more, to show that it still works.
 //!
-//! The workloads `mutex` and `fenced-mutex` are the same load with fewer checkers. They also work
-//! with locks that have no queue: there each thread tries until it gets the lock.
+//! The workloads `mutex` and `fenced-mutex` generate the same load with fewer checkers. They also
+//! support locks without a queue, where each thread retries until it gets the lock.
 
 mod round;
 mod rounds;
@@ -24,19 +24,20 @@ use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, Offer, Proposal, Seed, Sequence,
 };
 use crate::workload::{
-    LoadSetting, SystemFacts, Workload, WorkloadContext, WorkloadGenerators, check_range,
-    check_share,
+    LoadContext, SystemFacts, Workload, WorkloadContext, WorkloadGenerators, check_fraction,
+    check_in_range,
 };
 
 earlier_names!(locks::lock);
 
-/// Locks are named by letters.
+/// The maximum number of locks. Each lock is named by one letter of the alphabet.
 const LOCKS_MAX: usize = 26;
 
-/// More writes in one critical section than this say nothing new.
+/// The maximum number of writes per critical section. More writes would add no test coverage.
 const GUARDED_WRITES_MAX: usize = 100;
 
-/// No round begins in the last tenth of the time, at most in so many nanoseconds.
+/// No new lock round starts during the last tenth of the run, so that threads can release their
+/// locks. This constant caps the length of that period, in nanoseconds.
 const WRAP_UP_MAX: Nanos = 500_000_000;
 
 #[derive(Debug, Deserialize)]
@@ -45,22 +46,25 @@ pub(crate) struct Options {
     locks: usize,
     /// How long a critical section lasts, between acquire and release.
     hold: DurationRange,
-    /// How long a thread leaves the locks alone after a critical section. Where locks are granted
-    /// in any order, one that comes back at once may keep all others out.
+    /// The pause after a critical section. Without it, a thread that immediately requests an unfair
+    /// lock again may starve all other threads.
     rest: DurationRange,
-    /// How many guarded writes there are in each critical section.
+    /// The number of writes, each guarded by the fencing token, in each critical section.
     guarded_writes: usize,
-    /// The share of critical sections in which the lease is renewed.
+    /// The fraction of critical sections in which the lease is renewed.
     renew_share: f64,
-    /// The share of critical sections in which the lock is entered again.
+    /// The fraction of critical sections that re-enter the lock.
     reenter_share: f64,
-    /// The share of rounds that try instead of queueing, where the target has it.
+    /// The fraction of rounds that use `try-acquire` instead of queueing, if the target supports it.
     try_share: f64,
-    /// The share of rounds in which a thread that holds nothing releases another's lock.
+    /// The fraction of rounds in which a thread without a lock tries to release another thread's
+    /// lock.
     stranger_share: f64,
-    /// The share of holds of the last lock that go on beyond the first lease by renewals.
+    /// The fraction of critical sections that renew their lease and last longer than one lease
+    /// period. Only the last lock in the list is held this long.
     long_share: f64,
-    /// The share of holds that are never released: they lapse with their lease.
+    /// The fraction of critical sections in which the lock is never released, so that its lease
+    /// expires.
     abandon_share: f64,
 }
 
@@ -82,9 +86,9 @@ impl Default for Options {
 }
 
 impl Options {
-    fn checked(asked: &Json, available: &[OperationKind]) -> Result<Self, OptionError> {
-        let options: Self = decode(asked)?;
-        check_range("locks", options.locks, 1..=LOCKS_MAX)?;
+    fn parse_and_check(json: &Json, available: &[OperationKind]) -> Result<Self, OptionError> {
+        let options: Self = decode(json)?;
+        check_in_range("locks", options.locks, 1..=LOCKS_MAX)?;
         if options.guarded_writes > GUARDED_WRITES_MAX {
             let text = format!("must be at most {GUARDED_WRITES_MAX}");
             return Err(OptionError::new("guarded_writes", text));
@@ -97,17 +101,20 @@ impl Options {
             ("long_share", options.long_share),
             ("abandon_share", options.abandon_share),
         ] {
-            check_share(path, share)?;
+            check_fraction(path, share)?;
         }
+        // If the target lacks the operation that a feature needs, the feature is silently disabled.
+        // That is an error only if the suite enabled the feature explicitly.
         for (path, needed) in [
             ("renew_share", OperationKind::Renew),
             ("long_share", OperationKind::Renew),
             ("reenter_share", OperationKind::Acquire),
         ] {
-            let share = asked.get(path).and_then(Json::as_f64);
+            let share = json.get(path).and_then(Json::as_f64);
             if share.is_some_and(|share| share > 0.0) && !available.contains(&needed) {
                 let text = format!(
-                    "needs `{needed}`, which the target does not understand; leave this option out"
+                    "needs the operation `{needed}`, which the target does not support; remove \
+                     this option"
                 );
                 return Err(OptionError::new(path, text));
             }
@@ -115,11 +122,12 @@ impl Options {
         Ok(options)
     }
 
-    /// The rounds that these options describe, without what the target lacks.
-    fn shape(mut self, asked: &Json, setting: &LoadSetting<'_>) -> LockRoundParameters {
-        let has = |kind| setting.available.contains(&kind);
+    /// Converts the options to the parameters that the lock rounds use. Features whose operations
+    /// the target does not support are disabled.
+    fn into_parameters(mut self, json: &Json, context: &LoadContext<'_>) -> LockRoundParameters {
+        let has = |kind| context.available.contains(&kind);
         let may_write = has(OperationKind::GuardedWrite);
-        let bold_strangers = asked.get("stranger_share").is_some();
+        let steals_tokenless = json.get("stranger_share").is_some();
         for (share, is_possible) in [
             (&mut self.renew_share, has(OperationKind::Renew)),
             (&mut self.long_share, has(OperationKind::Renew)),
@@ -127,7 +135,7 @@ impl Options {
             (&mut self.try_share, has(OperationKind::TryAcquire)),
             (
                 &mut self.stranger_share,
-                bold_strangers || setting.knows_holders(),
+                steals_tokenless || context.enforces_lock_owner(),
             ),
         ] {
             if !is_possible {
@@ -140,15 +148,17 @@ impl Options {
         let letters = (b'a'..=b'z').take(self.locks).map(char::from);
         LockRoundParameters {
             queued: has(OperationKind::Request) && has(OperationKind::Acquire),
-            locks: letters.map(|letter| setting.names().name(letter)).collect(),
+            locks: letters
+                .map(|letter| context.object_names().name(letter))
+                .collect(),
             may_write,
-            bold_strangers,
+            steals_tokenless,
             options: self,
         }
     }
 }
 
-/// A workload of locks: the same load, judged by what the target promises.
+/// A lock workload. All variants generate the same load, and differ in their checkers.
 pub struct LockWorkload {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
@@ -157,7 +167,8 @@ pub struct LockWorkload {
 }
 
 /// The operations of a lock without a queue.
-pub(crate) const TRIED: &[OperationKind] = &[OperationKind::TryAcquire, OperationKind::Release];
+pub(crate) const UNQUEUED_OPERATIONS: &[OperationKind] =
+    &[OperationKind::TryAcquire, OperationKind::Release];
 
 /// Locks that are granted in the order of requests.
 pub static LOCK: LockWorkload = LockWorkload {
@@ -167,20 +178,21 @@ pub static LOCK: LockWorkload = LockWorkload {
     instead: &[],
 };
 
-/// Locks that only promise mutual exclusion: tokens, if there are any, only identify a hold.
+/// The workload for locks that promise only mutual exclusion. Any tokens merely identify an
+/// acquisition, and are not checked as fencing tokens.
 pub static MUTEX: LockWorkload = LockWorkload {
     name: "mutex",
-    about: "critical sections under locks that are granted in any order, with tokens in none",
+    about: "critical sections under locks that are granted in any order, without fencing tokens",
     checkers: &["mutual-exclusion"],
-    instead: TRIED,
+    instead: UNQUEUED_OPERATIONS,
 };
 
-/// Locks that are granted in any order, under fencing tokens.
+/// The workload for locks that are granted in any order, and that issue fencing tokens.
 pub static FENCED_MUTEX: LockWorkload = LockWorkload {
     name: "fenced-mutex",
     about: "critical sections under locks that are granted in any order, with fencing tokens",
     checkers: &["mutual-exclusion", "fencing"],
-    instead: TRIED,
+    instead: UNQUEUED_OPERATIONS,
 };
 
 impl Workload for LockWorkload {
@@ -223,49 +235,56 @@ impl Workload for LockWorkload {
     fn program(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
     ) -> Result<WorkloadGenerators, OptionError> {
-        self.program_for(options, setting, &SystemFacts::default())
+        self.program_for(options, context, &SystemFacts::default())
     }
 
     fn program_for(
         &self,
         options: &Json,
-        setting: &WorkloadContext,
+        context: &WorkloadContext,
         system: &SystemFacts,
     ) -> Result<WorkloadGenerators, OptionError> {
-        let setting = &LoadSetting { setting, system };
-        let shape = Options::checked(options, &setting.available)?.shape(options, setting);
-        let seed = Seed::new(setting.seed).named("lock");
-        let limit = setting.time_limit;
-        let checks = take_each_once(&shape, setting.clients);
+        let context = &LoadContext {
+            run: context,
+            system,
+        };
+        let parameters = Options::parse_and_check(options, &context.available)?
+            .into_parameters(options, context);
+        let seed = Seed::new(context.seed).named("lock");
+        let limit = context.time_limit;
+        let probes = probe_each_lock(&parameters, context.clients);
         let rounds = SharedLockRounds::new(LockRounds::new(
             seed.named("rounds"),
-            setting.clients,
-            shape,
+            context.clients,
+            parameters,
             limit - (limit / 10).min(WRAP_UP_MAX),
         ));
-        let finale = Sequence::new(vec![Box::new(rounds.remainder()), Box::new(checks)]);
-        Ok(setting.staggered(seed, rounds, finale))
+        // First release the locks that are still held after the main phase. They would otherwise
+        // block the final check of each lock.
+        let finale = Sequence::new(vec![Box::new(rounds.final_releases()), Box::new(probes)]);
+        Ok(context.with_rate_and_time_limits(seed, rounds, finale))
     }
 }
 
-/// Acquires and releases each lock once; threads take turns.
-fn take_each_once(shape: &LockRoundParameters, clients: usize) -> impl Generator + use<> {
+/// Acquires and releases each lock once. The locks are distributed over the threads.
+fn probe_each_lock(parameters: &LockRoundParameters, clients: usize) -> impl Generator + use<> {
     EachThread::new(clients, |thread| {
-        let mine = shape.locks.iter().skip(thread).step_by(clients);
-        let check = |lock: &Scalar| Box::new(LockProbe::new(lock.clone(), shape.queued)) as _;
-        let checks = mine.map(check);
-        Box::new(Sequence::new(checks.collect()))
+        let own_locks = parameters.locks.iter().skip(thread).step_by(clients);
+        let probe = |lock: &Scalar| Box::new(LockProbe::new(lock.clone(), parameters.queued)) as _;
+        let probes = own_locks.map(probe);
+        Box::new(Sequence::new(probes.collect()))
     })
 }
 
-/// Attempts to acquire a lock. With the pauses they last longer than a few abandoned leases.
+/// The maximum number of attempts to acquire a lock in the final check. The attempts together last
+/// long enough for the leases of a few abandoned locks to expire.
 const PROBE_ATTEMPTS_MAX: u64 = 60;
 
 const PROBE_PAUSE: Nanos = 200_000_000;
 
-/// Takes and releases one lock on one thread, until that succeeds in a row.
+/// Acquires and releases one lock on one thread, and starts over after any failure.
 pub(super) struct LockProbe {
     lock: Scalar,
     queued: bool,
@@ -295,7 +314,7 @@ impl LockProbe {
 }
 
 impl Generator for LockProbe {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let lock = self.lock.clone();
         let operation = match self.stage {
             LockProbeStage::Done => return Offer::Exhausted,
@@ -305,21 +324,28 @@ impl Generator for LockProbe {
                 lock,
                 ticket: Some(ticket),
             },
-            LockProbeStage::Release(token) => round::release(lock, token),
+            LockProbeStage::Release(token) => round::release_operation(lock, token),
         };
-        view.propose(self.not_before, |_| operation)
+        context.propose_on_free_thread(self.not_before, |_| operation)
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {}
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        _: &[u32],
+    ) {
         self.stage = match (self.stage, completion.outcome) {
             (_, Outcome::Ok(Answer::Ticket(ticket))) => LockProbeStage::Acquire(*ticket),
             (LockProbeStage::Release(_), Outcome::Ok(_)) => LockProbeStage::Done,
-            (_, Outcome::Ok(answer)) => LockProbeStage::Release(ReceivedGrant::by(answer).token),
+            (_, Outcome::Ok(answer)) => {
+                LockProbeStage::Release(ReceivedGrant::from_answer(answer).token)
+            }
             _ => {
                 self.attempts_left -= 1;
-                self.not_before = view.time + PROBE_PAUSE;
+                self.not_before = context.time + PROBE_PAUSE;
                 match self.attempts_left {
                     0 => LockProbeStage::Done,
                     _ => LockProbeStage::Request,

@@ -1,14 +1,15 @@
-//! Clients take permits of semaphores, hold them for a while, and give them back.
+//! Clients acquire permits of semaphores, hold them for a while, and release them.
 //!
 //! Threads work in groups, each on one semaphore. Neighbouring threads are bound to different
 //! nodes, so that a group spans nodes. A semaphore is retired after about a hundred operations, so
-//! that an unknown outcome, which may lose permits, does not affect the rest of the run. Each
-//! thread takes one or several permits, and gives them back at once or one by one; now and then it
-//! never does, or gives back permits of another thread. At the end one thread takes the permits of
-//! the last semaphores one by one until it is refused, and gives them back: their number shows
-//! whether any were lost.
+//! that an indeterminate operation, which may leak permits, does not affect the rest of the run.
 //!
-//! The target says how many permits there are, unless the option `permits` does.
+//! Each thread acquires one or several permits, and releases them together or one by one.
+//! Occasionally a thread abandons its permits, or releases another thread's permits. At the end,
+//! one thread acquires all permits of each recently used semaphore one by one, and releases them
+//! again. The number of permits that it gets shows whether any were lost.
+//!
+//! The number of permits comes from the option `permits`, or else from the target.
 
 mod rounds;
 
@@ -22,39 +23,41 @@ use crate::generator::{
     RecentKeys, Seed, Sequence,
 };
 use crate::workload::{
-    LoadSetting, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
-    check_range, check_share,
+    LoadContext, ObjectNames, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_fraction, check_in_range,
 };
 
 earlier_names!(locks::semaphore);
 
-/// More permits than this are never taken at once.
+/// Maximum number of permits in one acquire.
 const PERMITS_MAX: u32 = 1_000;
 
-/// A semaphore with more operations takes too long to check.
+/// The maximum value of the option `operations_per_key`. A longer history of one semaphore would
+/// take too long to check.
 const OPERATIONS_PER_KEY_MAX: u64 = 100_000;
 
-/// The usual share of rounds in which a client gives back what another one holds.
+/// The default fraction of rounds in which a client tries to release another client's permits.
 const STRANGER_SHARE: f64 = 0.05;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// How many permits each semaphore has, if the target does not say so.
+    /// The number of permits per semaphore. Defaults to the target's value.
     permits: Option<u32>,
-    /// Whether requests that have to wait are granted in their order, which is checked then.
+    /// Whether the system grants waiting requests in FIFO order. If it does, the order is checked
+    /// too.
     queue: bool,
     /// How many threads share one semaphore.
     group: Option<usize>,
-    /// About how many operations each semaphore gets.
+    /// The approximate number of operations per semaphore.
     operations_per_key: u64,
     permits_at_once: u32,
     hold: DurationRange,
-    /// The share of holds of several permits that are given back bit by bit.
+    /// The fraction of multi-permit acquisitions that are released one permit at a time.
     split_share: f64,
-    /// The share of rounds in which a thread gives back what is another's.
+    /// The fraction of rounds in which a thread tries to release another thread's permits.
     stranger_share: Option<f64>,
-    /// The share of holds that are never given back: they lapse with their lease.
+    /// The fraction of acquisitions whose permits are never released, so that their lease expires.
     abandon_share: f64,
 }
 
@@ -75,12 +78,12 @@ impl Default for Options {
 }
 
 impl WorkloadOptions for Options {
-    fn assume(&self, assume: &mut Assumptions) {
-        assume.permits = self.permits.unwrap_or(assume.permits);
+    fn assume(&self, assumptions: &mut Assumptions) {
+        assumptions.permits = self.permits.unwrap_or(assumptions.permits);
     }
 
-    fn check(&self, setting: &WorkloadContext) -> Result<(), OptionError> {
-        let clients = setting.clients;
+    fn check(&self, context: &WorkloadContext) -> Result<(), OptionError> {
+        let clients = context.clients;
         if self.permits == Some(0) {
             return Err(OptionError::new("permits", "must be greater than zero"));
         }
@@ -91,20 +94,20 @@ impl WorkloadOptions for Options {
             let text = format!("must be between 1 and the number of clients, which is {clients}");
             return Err(OptionError::new("group", text));
         }
-        check_range(
+        check_in_range(
             "operations_per_key",
             self.operations_per_key,
             1..=OPERATIONS_PER_KEY_MAX,
         )?;
-        check_range("permits_at_once", self.permits_at_once, 1..=PERMITS_MAX)?;
-        check_share("split_share", self.split_share)?;
-        check_share("stranger_share", self.stranger_share.unwrap_or_default())?;
-        check_share("abandon_share", self.abandon_share)
+        check_in_range("permits_at_once", self.permits_at_once, 1..=PERMITS_MAX)?;
+        check_fraction("split_share", self.split_share)?;
+        check_fraction("stranger_share", self.stranger_share.unwrap_or_default())?;
+        check_fraction("abandon_share", self.abandon_share)
     }
 }
 
 impl Options {
-    fn groups(&self, clients: usize) -> usize {
+    fn group_count(&self, clients: usize) -> usize {
         (clients / self.group.unwrap_or_else(|| clients.clamp(1, 6))).max(1)
     }
 }
@@ -117,7 +120,7 @@ impl TypedWorkload for SemaphoreWorkload {
 
     const NAME: &'static str = "semaphore";
     const ABOUT: &'static str =
-        "permits of crowded semaphores, one or several at once, given back at once or bit by bit";
+        "acquires and releases of semaphore permits under contention, singly or in bulk";
     const NEEDS: &'static [OperationKind] =
         &[OperationKind::AcquirePermits, OperationKind::ReleasePermits];
     const CHECKERS: &'static [&'static str] = &["semaphore", "wakeup"];
@@ -129,62 +132,67 @@ impl TypedWorkload for SemaphoreWorkload {
         }
     }
 
-    fn program(mut options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        if setting.knows_holders() {
+    fn program(mut options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        if context.enforces_lock_owner() {
             options.stranger_share.get_or_insert(STRANGER_SHARE);
         }
-        let seed = Seed::new(setting.seed).named("semaphore");
-        let names = setting.names().clone();
+        let seed = Seed::new(context.seed).named("semaphore");
+        let names = context.object_names().clone();
         let keys = PerKey::new(
             seed.named("groups"),
-            setting.clients,
-            options.groups(setting.clients),
+            context.clients,
+            options.group_count(context.clients),
             options.operations_per_key,
-            move |turn| {
-                let name = name_of(turn.key, &names);
+            move |assignment| {
+                let name = semaphore_name(assignment.key, &names);
                 Box::new(SemaphoreRounds::new(
-                    turn.seed,
-                    turn.threads,
+                    assignment.seed,
+                    assignment.threads,
                     name,
                     options.clone(),
                 ))
             },
         );
-        let finale = take_all(keys.recent(), setting);
-        setting.staggered(seed, keys, finale)
+        let finale = probe_recent_semaphores(keys.recent(), context);
+        context.with_rate_and_time_limits(seed, keys, finale)
     }
 }
 
-fn name_of(key: u64, names: &ObjectNames) -> Scalar {
+fn semaphore_name(key: u64, names: &ObjectNames) -> Scalar {
     names.name(format_args!("s{key}"))
 }
 
-/// Takes all permits of the latest semaphores; threads take turns.
-fn take_all(recent: RecentKeys, setting: &LoadSetting<'_>) -> impl Generator + use<> {
-    let (clients, names) = (setting.clients, setting.names().clone());
+/// Acquires and then releases all permits of the most recently used semaphores. The semaphores are
+/// divided among the threads.
+fn probe_recent_semaphores(
+    recent: RecentKeys,
+    context: &LoadContext<'_>,
+) -> impl Generator + use<> {
+    let (clients, names) = (context.clients, context.object_names().clone());
     LazyGenerator::new(move || {
         let keys = recent.keys();
         Box::new(EachThread::new(clients, |thread| {
-            let mine = keys.iter().skip(thread).step_by(clients);
-            let probes = mine.map(|key| Box::new(SemaphoreProbe::new(name_of(*key, &names))) as _);
+            let own_keys = keys.iter().skip(thread).step_by(clients);
+            let probes = own_keys
+                .map(|key| Box::new(SemaphoreProbe::new(semaphore_name(*key, &names))) as _);
             Box::new(Sequence::new(probes.collect()))
         }))
     })
 }
 
-const TAKEN_MAX: usize = 32;
+const PROBE_PERMITS_MAX: usize = 32;
 
-/// How often something that failed is tried again, and how long after the failure.
+/// The number of failed operations after which a [`SemaphoreProbe`] gives up.
 const FAILURES_MAX: u32 = 10;
 const PROBE_PAUSE: Nanos = 150_000_000;
 
-/// Takes the permits of one semaphore one by one, and gives them back, on one thread.
+/// Acquires all permits of one semaphore one by one, and then releases them, on one thread.
 pub(super) struct SemaphoreProbe {
     key: Scalar,
-    /// The tokens of the permits taken and not given back.
-    taken: Vec<Option<u64>>,
-    /// Whether they are given back now.
-    returning: bool,
+    /// The tokens of the permits that the probe holds.
+    tokens: Vec<Option<u64>>,
+    /// Whether the probe has finished acquiring permits and is now releasing them.
+    is_releasing: bool,
     failures_left: u32,
     not_before: Nanos,
 }
@@ -193,16 +201,16 @@ impl SemaphoreProbe {
     pub(super) const fn new(key: Scalar) -> Self {
         Self {
             key,
-            taken: Vec::new(),
-            returning: false,
+            tokens: Vec::new(),
+            is_releasing: false,
             failures_left: FAILURES_MAX,
             not_before: 0,
         }
     }
 
-    fn operation(&self) -> Option<Operation> {
+    fn next_operation(&self) -> Option<Operation> {
         let key = self.key.clone();
-        match (self.returning, self.taken.last()) {
+        match (self.is_releasing, self.tokens.last()) {
             (false, _) => Some(Operation::AcquirePermits { key, permits: 1 }),
             (true, Some(&token)) => Some(Operation::ReleasePermits {
                 key,
@@ -213,51 +221,57 @@ impl SemaphoreProbe {
         }
     }
 
-    /// Schedules another attempt, or gives up.
-    fn failed(&mut self, now: Nanos) {
+    /// Schedules a retry after a pause, or stops the probe after too many failures.
+    fn record_failure(&mut self, now: Nanos) {
         self.not_before = now + PROBE_PAUSE;
         self.failures_left -= 1;
         if self.failures_left == 0 {
-            self.returning = true;
-            self.taken.clear();
+            self.is_releasing = true;
+            self.tokens.clear();
         }
     }
 }
 
 impl Generator for SemaphoreProbe {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let Some(operation) = self.operation() else {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let Some(operation) = self.next_operation() else {
             return Offer::Exhausted;
         };
-        view.propose(self.not_before, |_| operation)
+        context.propose_on_free_thread(self.not_before, |_| operation)
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {}
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
-        match (self.returning, completion.outcome) {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        _: &[u32],
+    ) {
+        match (self.is_releasing, completion.outcome) {
             (false, Outcome::Ok(answer)) => {
-                self.taken.push(match answer {
+                self.tokens.push(match answer {
                     Answer::Grant(grant) => Some(grant.token),
                     _ => None,
                 });
-                self.returning = self.taken.len() >= TAKEN_MAX;
+                self.is_releasing = self.tokens.len() >= PROBE_PERMITS_MAX;
             }
-            // No permit is left. If none was taken, others may have to give theirs back.
+            // No permit is left. If the probe holds none, wait for other clients to release theirs.
             (false, Outcome::Fail(reason)) if reason.code == "temporarily-unavailable" => {
-                if self.taken.is_empty() {
-                    self.failed(view.time)
+                if self.tokens.is_empty() {
+                    self.record_failure(context.time)
                 } else {
-                    self.returning = true
+                    self.is_releasing = true
                 }
             }
-            // The next process does not hold what this one took.
+            // After an indeterminate outcome, the thread continues as a new process, which does not
+            // own the permits acquired so far.
             (_, Outcome::Info(_)) => {
-                self.taken.clear();
-                self.failed(view.time);
+                self.tokens.clear();
+                self.record_failure(context.time);
             }
-            (true, Outcome::Ok(_)) => drop(self.taken.pop()),
-            (_, Outcome::Fail(_)) => self.failed(view.time),
+            (true, Outcome::Ok(_)) => drop(self.tokens.pop()),
+            (_, Outcome::Fail(_)) => self.record_failure(context.time),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Transfers between the accounts of one bank, and reads of all accounts at once.
 //!
-//! This is Jepsen's `bank`: transfers do not change the total, so a read with another total saw
-//! only half of one. The target opens the accounts 0, 1, … by itself, and says what their total is
+//! This is Jepsen's `bank`. Transfers preserve the total, so a read with a different total saw a
+//! partial transfer. The target creates the accounts 0, 1, … itself, and declares their total
 //! (`bank_total`). Some threads only read.
 
 use rand::RngExt;
@@ -11,15 +11,15 @@ use tribunal_results::{Operation, OperationKind, Scalar};
 
 use crate::generator::{EachThread, FromFn, Generator, Reserve, Seed, Sequence};
 use crate::workload::{
-    LoadSetting, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions, check_range,
-    check_share, count_readers, until_ok,
+    LoadContext, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
+    check_fraction, check_in_range, count_readers, retry_until_ok,
 };
 
 earlier_names!(transactions::bank);
 
 const BANK: &str = "bank";
 const FINAL_READERS: usize = 3;
-/// More accounts than this are too many to read at once.
+/// Maximum number of accounts, since one read returns all of them.
 const ACCOUNTS_MAX: i64 = 1_000;
 
 #[derive(Debug, Deserialize)]
@@ -27,9 +27,9 @@ const ACCOUNTS_MAX: i64 = 1_000;
 pub(crate) struct Options {
     /// Number of accounts between which money is moved.
     accounts: i64,
-    /// The most that is moved at once.
+    /// The maximum amount of one transfer.
     amount: i64,
-    /// The share of reads among the operations of threads that also transfer.
+    /// The fraction of operations that are reads, on the threads that both read and transfer.
     read_share: f64,
     readers_share: f64,
 }
@@ -47,12 +47,12 @@ impl Default for Options {
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_range("accounts", self.accounts, 2..=ACCOUNTS_MAX)?;
+        check_in_range("accounts", self.accounts, 2..=ACCOUNTS_MAX)?;
         if self.amount < 1 {
             return Err(OptionError::new("amount", "must be at least 1"));
         }
-        check_share("read_share", self.read_share)?;
-        check_share("readers_share", self.readers_share)
+        check_fraction("read_share", self.read_share)?;
+        check_fraction("readers_share", self.readers_share)
     }
 }
 
@@ -64,52 +64,54 @@ impl TypedWorkload for BankWorkload {
 
     const NAME: &'static str = "bank";
     const ABOUT: &'static str =
-        "transfers between accounts, and reads of all accounts, whose total must stay";
+        "transfers between accounts, and reads of all accounts, whose total must not change";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Transfer, OperationKind::Balances];
     const CHECKERS: &'static [&'static str] = &["bank"];
-    /// Balances show the transfers of others only to a client that has read them before, and such reads
-    /// may all fail while transfers are under way. The checker itself asks for transfers and reads.
+    /// This workload needs no minimum number of reads that observe another client's write. Such an
+    /// observation takes two successful reads, and a correct system may abort all reads while
+    /// transfers run. The checker requires a minimum number of transfers and reads instead.
     const CROSS_OBSERVATIONS: u64 = 0;
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named("bank");
-        let readers = count_readers(setting.clients, options.readers_share);
-        let bank = setting.names().name(BANK);
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named("bank");
+        let readers = count_readers(context.clients, options.readers_share);
+        let bank = context.object_names().name(BANK);
         let main = Reserve::new(
             seed.named("reserve"),
-            vec![(readers, Box::new(FromFn::repeat(balances(&bank))))],
-            Box::new(transfers(seed.named("transfers"), bank, options)),
+            vec![(readers, Box::new(FromFn::repeat(read_balances(&bank))))],
+            Box::new(transfer_generator(seed.named("transfers"), bank, options)),
         );
-        setting.staggered(seed, main, final_reads(setting))
+        context.with_rate_and_time_limits(seed, main, final_reads(context))
     }
 }
 
-fn balances(bank: &Scalar) -> Operation {
+fn read_balances(bank: &Scalar) -> Operation {
     Operation::Balances { key: bank.clone() }
 }
 
-fn transfers(seed: Seed, bank: Scalar, options: Options) -> impl Generator {
-    FromFn::new(seed, move |draws, _| {
-        if draws.random::<f64>() < options.read_share {
-            return Some(balances(&bank));
+fn transfer_generator(seed: Seed, bank: Scalar, options: Options) -> impl Generator {
+    FromFn::new(seed, move |rng, _| {
+        if rng.random::<f64>() < options.read_share {
+            return Some(read_balances(&bank));
         }
-        let from = draws.random_range(0..options.accounts);
-        let to = (from + draws.random_range(1..options.accounts)) % options.accounts;
+        let from = rng.random_range(0..options.accounts);
+        // Add a nonzero offset to `from`, so that the transfer goes to a different account.
+        let to = (from + rng.random_range(1..options.accounts)) % options.accounts;
         Some(Operation::Transfer {
             key: bank.clone(),
             from: from.into(),
             to: to.into(),
-            amount: draws.random_range(1..=options.amount),
+            amount: rng.random_range(1..=options.amount),
         })
     })
 }
 
-/// Reads the accounts until answered, by threads of different nodes.
-fn final_reads(setting: &LoadSetting<'_>) -> impl Generator + use<> {
-    let readers = FINAL_READERS.min(setting.nodes).min(setting.clients).max(1);
-    let bank = setting.names().name(BANK);
-    EachThread::new(setting.clients, move |thread| {
-        let reads = (thread < readers).then(|| until_ok(balances(&bank)));
+/// Reads all accounts through threads of different nodes, retrying until the reads succeed.
+fn final_reads(context: &LoadContext<'_>) -> impl Generator + use<> {
+    let readers = FINAL_READERS.min(context.nodes).min(context.clients).max(1);
+    let bank = context.object_names().name(BANK);
+    EachThread::new(context.clients, move |thread| {
+        let reads = (thread < readers).then(|| retry_until_ok(read_balances(&bank)));
         Box::new(Sequence::new(reads.into_iter().collect()))
     })
 }

@@ -1,14 +1,14 @@
 //! Transactions that append to lists and read them.
 //!
-//! A read of a list shows the order of all its versions, from which the order of transactions
-//! follows almost completely. The option `level` sets the isolation level by which answers are
-//! judged; by default it is the one that the target claims.
+//! A read of a list reveals its version order, from which most dependencies between transactions
+//! follow. The option `level` sets the isolation level to check. It defaults to the level that the
+//! target claims.
 
 use tribunal_results::{Assumptions, OperationKind};
 
-use super::{Options, TransactionDataType, program};
+use super::{Options, TransactionDataType, build_generators};
 use crate::ReadBackGoal;
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators};
+use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
 earlier_names!(transactions::list_append);
 
@@ -24,11 +24,11 @@ impl TypedWorkload for ListAppendWorkload {
     const NEEDS: &'static [OperationKind] = &[OperationKind::Txn];
     const CHECKERS: &'static [&'static str] = &["list-append"];
 
-    fn read_back(assume: &Assumptions, _: usize) -> Option<ReadBackGoal> {
-        Some(super::read_back_goal(assume))
+    fn read_back(assumptions: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(super::read_back_goal(assumptions))
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        program(&options, TransactionDataType::Lists, Self::NAME, setting)
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        build_generators(&options, TransactionDataType::Lists, Self::NAME, context)
     }
 }

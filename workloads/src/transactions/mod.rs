@@ -1,9 +1,9 @@
 //! The load of the transactional workloads: short transactions on few keys.
 //!
-//! Like Elle's generator (Kingsbury & Alvaro, *Elle*, 2020): each transaction has one to four
-//! operations on a small set of keys, so that transactions conflict; every value is unique in the
-//! run, so that a read identifies its write; a key is retired after a number of writes, so that
-//! checking it stays cheap. Some threads only read. At the end the last keys are read through
+//! The generator follows Elle's (Kingsbury & Alvaro, *Elle*, 2020). Each transaction has one to
+//! four operations on a small set of keys, so that transactions conflict. Every value is unique in
+//! the run, so that a read identifies its write. A key is retired after a number of writes, so that
+//! checking it stays cheap. Some threads only read. At the end, the last keys are read through
 //! several nodes.
 
 pub mod bank;
@@ -23,15 +23,15 @@ use crate::generator::{
     RecentKeys, Seed, Sequence, TurnRng,
 };
 use crate::workload::{
-    LoadSetting, ObjectNames, WorkloadContext, WorkloadGenerators, WorkloadOptions, check_range,
-    check_share, count_readers, until_ok,
+    LoadContext, ObjectNames, WorkloadContext, WorkloadGenerators, WorkloadOptions, check_fraction,
+    check_in_range, count_readers, retry_until_ok,
 };
 
-/// How many keys one final transaction reads.
+/// The number of keys that each read-only transaction reads at the end of the run.
 const FINAL_KEYS: usize = 8;
-/// Threads that read every key at the end, on different nodes if possible.
+/// The number of threads that read every key at the end of the run, on different nodes if possible.
 const FINAL_READERS: usize = 3;
-/// More than this would take too long to check.
+/// Upper limits of the options. Larger values would take too long to check.
 const KEYS_MAX: usize = 1_000;
 const WRITES_PER_KEY_MAX: u64 = 10_000;
 const STEPS_MAX: usize = 64;
@@ -39,15 +39,15 @@ const STEPS_MAX: usize = 64;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// How many keys are worked on at once.
+    /// The number of keys in use at once.
     pub(crate) keys: usize,
-    /// After how many writes a key is retired.
+    /// The number of writes after which a key is retired.
     pub(crate) writes_per_key: u64,
     pub(crate) steps: usize,
-    /// The share of reads among the steps of threads that also write.
+    /// The fraction of a transaction's steps that are reads, on the threads that both read and write.
     pub(crate) read_share: f64,
     pub(crate) readers_share: f64,
-    /// The isolation level by which the answers are judged; what the target claims if absent.
+    /// The isolation level to check. Defaults to the level that the target claims.
     pub(crate) level: Option<IsolationLevelEntry>,
 }
 
@@ -66,140 +66,152 @@ impl Default for Options {
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_range("keys", self.keys, 1..=KEYS_MAX)?;
-        check_range(
+        check_in_range("keys", self.keys, 1..=KEYS_MAX)?;
+        check_in_range(
             "writes_per_key",
             self.writes_per_key,
             1..=WRITES_PER_KEY_MAX,
         )?;
-        check_range("steps", self.steps, 1..=STEPS_MAX)?;
-        check_share("read_share", self.read_share)?;
-        check_share("readers_share", self.readers_share)
+        check_in_range("steps", self.steps, 1..=STEPS_MAX)?;
+        check_fraction("read_share", self.read_share)?;
+        check_fraction("readers_share", self.readers_share)
     }
 
-    fn assume(&self, assume: &mut Assumptions) {
+    fn assume(&self, assumptions: &mut Assumptions) {
         if let Some(level) = &self.level {
-            assume.isolation = Some(level.name.to_owned());
+            assumptions.isolation = Some(level.name.to_owned());
         }
     }
 }
 
-pub(crate) fn program(
+pub(crate) fn build_generators(
     options: &Options,
-    style: TransactionDataType,
+    data_type: TransactionDataType,
     name: &str,
-    setting: &LoadSetting<'_>,
+    context: &LoadContext<'_>,
 ) -> WorkloadGenerators {
-    let seed = Seed::new(setting.seed).named(name);
-    let readers = count_readers(setting.clients, options.readers_share);
+    let seed = Seed::new(context.seed).named(name);
+    let readers = count_readers(context.clients, options.readers_share);
     let transactions = TransactionGenerator::new(
         seed.named("steps"),
-        style,
+        data_type,
         options,
         readers,
-        setting.names(),
+        context.object_names(),
     );
-    let finale = final_reads(transactions.recent(), setting, |keys| Operation::Txn {
-        micros: keys.map(read).collect(),
+    let finale = final_reads(transactions.recent_keys(), context, |keys| Operation::Txn {
+        micros: keys.map(read_micro_op).collect(),
     });
-    setting.staggered(seed, transactions, finale)
+    context.with_rate_and_time_limits(seed, transactions, finale)
 }
 
-/// A level that respects real time forbids stale reads by itself. Maelstrom does not ask totally
-/// available transactions to become visible.
-fn read_back_goal(assume: &Assumptions) -> ReadBackGoal {
-    let level = assume.isolation.as_deref();
+/// Returns what the final read-back must verify. Normally, every acknowledged write must be
+/// visible. In two cases, it is enough that each key can be read:
+///
+/// - The isolation level forbids stale reads, so its checker already detects missing writes.
+/// - The system uses Maelstrom's protocol, which does not require the writes of totally available
+///   transactions to become visible.
+fn read_back_goal(assumptions: &Assumptions) -> ReadBackGoal {
+    let level = assumptions.isolation.as_deref();
     let respects_real_time = matches!(
         level,
         None | Some("strict-serializable" | "strong-snapshot-isolation")
     );
-    if respects_real_time || assume.protocol.is_some() {
+    if respects_real_time || assumptions.protocol.is_some() {
         ReadBackGoal::Readable
     } else {
         ReadBackGoal::Visible
     }
 }
 
-fn name_of(key: u64, names: &ObjectNames) -> Scalar {
+fn key_name(key: u64, names: &ObjectNames) -> Scalar {
     names.name(format_args!("k{key}"))
 }
 
-const fn read(key: Scalar) -> MicroOp {
+const fn read_micro_op(key: Scalar) -> MicroOp {
     MicroOp::Read {
         key,
         seen: ReadObservation::Nothing,
     }
 }
 
-/// Reads the latest keys until answered, by threads of different nodes.
+/// Reads the recent keys through threads of different nodes, retrying until the reads succeed.
 fn final_reads(
     recent: RecentKeys,
-    setting: &LoadSetting<'_>,
-    reads: fn(&mut dyn Iterator<Item = Scalar>) -> Operation,
+    context: &LoadContext<'_>,
+    make_read_transaction: fn(&mut dyn Iterator<Item = Scalar>) -> Operation,
 ) -> impl Generator + use<> {
-    let (clients, nodes, names) = (setting.clients, setting.nodes, setting.names().clone());
+    let (clients, nodes, names) = (
+        context.clients,
+        context.nodes,
+        context.object_names().clone(),
+    );
     let readers = FINAL_READERS.min(nodes).min(clients).max(1);
     LazyGenerator::new(move || {
         let keys = recent.keys();
         Box::new(EachThread::new(clients, |thread| {
-            let mine = if thread < readers { &keys[..] } else { &[] };
-            let reads = mine.chunks(FINAL_KEYS).map(|keys| {
-                let mut names = keys.iter().map(|key| name_of(*key, &names));
-                until_ok(reads(&mut names))
+            let own_keys = if thread < readers { &keys[..] } else { &[] };
+            let reads = own_keys.chunks(FINAL_KEYS).map(|keys| {
+                let mut names = keys.iter().map(|key| key_name(*key, &names));
+                retry_until_ok(make_read_transaction(&mut names))
             });
             Box::new(Sequence::new(reads.collect()))
         }))
     })
 }
 
-/// A level: its name, and the checker that decides it for registers, where there is one.
+/// An isolation level and its checkers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IsolationLevelEntry {
     pub(crate) name: &'static str,
     /// The checkers that judge transactions on registers at this level.
-    pub(crate) judges: &'static [&'static str],
+    pub(crate) checkers: &'static [&'static str],
 }
 
-const fn level(name: &'static str, judges: &'static [&'static str]) -> IsolationLevelEntry {
-    IsolationLevelEntry { name, judges }
+const fn isolation_level(
+    name: &'static str,
+    checkers: &'static [&'static str],
+) -> IsolationLevelEntry {
+    IsolationLevelEntry { name, checkers }
 }
 
-/// The levels, the strictest first.
+/// The isolation levels that the option `level` accepts, the strictest first.
 static LEVELS: [IsolationLevelEntry; 11] = [
     IsolationLevelEntry::STRICTEST,
-    level(
+    isolation_level(
         "strong-session-serializable",
         &["rw-register", "strong-session-serializable"],
     ),
-    level("serializable", &["rw-register", "serializable"]),
-    level(
+    isolation_level("serializable", &["rw-register", "serializable"]),
+    isolation_level(
         "strong-snapshot-isolation",
         &["rw-register", "strong-snapshot-isolation"],
     ),
-    level(
+    isolation_level(
         "strong-session-snapshot-isolation",
         &["rw-register", "strong-session-snapshot-isolation"],
     ),
-    level("snapshot-isolation", &["rw-register", "snapshot-isolation"]),
-    // The same as serializable without predicate reads.
-    level("repeatable-read", &["rw-register", "serializable"]),
-    level("read-atomic", &["rw-register", "read-atomic"]),
-    level(
+    isolation_level("snapshot-isolation", &["rw-register", "snapshot-isolation"]),
+    // Repeatable read differs from serializability only in predicate reads, which this workload
+    // does not have.
+    isolation_level("repeatable-read", &["rw-register", "serializable"]),
+    isolation_level("read-atomic", &["rw-register", "read-atomic"]),
+    isolation_level(
         "monotonic-atomic-view",
         &["rw-register", "monotonic-atomic-view"],
     ),
-    level("read-committed", &["rw-register", "read-committed"]),
-    level("read-uncommitted", &["rw-register"]),
+    isolation_level("read-committed", &["rw-register", "read-committed"]),
+    isolation_level("read-uncommitted", &["rw-register"]),
 ];
 
 impl IsolationLevelEntry {
-    pub(crate) const STRICTEST: Self = level(
+    pub(crate) const STRICTEST: Self = isolation_level(
         "strict-serializable",
         &["rw-register", "strict-serializable"],
     );
 
-    /// All checkers that judge registers at some level.
-    pub(crate) const JUDGES: [&'static str; 10] = [
+    /// All checkers that any level uses for registers.
+    pub(crate) const ALL_CHECKERS: [&'static str; 10] = [
         "rw-register",
         "strict-serializable",
         "strong-session-serializable",
@@ -220,7 +232,9 @@ impl<'de> Deserialize<'de> for IsolationLevelEntry {
         level.copied().ok_or_else(|| {
             let names: Vec<&str> = LEVELS.iter().map(|level| level.name).collect();
             let known = names.join(", ");
-            serde::de::Error::custom(format!("no isolation level is called {name:?}: {known}"))
+            serde::de::Error::custom(format!(
+                "unknown isolation level {name:?}; expected one of {known}"
+            ))
         })
     }
 }
@@ -228,8 +242,8 @@ impl<'de> Deserialize<'de> for IsolationLevelEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionDataType {
     Lists,
-    /// Registers that transactions write; half of the writes follow a read of the same register, so
-    /// that it is known what they overwrote.
+    /// Registers. Half of the writes follow a read of the same register, which reveals the version
+    /// that they overwrite.
     Registers,
 }
 
@@ -239,19 +253,19 @@ struct ActiveKey {
     writes_left: u64,
 }
 
-/// The keys that transactions work on, each until it was written often enough.
+/// The keys in use. Each is retired after `writes_per_key` writes.
 struct ActiveKeys {
     writes_per_key: u64,
     active: Vec<ActiveKey>,
     next_key: u64,
-    /// The keys that were worked on last.
+    /// The most recently used keys.
     recent: RecentKeys,
     names: ObjectNames,
 }
 
 impl ActiveKeys {
     fn new(options: &Options, names: &ObjectNames) -> Self {
-        let mut new = Self {
+        let mut keys = Self {
             writes_per_key: options.writes_per_key,
             active: Vec::with_capacity(options.keys),
             next_key: 1,
@@ -259,37 +273,39 @@ impl ActiveKeys {
             names: names.clone(),
         };
         for slot in 0..options.keys {
-            let active = new.new_key(slot);
-            new.active.push(active);
+            let active = keys.new_key(slot);
+            keys.active.push(active);
         }
-        new
+        keys
     }
 
     fn new_key(&mut self, slot: usize) -> ActiveKey {
         let key = self.next_key;
         self.next_key += 1;
-        self.recent.note(slot, key);
+        self.recent.record_key(slot, key);
         ActiveKey {
             key,
             writes_left: self.writes_per_key,
         }
     }
 
-    fn draw(&self, draws: &mut Pcg64Mcg) -> Scalar {
-        let slot = draws.random_range(0..self.active.len().max(1));
+    fn draw_key(&self, rng: &mut Pcg64Mcg) -> Scalar {
+        let slot = rng.random_range(0..self.active.len().max(1));
         let key = self.active.get(slot).map_or(0, |active| active.key);
-        name_of(key, &self.names)
+        key_name(key, &self.names)
     }
 
-    /// Counts a write, and retires its key after the last one.
-    fn count(&mut self, key: &Scalar) {
-        let slot = (self.active.iter()).position(|active| name_of(active.key, &self.names) == *key);
+    /// Counts a write to `key`. If that was the key's last allowed write, replaces the key with a
+    /// new one.
+    fn count_write(&mut self, key: &Scalar) {
+        let slot =
+            (self.active.iter()).position(|active| key_name(active.key, &self.names) == *key);
         let Some(slot) = slot else { return };
-        let left = self.active.get_mut(slot).map_or(0, |active| {
+        let remaining = self.active.get_mut(slot).map_or(0, |active| {
             active.writes_left = active.writes_left.saturating_sub(1);
             active.writes_left
         });
-        if left == 0 {
+        if remaining == 0 {
             let fresh = self.new_key(slot);
             if let Some(active) = self.active.get_mut(slot) {
                 *active = fresh;
@@ -298,65 +314,70 @@ impl ActiveKeys {
     }
 }
 
-/// Transactions on any free thread; the first few threads only read.
+/// Generates transactions on any free thread. The first few threads only read.
 pub(super) struct TransactionGenerator {
-    style: TransactionDataType,
+    data_type: TransactionDataType,
     steps: usize,
     read_share: f64,
     readers: usize,
     keys: ActiveKeys,
     next_value: i64,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl TransactionGenerator {
     pub(super) fn new(
         seed: Seed,
-        style: TransactionDataType,
+        data_type: TransactionDataType,
         options: &Options,
         readers: usize,
         names: &ObjectNames,
     ) -> Self {
         Self {
-            style,
+            data_type,
             steps: options.steps,
             read_share: options.read_share,
             readers,
             keys: ActiveKeys::new(options, names),
             next_value: 1,
-            chance: TurnRng::new(seed),
+            rng: TurnRng::new(seed),
         }
     }
 
-    /// The keys that were worked on last, kept up to date while this generator runs.
-    pub(super) fn recent(&self) -> RecentKeys {
+    /// Returns a shared handle to the most recently used keys. It stays up to date as the run
+    /// continues.
+    pub(super) fn recent_keys(&self) -> RecentKeys {
         self.keys.recent.clone()
     }
 
-    fn operation(&self, reads_only: bool) -> Operation {
-        let mut draws = self.chance.draws();
-        let steps = draws.random_range(1..=self.steps);
-        // Read-only transactions should see several keys at once.
+    fn draw_operation(&self, reads_only: bool) -> Operation {
+        let mut rng = self.rng.draws();
+        let steps = rng.random_range(1..=self.steps);
+        // Give a read-only transaction at least two reads, so that it can observe inconsistencies
+        // between keys.
         let steps = if reads_only { steps.max(2) } else { steps };
         let mut micros: Vec<MicroOp> = Vec::with_capacity(steps + 1);
+        // Use a local copy of `next_value`. The field itself advances only in `taken`, when the
+        // transaction is invoked.
         let mut value = self.next_value;
         while micros.len() < steps {
-            let key = self.keys.draw(&mut draws);
-            if reads_only || draws.random::<f64>() < self.read_share {
-                micros.push(read(key));
+            let key = self.keys.draw_key(&mut rng);
+            if reads_only || rng.random::<f64>() < self.read_share {
+                micros.push(read_micro_op(key));
                 continue;
             }
-            if self.style == TransactionDataType::Registers && draws.random::<bool>() {
-                micros.push(read(key.clone()));
+            // Reading before the write reveals part of the version order, as in Elle.
+            if self.data_type == TransactionDataType::Registers && rng.random::<bool>() {
+                micros.push(read_micro_op(key.clone()));
             }
-            micros.push(self.write(key, value.into()));
+            micros.push(self.write_micro_op(key, value.into()));
             value += 1;
         }
         Operation::Txn { micros }
     }
 
-    fn write(&self, key: Scalar, value: Scalar) -> MicroOp {
-        match self.style {
+    fn write_micro_op(&self, key: Scalar, value: Scalar) -> MicroOp {
+        match self.data_type {
             TransactionDataType::Lists => MicroOp::Append { key, value },
             TransactionDataType::Registers => MicroOp::Write { key, value },
         }
@@ -364,21 +385,21 @@ impl TransactionGenerator {
 }
 
 impl Generator for TransactionGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        view.propose(view.time, |thread| {
-            self.operation(thread - view.range.start < self.readers)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        context.propose_on_free_thread(context.time, |thread| {
+            self.draw_operation(thread - context.range.start < self.readers)
         })
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        self.chance.advance();
+        self.rng.advance();
         let Operation::Txn { micros } = &proposal.operation else {
             return;
         };
         for micro in micros {
             if let MicroOp::Append { key, .. } | MicroOp::Write { key, .. } = micro {
                 self.next_value += 1;
-                self.keys.count(key);
+                self.keys.count_write(key);
             }
         }
     }
@@ -391,10 +412,10 @@ mod tests {
     use super::{IsolationLevelEntry, LEVELS};
 
     #[test]
-    fn who_judges_by_some_level_is_listed() {
+    fn the_checkers_of_every_level_are_listed() {
         for level in &LEVELS {
-            let listed = |judge| IsolationLevelEntry::JUDGES.contains(judge);
-            assert!(level.judges.iter().all(listed), "{level:?}");
+            let listed = |judge| IsolationLevelEntry::ALL_CHECKERS.contains(judge);
+            assert!(level.checkers.iter().all(listed), "{level:?}");
         }
     }
 }

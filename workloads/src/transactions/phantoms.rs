@@ -1,8 +1,9 @@
 //! Transactions that insert rows, delete them, and select them by a condition.
 //!
-//! Two transactions that select the same class and then insert into it overlook each other's row, unless
-//! the database keeps them apart: locks on rows that exist do not. Every row is inserted once, and
-//! deleted at most once, after its insertion was acknowledged.
+//! Each row belongs to a class, and a select returns all rows of one class. If two concurrent
+//! transactions select the same class and then insert into it, they miss each other's row (a
+//! phantom), unless the database isolates them. Locks on existing rows cannot prevent that. Every
+//! row is inserted once, and deleted at most once, after its insertion was acknowledged.
 
 use std::collections::VecDeque;
 
@@ -12,11 +13,11 @@ use tribunal_results::{Assumptions, Operation, OperationKind, Outcome, Scalar, T
 use super::{ActiveKeys, Options, final_reads};
 use crate::ReadBackGoal;
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
-use crate::workload::{LoadSetting, TypedWorkload, WorkloadGenerators, count_readers};
+use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators, count_readers};
 
-/// The share of deletions among the steps that change something.
+/// The fraction of a transaction's writes that delete a row instead of inserting one.
 const DELETE_SHARE: f64 = 0.15;
-/// The most rows that are kept for deletions.
+/// Maximum number of rows remembered for later deletion.
 const DELETABLE_MAX: usize = 256;
 
 /// The phantoms workload.
@@ -31,63 +32,66 @@ impl TypedWorkload for PhantomsWorkload {
     const NEEDS: &'static [OperationKind] = &[OperationKind::TableTxn];
     const CHECKERS: &'static [&'static str] = &["phantoms"];
 
-    fn read_back(assume: &Assumptions, _: usize) -> Option<ReadBackGoal> {
-        Some(super::read_back_goal(assume))
+    fn read_back(assumptions: &Assumptions, _: usize) -> Option<ReadBackGoal> {
+        Some(super::read_back_goal(assumptions))
     }
 
-    fn program(options: Options, setting: &LoadSetting<'_>) -> WorkloadGenerators {
-        let seed = Seed::new(setting.seed).named(Self::NAME);
-        let readers = count_readers(setting.clients, options.readers_share);
+    fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
+        let seed = Seed::new(context.seed).named(Self::NAME);
+        let readers = count_readers(context.clients, options.readers_share);
         let transactions = RowGenerator {
             readers,
-            classes: ActiveKeys::new(&options, setting.names()),
+            classes: ActiveKeys::new(&options, context.object_names()),
             options,
             next_row: 1,
             deletable: VecDeque::new(),
-            chance: TurnRng::new(seed.named("steps")),
+            rng: TurnRng::new(seed.named("steps")),
         };
         let recent = transactions.classes.recent.clone();
-        let finale = final_reads(recent, setting, |classes| Operation::TableTxn {
-            steps: classes.map(select).collect(),
+        let finale = final_reads(recent, context, |classes| Operation::TableTxn {
+            steps: classes.map(select_step).collect(),
         });
-        setting.staggered(seed, transactions, finale)
+        context.with_rate_and_time_limits(seed, transactions, finale)
     }
 }
 
-const fn select(class: Scalar) -> TableStep {
+const fn select_step(class: Scalar) -> TableStep {
     TableStep::Select { class, rows: None }
 }
 
 struct RowGenerator {
     options: Options,
-    /// The first few threads only select.
+    /// The number of threads that only select.
     readers: usize,
     classes: ActiveKeys,
     next_row: i64,
-    /// Rows that are certainly in the table, the oldest first.
+    /// The rows that may be deleted, because their insertion has committed. The oldest row comes
+    /// first.
     deletable: VecDeque<(Scalar, Scalar)>,
-    chance: TurnRng,
+    rng: TurnRng,
 }
 
 impl RowGenerator {
-    fn operation(&self, selects_only: bool) -> Operation {
-        let mut draws = self.chance.draws();
-        let count = draws.random_range(1..=self.options.steps);
+    fn draw_operation(&self, selects_only: bool) -> Operation {
+        let mut rng = self.rng.draws();
+        let count = rng.random_range(1..=self.options.steps);
         let count = if selects_only { count.max(2) } else { count };
         let mut steps: Vec<TableStep> = Vec::with_capacity(count + 1);
         let (mut row, mut may_delete) = (self.next_row, true);
         while steps.len() < count {
-            let class = self.classes.draw(&mut draws);
-            if selects_only || draws.random::<f64>() < self.options.read_share {
-                steps.push(select(class));
+            let class = self.classes.draw_key(&mut rng);
+            if selects_only || rng.random::<f64>() < self.options.read_share {
+                steps.push(select_step(class));
                 continue;
             }
-            // Who decides by what is there looks first.
-            if draws.random::<bool>() {
-                steps.push(select(class.clone()));
+            // Select a class before writing to it, because this is the pattern that exposes phantoms.
+            if rng.random::<bool>() {
+                steps.push(select_step(class.clone()));
             }
+            // Delete at most one row per transaction: `deletable` advances only in `taken`, so a
+            // second deletion would pick the same row.
             let oldest = self.deletable.front().filter(|_| may_delete);
-            if let Some((class, row)) = oldest.filter(|_| draws.random::<f64>() < DELETE_SHARE) {
+            if let Some((class, row)) = oldest.filter(|_| rng.random::<f64>() < DELETE_SHARE) {
                 let (class, row) = (class.clone(), row.clone());
                 steps.push(TableStep::Delete { class, row });
                 may_delete = false;
@@ -104,14 +108,14 @@ impl RowGenerator {
 }
 
 impl Generator for RowGenerator {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        view.propose(view.time, |thread| {
-            self.operation(thread - view.range.start < self.readers)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        context.propose_on_free_thread(context.time, |thread| {
+            self.draw_operation(thread - context.range.start < self.readers)
         })
     }
 
     fn taken(&mut self, _: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        self.chance.advance();
+        self.rng.advance();
         let Operation::TableTxn { steps } = &proposal.operation else {
             return;
         };
@@ -121,14 +125,16 @@ impl Generator for RowGenerator {
                 TableStep::Delete { .. } => drop(self.deletable.pop_front()),
                 TableStep::Insert { class, .. } => {
                     self.next_row += 1;
-                    self.classes.count(class);
+                    self.classes.count_write(class);
                 }
             }
         }
     }
 
-    fn completed(&mut self, _: &GeneratorContext<'_>, ended: &Completion<'_>, _: &[u32]) {
-        let (Operation::TableTxn { steps }, Outcome::Ok(_)) = (ended.operation, ended.outcome)
+    fn completed(&mut self, _: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
+        // Only rows of committed transactions are known to exist, and may be deleted.
+        let (Operation::TableTxn { steps }, Outcome::Ok(_)) =
+            (completion.operation, completion.outcome)
         else {
             return;
         };

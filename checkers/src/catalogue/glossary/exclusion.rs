@@ -5,9 +5,9 @@ use super::{AnomalyEntry, example};
 pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "double-hold",
-        what: "Two clients held one lock at the same time, for certain: the second was granted \
-               the lock before the first asked to release it, and before the first one's lease \
-               could expire. The lock protected nothing.",
+        what: "Two clients definitely held one lock at the same time: the second was granted the \
+               lock before the first invoked its release, and before the first client's lease \
+               could expire. Mutual exclusion was violated.",
         cause: "A coordinator that forgets grants on restart; a grant by less than a majority; a \
                 lease that expires by a clock that runs fast, or during a pause (garbage \
                 collection, SIGSTOP); two coordinators at once; a release that does not check who \
@@ -24,8 +24,8 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "token-not-monotonic",
-        what: "A later grant has a fencing token that is not larger. The protected resource \
-               cannot tell the old holder from the new one.",
+        what: "A later grant of a lock has a fencing token that is not larger than that of an \
+               earlier grant. The protected resource cannot tell the old holder from the new one.",
         cause: "A token counter that is not durable, or one counter per node.",
         example: example!("fencing", "token-not-monotonic-granted-to-two"),
     },
@@ -38,29 +38,29 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "overtaking",
-        what: "A lock was granted to a later request before an earlier one that had already been \
-               acknowledged.",
-        cause: "A queue that is rebuilt in another order after a restart or failover; a fast path \
+        what: "A fair lock was granted out of order: a later request got the lock ahead of an \
+               earlier request that the system had already acknowledged as queued.",
+        cause: "A queue that is rebuilt in a different order after a restart or failover; a fast path \
                 that bypasses the queue.",
         example: example!("fifo", "overtaking-by-a-later-request"),
     },
     AnomalyEntry {
         name: "too-many-entries",
-        what: "A client entered a reentrant lock more often than is allowed at once.",
-        cause: "Entries that are counted per connection instead of per holder.",
+        what: "A client nested more acquisitions of a reentrant lock than the limit allows.",
+        cause: "Nested acquisitions that are counted per connection instead of per holder.",
         example: example!("reentrancy", "too-many-entries-at-once"),
     },
     AnomalyEntry {
         name: "excess-release",
-        what: "A client released a reentrant lock more often than it had entered it, and the \
+        what: "A client released a reentrant lock more often than it had acquired it, and the \
                system accepted it.",
-        cause: "A release that was retried and counted twice; entries that are not counted.",
+        cause: "A release that was retried and counted twice; re-entries that are not counted.",
         example: example!("reentrancy", "excess-release-after-two-entries"),
     },
     AnomalyEntry {
         name: "token-changed",
-        what: "A client re-entered a lock that it held, and got another token than the first time.",
-        cause: "Re-entry that is handled as a new grant.",
+        what: "A client re-entered a lock that it held, and got a different fencing token.",
+        cause: "The server treats a re-entry as a new grant, and issues a new token.",
         example: example!("reentrancy", "token-changed-on-re-entry"),
     },
     AnomalyEntry {
@@ -78,15 +78,15 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "over-grant",
-        what: "Clients held more permits of a semaphore at the same time than there are.",
+        what: "Clients held more permits at the same time than the semaphore has.",
         cause: "Two nodes with separate counts; permits that are released twice; a count that is \
                 lost on restart.",
         example: example!("semaphore", "over-grant-of-several-permits"),
     },
     AnomalyEntry {
         name: "lost-signal",
-        what: "A client waited for permits until it timed out, although enough permits were free: \
-               no release woke it.",
+        what: "A client waited for permits until it timed out, although enough permits were free. \
+               The system failed to wake the client when permits were released.",
         cause: "A wake-up that is lost between checking the count and joining the queue; a signal \
                 to a waiter that has just given up.",
         example: example!("wakeup", "lost-signal-after-a-release"),
@@ -94,7 +94,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "passed-over",
         what: "A client waited for permits until it timed out, although it was next in the queue: \
-               a client that came later got permits.",
+               a later request was granted permits.",
         cause: "A queue that is served from the wrong end; new requests that are tried before the \
                 queue.",
         example: example!("wakeup", "passed-over-by-who-came-last"),

@@ -1,7 +1,7 @@
-//! Every anomaly in plain words, with the history that shows it.
+//! An explanation of every anomaly, with a history that shows it.
 //!
-//! An entry says what was seen, what it means for users of the system, and which mistakes cause it.
-//! Its example is one of the hand-written histories that the checkers are tested with.
+//! An entry describes the observation, what it means for users of the system, and which bugs cause
+//! it. Its example is one of the checkers' test histories.
 //!
 //! | module | anomalies of |
 //! |---|---|
@@ -17,27 +17,30 @@ mod replicas;
 mod transactions;
 mod values;
 
-use tribunal_results::journal::{self, ReadError};
-use tribunal_results::{Nanos, NodeLog, RunRecord, message};
+use tribunal_results::history::journal::{self, ReadError};
+use tribunal_results::history::message;
+use tribunal_results::{Nanos, NodeLog, RunRecord};
 
 use crate::catalogue::ALL;
 use crate::checker::Checker;
 use crate::transactions::dependencies;
 
-/// An anomaly in plain words.
+/// The explanation of an anomaly.
 #[derive(Clone, Copy, Debug)]
 pub struct AnomalyEntry {
-    /// Its name, as in verdicts and `expect:`.
+    /// The name of the anomaly, as it appears in verdicts and under `expect:` in a suite.
     pub name: &'static str,
-    /// What was seen, and what that means. The first sentence is also shown alone, in lists.
+    /// What clients observed, and what that means for them. Lists of anomalies show only the first
+    /// sentence, so it must make sense alone.
     pub what: &'static str,
-    /// Mistakes that cause it.
+    /// Typical causes.
     pub cause: &'static str,
-    /// The smallest history that shows it.
+    /// The smallest history that shows this anomaly.
     pub example: AnomalyExample,
 }
 
-/// A history in which one checker finds an anomaly, with the files that belong to it.
+/// An example history in which one checker finds an anomaly, with the message journal or node log
+/// that the checker needs.
 #[derive(Clone, Copy, Debug)]
 pub struct AnomalyExample {
     /// The checker's name.
@@ -46,21 +49,21 @@ pub struct AnomalyExample {
     pub history: &'static str,
     /// The message journal, in the format of `messages.jsonl`, if there is one.
     pub messages: Option<&'static str>,
-    /// The log of the first node, if there is one.
+    /// The output log of the first node, if the example needs one.
     pub log: Option<&'static str>,
 }
 
 impl AnomalyExample {
-    /// The record that is judged.
+    /// Parses the example into a record that can be judged.
     ///
     /// # Errors
     /// If the history or the message journal is malformed.
     pub fn record(&self) -> Result<RunRecord, ReadError> {
         let journal = journal::read(self.history.as_bytes())?;
         let messages = self.messages.map(|text| message::read(text.as_bytes()));
-        let first = journal.header.nodes.first().cloned();
+        let first_node = journal.header.nodes.first().cloned();
         let log = |text: &str| NodeLog {
-            node: first.unwrap_or_default().into(),
+            node: first_node.unwrap_or_default().into(),
             lines: text.lines().map(str::to_owned).collect(),
         };
         Ok(RunRecord {
@@ -68,22 +71,24 @@ impl AnomalyExample {
             assume: journal.header.assume,
             messages: messages.transpose()?.unwrap_or_default(),
             logs: self.log.map(log).into_iter().collect(),
-            recovery: Some(RECOVERY),
+            recovery: Some(RECOVERY_TIMEOUT),
             is_run: true,
             ..RunRecord::default()
         })
     }
 }
 
-/// The cause of what nobody wrote in this run, where the system had it before.
+/// Expands to the text of a cause that applies to every anomaly in which a read returns data that
+/// this run never wrote.
 macro_rules! left_before {
     () => {
-        "Data that was in the system before the run, from an earlier run or from others: have \
-         `reset` empty the system, or say with `initial` what it holds."
+        "Data that was in the system before the run, from an earlier run or another client: make \
+         `reset` empty the system, or declare its contents with `initial`."
     };
 }
 
-/// The test history of that name, and a file beside it.
+/// Builds an [`AnomalyExample`] from the test history with this name, optionally with its message
+/// journal or node log.
 macro_rules! example {
     ($checker:literal, $name:literal) => {
         example!($checker, $name, None, None)
@@ -94,7 +99,7 @@ macro_rules! example {
     ($checker:literal, $name:literal, log) => {
         example!($checker, $name, None, Some(example!(@$checker, $name, ".n1.log")))
     };
-    // From the folder of another checker.
+    // This form is for a test history that is stored in the folder of another checker.
     ($checker:literal, in $folder:literal, $name:literal) => {
         $crate::catalogue::glossary::AnomalyExample {
             checker: $checker,
@@ -117,10 +122,11 @@ use {example, left_before};
 
 earlier_names!(catalogue::glossary);
 
-/// The order that an anomaly of transactions depends on, besides the values that were read.
+/// The kind of ordering constraint between transactions that an anomaly's dependency cycle may use,
+/// in addition to the dependencies between reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnomalyOrder {
-    /// None.
+    /// The cycle consists only of data dependencies (`ww`, `wr`, `rw`).
     Data,
     /// The order of each client's own transactions (`…-process`).
     Sessions,
@@ -128,23 +134,25 @@ pub enum AnomalyOrder {
     RealTime,
 }
 
-/// Every entry.
+/// All entries of the glossary.
 pub fn entries() -> impl Iterator<Item = &'static AnomalyEntry> {
-    let all = [
+    let groups = [
         values::ENTRIES,
         objects::ENTRIES,
         transactions::ENTRIES,
         exclusion::ENTRIES,
         replicas::ENTRIES,
     ];
-    all.into_iter().flatten()
+    groups.into_iter().flatten()
 }
 
-/// How long the systems of the examples may take to recover after all faults are healed.
-const RECOVERY: Nanos = 10_000_000_000;
+/// The recovery time limit that is assumed for the examples: how long a system may take to recover
+/// after all faults are healed.
+const RECOVERY_TIMEOUT: Nanos = 10_000_000_000;
 
-/// What papers call anomalies (Berenson et al. 1995; Bailis et al. 2013), each with its name here.
-const ALSO: [(&str, &str); 7] = [
+/// Maps anomaly names from the literature (Berenson et al. 1995; Bailis et al. 2013) to the names
+/// that Tribunal uses.
+const ALIASES: [(&str, &str); 7] = [
     ("P0", "G0"),
     ("P1", "G1a"),
     ("P4", "lost-update"),
@@ -154,21 +162,22 @@ const ALSO: [(&str, &str); 7] = [
     ("PMP", "phantom"),
 ];
 
-/// The entry of an anomaly, and the order that the anomaly depends on.
+/// Looks up an anomaly by name or alias. Also returns the [`AnomalyOrder`] that the name's suffix
+/// (`-process`, `-realtime` or none) stands for.
 pub fn find(name: &str) -> Option<(&'static AnomalyEntry, AnomalyOrder)> {
-    let called = ALSO.iter().find(|(other, _)| *other == name);
-    let name = called.map_or(name, |(_, here)| here);
-    let of = |name: &str| entries().find(|entry| entry.name == name);
-    let ending = [
+    let alias = ALIASES.iter().find(|(other, _)| *other == name);
+    let name = alias.map_or(name, |(_, canonical)| canonical);
+    let lookup = |name: &str| entries().find(|entry| entry.name == name);
+    let suffixes = [
         ("-process", AnomalyOrder::Sessions),
         ("-realtime", AnomalyOrder::RealTime),
     ];
-    let rests = |(end, order)| Some((of(name.strip_suffix(end)?)?, order));
-    let exactly = of(name).map(|entry| (entry, AnomalyOrder::Data));
-    exactly.or_else(|| ending.into_iter().find_map(rests))
+    let with_suffix = |(suffix, order)| Some((lookup(name.strip_suffix(suffix)?)?, order));
+    let exact_match = lookup(name).map(|entry| (entry, AnomalyOrder::Data));
+    exact_match.or_else(|| suffixes.into_iter().find_map(with_suffix))
 }
 
-/// The checkers that find an anomaly.
+/// The checkers that can report an anomaly.
 pub fn finders(name: &str) -> impl Iterator<Item = &'static dyn Checker> {
     let finds = move |checker: &&&dyn Checker| checker.anomalies().contains(&name);
     ALL.iter().filter(finds).copied()
@@ -176,5 +185,5 @@ pub fn finders(name: &str) -> impl Iterator<Item = &'static dyn Checker> {
 
 /// The weakest transaction models that forbid an anomaly; empty for anomalies of single objects.
 pub fn forbidden_by(name: &str) -> Vec<String> {
-    dependencies::weakest_that_forbid(name)
+    dependencies::weakest_models_ruled_out(name)
 }

@@ -5,7 +5,7 @@ use super::{AnomalyEntry, example, left_before};
 pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "duplicate-element",
-        what: "An element was taken from a queue or stack more often than it was put in, or it is \
+        what: "An element was removed from a queue or stack more often than it was added, or it is \
                in a set or list twice.",
         cause: "A timeout that leads to redelivery although the element had arrived; a command \
                 that was executed again after a change of leader.",
@@ -13,16 +13,16 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "lost-element",
-        what: "An element was acknowledged and never seen again, although later operations should \
-               have returned it.",
+        what: "The addition of an element was acknowledged, but the element was never seen again, \
+               although later operations should have returned it.",
         cause: "An element that is acknowledged before it is durable or replicated; a failover \
-                that loses it; a removal whose answer never arrived.",
+                that loses it; a removal whose response never reached the client.",
         example: example!("set", "lost-element-after-ack"),
     },
     AnomalyEntry {
         name: "unexpected-element",
-        what: "An operation returned an element that no client had added, or whose addition was \
-               refused.",
+        what: "An operation returned an element that no client had added, or whose addition had \
+               definitely failed.",
         cause: concat!(
             "An addition that is reported as failed but takes effect. ",
             left_before!()
@@ -31,14 +31,14 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "stale-element",
-        what: "A read did not return an element that was known to be there. The element was \
-               missing for longer than allowed, and came back.",
-        cause: "Reads from replicas that lag.",
+        what: "A read did not return an element that was known to be present. The element was \
+               missing for longer than allowed, and then reappeared.",
+        cause: "Reads that are served by a replica that has not received the element yet.",
         example: example!("set-full", "stale-element-where-reads-must-be-fresh"),
     },
     AnomalyEntry {
         name: "out-of-order",
-        what: "Elements came out in an order that contradicts the order in which they were added.",
+        what: "Elements were returned in an order that contradicts the order of their addition.",
         cause: "Several consumers or partitions behind one queue; requeueing at the wrong end; \
                 replicas that append to a list in different orders.",
         example: example!("linearizable", "out-of-order-queue-overtaken"),
@@ -46,13 +46,13 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "wrongly-empty",
         what: "A queue or stack was reported as empty while an element was certainly in it.",
-        cause: "A request to a single shard, or to a replica that lags.",
+        cause: "A request that checks only one shard, or that is served by a lagging replica.",
         example: example!("linearizable", "wrongly-empty-queue-with-an-element"),
     },
     AnomalyEntry {
         name: "out-of-bounds",
-        what: "A read of a counter returned less than had certainly been added, or more than can \
-               have been added.",
+        what: "A read of a counter returned less than the sum of the acknowledged increments, or \
+               more than the sum of all attempted increments.",
         cause: concat!(
             "Lost increments (read, add one, write back, without a lock); increments that were \
              retried and counted twice. ",
@@ -63,26 +63,26 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "non-monotonic-count",
         what: "A counter decreased, although no client subtracts from it.",
-        cause: "Reads from replicas that differ.",
+        cause: "Reads that are served by different replicas, one of which lags.",
         example: example!("counter", "non-monotonic-count-within-bounds"),
     },
     AnomalyEntry {
         name: "duplicate-id",
         what: "Two requests got the same identifier, although identifiers must be unique.",
-        cause: "Counters that restart; clocks that jump back; two nodes with the same number.",
+        cause: "A counter that is reset by a restart; a clock that jumps back; two nodes with the same ID.",
         example: example!("unique-ids", "duplicate-id-of-two-clients"),
     },
     AnomalyEntry {
         name: "wrong-echo",
-        what: "The answer to an echo differs from the request.",
-        cause: "Numbers that are converted to floating point; texts that are cut or re-encoded; \
-                answers that belong to another request.",
+        what: "The response to an echo request differs from the payload that was sent.",
+        cause: "Numbers that are converted to floating point; strings that are truncated or re-encoded; \
+                responses that are matched to the wrong request.",
         example: example!("echo", "wrong-echo-of-a-large-number"),
     },
     AnomalyEntry {
         name: "test-command-failed",
-        what: "A command of the project's own tests ended with an error.",
-        cause: "Whatever this command tests: the end of its output says more.",
+        what: "A command of the project's own tests exited with an error.",
+        cause: "A failure of the test itself: see the end of the command's output.",
         example: example!("test-commands", "failed-with-exit-code"),
     },
     AnomalyEntry {
@@ -95,15 +95,17 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "skipped-message",
-        what: "A poll skipped a message that other clients found at that place.",
+        what: "A poll skipped a message that other clients read at that offset.",
         cause: "Offsets that are assigned before messages are stored, so that a later message \
                 becomes visible first; replicas that lack some messages.",
         example: example!("log", "skipped-message-that-came-late"),
     },
     AnomalyEntry {
         name: "phantom-message",
-        what: "A poll returned a message that no client had sent to that log, or that was refused.",
-        cause: "Logs that are mixed up; a message that is refused but stored.",
+        what: "A poll returned a message that no client had sent to that log, or whose send had \
+               definitely failed.",
+        cause: "A message that is stored in the wrong log; a send that is reported as failed but \
+                takes effect.",
         example: example!("log", "phantom-message-of-nobody"),
     },
     AnomalyEntry {
@@ -120,8 +122,8 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "unordered-poll",
-        what: "A poll returned offsets that do not increase, or that begin before the requested \
-               one.",
+        what: "A poll returned messages whose offsets do not increase, or whose first offset is \
+               lower than the offset that the client requested.",
         cause: "Messages that are returned in the order of their arrival; messages of several \
                 replicas that are combined without sorting.",
         example: example!("log", "unordered-poll-that-falls"),
@@ -130,13 +132,13 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         name: "offset-went-back",
         what: "A client sent two messages to one log, one after the other, and the second got a \
                lower offset.",
-        cause: "Nodes that assign offsets independently.",
+        cause: "Several nodes that assign offsets without coordinating with each other.",
         example: example!("log", "offset-went-back-for-one-client"),
     },
     AnomalyEntry {
         name: "phantom-commit",
         what: "The system reports a committed offset that is beyond all offsets that clients \
-               committed. A reader that continues there misses messages.",
+               committed. A reader that resumes from it misses messages.",
         cause: "Committed offsets that advance by themselves, or that belong to another log.",
         example: example!("log", "phantom-commit-of-nobody"),
     },
@@ -148,56 +150,57 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "duplicate-row",
-        what: "Each insert adds one to the largest value, yet two rows have the same value: two \
-               transactions read the same maximum.",
+        what: "Two rows have the same value, although each insert should store the table's \
+               largest value plus one. So two transactions read the same maximum.",
         cause: "A read and an insert that are not one transaction, or transactions that are not \
                 isolated from each other.",
         example: example!("monotonic", "duplicate-row-in-a-read"),
     },
     AnomalyEntry {
         name: "revived-row",
-        what: "A row exists although its insert was definitely refused.",
+        what: "A row exists although its insert definitely failed.",
         cause: "A commit that is reported as a failure.",
         example: example!("monotonic", "revived-row-of-refused-insert"),
     },
     AnomalyEntry {
         name: "skipped-value",
-        what: "Each insert adds one to the largest value, yet a value between two others is \
-               missing.",
+        what: "The values in a table have a gap, although each insert should store the table's \
+               largest value plus one.",
         cause: "A transaction that read an insert which was rolled back later.",
         example: example!("monotonic", "skipped-value-between-rows"),
     },
     AnomalyEntry {
         name: "off-order",
-        what: "Of two rows, the one with the later timestamp has the smaller value, although each \
-               insert adds one to the largest value.",
-        cause: "Timestamps from clocks that differ.",
+        what: "A row with a later timestamp has a smaller value than a row with an earlier \
+               timestamp. Each insert stores the table's largest value plus one, so the \
+               timestamps contradict the order of the inserts.",
+        cause: "Clock skew between the nodes that assign the timestamps.",
         example: example!("monotonic", "off-order-of-two-nodes"),
     },
     AnomalyEntry {
         name: "off-order-in-process",
-        what: "Of two rows that one client inserted, the one with the later timestamp has the \
-               smaller value.",
+        what: "One client inserted two rows, and their timestamps contradict the order of the \
+               inserts: the row with the later timestamp has the smaller value.",
         cause: "A clock that jumped back; a client that moved to a node whose clock is behind.",
         example: example!("monotonic", "off-order-in-process-of-one-client"),
     },
     AnomalyEntry {
         name: "off-order-on-node",
-        what: "Of two rows that were inserted on one node, the one with the later timestamp has \
-               the smaller value.",
-        cause: "A clock that jumped back.",
+        what: "Two rows were inserted on the same node, and their timestamps contradict the order \
+               of the inserts: the row with the later timestamp has the smaller value.",
+        cause: "The clock of that node jumped backwards between the two inserts.",
         example: example!("monotonic", "off-order-on-node-of-two-clients"),
     },
     AnomalyEntry {
         name: "unsorted-rows",
-        what: "A read asked for sorted rows and got them in another order.",
+        what: "A read requested sorted rows, but the result was not sorted.",
         cause: "Rows of several shards that are concatenated instead of merged.",
         example: example!("monotonic", "unsorted-rows-of-a-read"),
     },
     AnomalyEntry {
         name: "unwritten-value",
         what: "A cache returned a value that was never written under that key.",
-        cause: "Hash collisions; answers that are matched to the wrong request; buffers that are \
+        cause: "Hash collisions; responses that are matched to the wrong request; buffers that are \
                 reused too early.",
         example: example!("cache", "unwritten-value-of-another-key"),
     },
@@ -210,7 +213,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "expired-value",
         what: "A cache returned a value after its time to live had passed.",
-        cause: "A time to live that starts again on each replica or restart; clocks that differ.",
+        cause: "A time to live that starts again on each replica or restart; clock skew between nodes.",
         example: example!("cache", "expired-value-is-still-there"),
     },
     AnomalyEntry {
@@ -229,7 +232,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "not-least-recently-used",
         what: "A cache evicted an entry that had been used more recently than one that it kept.",
-        cause: "Reads that do not count as use; eviction in the order of insertion.",
+        cause: "Reads that do not update an entry's last-used time; eviction in the order of insertion.",
         example: example!("cache", "not-least-recently-used-was-given-up"),
     },
 ];

@@ -5,27 +5,26 @@ use super::{AnomalyEntry, example, left_before};
 pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "diverged",
-        what: "Replicas still differ after all faults were healed and all writes had ended. \
-               Clients get different answers from different nodes, and this will not change.",
+        what: "Replicas still differ after all faults were healed and all writes had stopped. \
+               Clients get different results from different nodes, and this will not change.",
         cause: "Concurrent updates that each replica resolves in its own way; an update that is \
                 never sent again.",
         example: example!("convergence", "diverged-registers-keep-their-own"),
     },
     AnomalyEntry {
         name: "lost-update-after-settling",
-        what: "An acknowledged update is missing from the final state of all replicas, and no \
-               other update explains why.",
+        what: "An acknowledged update is missing from the final state of all replicas, although \
+               no other update can have overwritten or removed it.",
         cause: "Last-writer-wins with a clock that was behind; an update that is kept only in \
-                memory. No bug if the system may lose its newest updates in a crash: the option \
-                `may_lose_ms` of the workload allows that. Nor if work was still under way, such as \
-                the jobs of a crashed worker: `settle_ms` and `catch_up_ms` must be longer than that \
-                takes.",
+                memory. This is not a bug if the system may lose its newest updates in a crash: allow \
+                that with the workload option `may_lose_ms`. Nor is it a bug if work was still in \
+                progress, such as the jobs of a crashed worker: raise `settle_ms` and `catch_up_ms`.",
         example: example!("convergence", "lost-update-after-settling-of-a-counter"),
     },
     AnomalyEntry {
         name: "unexplained-value",
-        what: "The final state contains something that no update explains: more than was added, \
-               or an update that was refused.",
+        what: "The final state contains data that no update explains: it holds more than clients \
+               added, or it shows the effect of a failed update.",
         cause: concat!(
             "A merge that is not idempotent: an update that is received twice counts twice. ",
             left_before!()
@@ -37,14 +36,14 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "resurrected",
-        what: "An element is back, although a client that had seen it removed it.",
+        what: "An element reappeared, although a client that had seen it removed it.",
         cause: "Removal without tombstones or observed-remove tags: a replica that missed the \
                 removal sends the element again.",
         example: example!("convergence", "resurrected-after-it-was-found-and-removed"),
     },
     AnomalyEntry {
         name: "replica-went-back",
-        what: "A replica of a type that only grows returned less than before.",
+        what: "A replica of a grow-only set or counter lost data that it had returned earlier.",
         cause: "State that is not durable; a merge that replaces the state instead of joining \
                 both.",
         example: example!("convergence", "replica-went-back-on-a-set"),
@@ -52,19 +51,20 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "lamport-clock-not-rising",
         what: "A node's Lamport clock did not increase from one event to the next.",
-        cause: "Events that do not advance the clock; a clock that starts again after a restart.",
+        cause: "Events that do not advance the clock; a clock that is reset by a restart.",
         example: example!("lamport-clocks", "lamport-clock-not-rising", messages),
     },
     AnomalyEntry {
         name: "lamport-clock-not-after-send",
-        what: "The Lamport time at which a message arrived is not later than the one at which it \
-               was sent.",
+        what: "The Lamport timestamp of a message's receive event is not greater than the \
+               timestamp of its send event.",
         cause: "A receiver that does not take the maximum of its own clock and the message's.",
         example: example!("lamport-clocks", "lamport-clock-not-after-send", messages),
     },
     AnomalyEntry {
         name: "lamport-clock-not-exact",
-        what: "A Lamport clock increased by more than one over the largest time that it had seen.",
+        what: "A Lamport clock skipped values: it should be exactly one more than the largest time \
+               that its node had seen.",
         cause: "Events that advance the clock twice.",
         example: example!("lamport-clocks", "lamport-clock-not-exact", messages),
     },
@@ -76,8 +76,8 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "hybrid-clock-not-after-send",
-        what: "The hybrid time at which a message arrived is not later than the one at which it \
-               was sent.",
+        what: "The hybrid logical timestamp of a message's receive event is not greater than the \
+               timestamp of its send event.",
         cause: "A receiver that considers only its physical clock.",
         example: example!("hybrid-clocks", "hybrid-clock-not-after-send", messages),
     },
@@ -89,20 +89,22 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "hybrid-clock-ahead",
-        what: "A hybrid clock was further ahead of the physical clock of its node than clocks may \
-               differ.",
+        what: "A hybrid clock was further ahead of the physical clock of its node than the allowed \
+               clock drift.",
         cause: "A node whose clock is far ahead, and whose time others adopt without a limit.",
         example: example!("hybrid-clocks", "hybrid-clock-ahead", messages),
     },
     AnomalyEntry {
         name: "missed-causality",
-        what: "One event happened before another, but their vector clocks do not show it.",
+        what: "One event happened before another, but the vector clock of the first is not less \
+               than that of the second.",
         cause: "A vector that is not merged when a message arrives, or not incremented.",
         example: example!("vector-clocks", "missed-causality-not-merged", messages),
     },
     AnomalyEntry {
         name: "false-causality",
-        what: "Vector clocks order two events that are concurrent.",
+        what: "Two events are concurrent, but their vector clocks claim that one happened before \
+               the other.",
         cause: "Vectors that are shared between nodes; nodes that increment the entries of others.",
         example: example!("vector-clocks", "false-causality-knows-too-much", messages),
     },
@@ -116,7 +118,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "not-recovered",
         what: "A node did not become ready again within the allowed time, although all faults \
-               were healed. No answer was wrong: this is a failure of liveness.",
+               were healed. This is a liveness failure, not a wrong result.",
         cause: "Connections that are not re-established; elections that never end; a deadlock; \
                 recovery that takes longer than `ready:` allows.",
         example: example!("recovery", "not-recovered-after-pause"),
@@ -124,8 +126,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "not-serving",
         what: "No operation was acknowledged within the allowed time, although all faults were \
-               healed and all nodes were ready. No answer was wrong: this is a failure of \
-               liveness.",
+               healed and all nodes were ready. This is a liveness failure, not a wrong result.",
         cause: "Elections that never end; a lock or transaction that is never released; \
                 connections that are not re-established.",
         example: example!("recovery", "not-serving-though-all-are-ready"),
@@ -133,16 +134,16 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "unreadable",
         what: "An object with an acknowledged write could not be read within the allowed time, \
-               although all faults were healed and all nodes were ready. No answer was wrong: \
-               this is a failure of liveness.",
+               although all faults were healed and all nodes were ready. This is a liveness \
+               failure, not a wrong result.",
         cause: "A data file that a crash left empty or half written; a shard without an owner; a \
                 row that an unfinished transaction still locks.",
         example: example!("read-back", "unreadable-after-restart"),
     },
     AnomalyEntry {
         name: "never-visible",
-        what: "A node still did not show an acknowledged write when the time for recovery was \
-               over. The consistency model allows stale reads, but not for ever.",
+        what: "A node still did not return an acknowledged write after the recovery time limit \
+               had passed. The consistency model allows stale reads, but not forever.",
         cause: "A write that was acknowledged before it was durable; replication that does not \
                 resume after a fault.",
         example: example!("durability", "never-visible-after-restart"),
@@ -150,32 +151,32 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "protocol-violation",
         what: "A node printed a line that is not a message, or a message to an unknown receiver.",
-        cause: "Log output on standard output; an answer to a client that had already given up; a \
-                wrong name.",
+        cause: "Log output on standard output; a response to a client that had already given up; a \
+                misspelled receiver name.",
         example: example!("protocol", "protocol-violation-that-counts", log),
     },
     AnomalyEntry {
         name: "crash",
         what: "A node's log reports a crash.",
-        cause: "A panic; a failed assertion; memory that is exhausted.",
+        cause: "A panic; a failed assertion; running out of memory.",
         example: example!("crash-log", "crash-panic-in-the-log", log),
     },
     AnomalyEntry {
         name: "assertion-violated",
-        what: "An assertion in the source of the system was false.",
-        cause: "Whatever its authors thought to be impossible: its text and its details say what.",
+        what: "An assertion in the system's source code failed.",
+        cause: "A broken invariant: see the message and the details of the assertion.",
         example: example!("assertions", "always-false", log),
     },
     AnomalyEntry {
         name: "unreachable-reached",
         what: "The system reached a line that its authors declared to be unreachable.",
-        cause: "A case that nobody thought of, such as an error in the middle of another one's recovery.",
+        cause: "An unforeseen case, such as an error during the recovery from another error.",
         example: example!("assertions", "reached-the-unreachable", log),
     },
     AnomalyEntry {
         name: "unexpected-exit",
-        what: "A node exited by itself; no fault had killed it.",
-        cause: "A crash; a node that gives up where it should continue.",
+        what: "A node exited unexpectedly: no injected fault had killed it.",
+        cause: "A crash; a node that exits on an error from which it should recover.",
         example: example!("crash-log", "unexpected-exit-with-status"),
     },
 ];

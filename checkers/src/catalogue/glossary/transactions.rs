@@ -1,9 +1,9 @@
 //! Anomalies of transactions.
 //!
-//! Names like *G1c* are Adya's (1999) as Elle (Kingsbury & Alvaro, 2020) extends them. A
-//! transaction depends on another that wrote what it read (`wr`) or overwrote (`ww`), and comes
-//! before one that overwrote what it read (`rw`, an anti-dependency): a cycle of these means that
-//! no order of the transactions explains what they saw.
+//! Names like *G1c* are Adya's (1999), as extended by Elle (Kingsbury & Alvaro, 2020). A
+//! transaction must follow the writer of a version that it read (`wr`) or overwrote (`ww`). It must
+//! precede a transaction that overwrote a version that it read (`rw`, an anti-dependency). A cycle
+//! of these edges means that no serial order explains the history.
 
 use super::{AnomalyEntry, example, left_before};
 
@@ -25,22 +25,22 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         name: "phantom-value",
         what: "A transaction read a value that no client wrote.",
         cause: concat!(
-            "Corruption; answers that are matched to the wrong request. ",
+            "Corruption; responses that are matched to the wrong request. ",
             left_before!()
         ),
         example: example!("rw-register", "phantom-value-nobody-wrote"),
     },
     AnomalyEntry {
         name: "dirty-update",
-        what: "A committed transaction built on an aborted one: its list contains an element that \
-               was rolled back.",
+        what: "A committed transaction appended to the write of an aborted one: its list contains \
+               an element that was rolled back.",
         cause: "Writes that are applied in place, and undone too late or not everywhere.",
         example: example!("list-append", "dirty-update-on-an-aborted-append"),
     },
     AnomalyEntry {
         name: "incompatible-order",
-        what: "Two reads of a list returned its elements in different orders: replicas applied \
-               writes differently, or one was undone.",
+        what: "Two reads of a list returned its elements in different orders. Either replicas \
+               applied the appends in different orders, or an append was undone.",
         cause: "Writes without a common order; an append that was rolled back after another \
                 client had read it.",
         example: example!("list-append", "incompatible-order-of-two-reads"),
@@ -55,7 +55,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "G0",
         what: "Dirty write: two transactions overwrote each other, in one order on one object and \
-               in the opposite order on another. The result belongs to neither.",
+               in the opposite order on another. The result matches neither serial order.",
         cause: "Writes without locks or versions; commits that are applied in different orders on \
                 different shards.",
         example: example!("list-append", "G0-two-orders"),
@@ -90,7 +90,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         name: "G-single",
         what: "Read skew: a transaction saw one write of another transaction, but missed a second \
                one. This is a cycle with exactly one anti-dependency.",
-        cause: "Reads of one transaction from different moments: no snapshot, or one per shard.",
+        cause: "Reads of one transaction from different points in time: no snapshot, or one per shard.",
         example: example!("list-append", "G-single-read-skew"),
     },
     AnomalyEntry {
@@ -102,31 +102,34 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "G2-item",
-        what: "Write skew: two transactions each read what the other overwrote. Each check \
-               passed, but together they broke the rule that was checked. Snapshot isolation \
-               allows this.",
+        what: "Write skew: two transactions each read what the other overwrote. Each transaction \
+               preserves an invariant when it runs alone, but together they can violate it. \
+               Snapshot isolation allows this.",
         cause: "Snapshot isolation where serializability was promised; a read that takes no lock.",
         example: example!("list-append", "G2-item-write-skew"),
     },
     AnomalyEntry {
         name: "G2",
-        what: "Write skew by a condition: two transactions each selected the rows of a class, missed \
-               the row that the other inserted, and both committed. Snapshot isolation allows this.",
-        cause: "Locks on the rows that exist, but not on the condition by which they were found.",
+        what: "Write skew on a predicate: two transactions each selected the rows that match a \
+               predicate, missed the row that the other inserted, and both committed. Snapshot \
+               isolation allows this.",
+        cause: "Locks on existing rows, but not on the predicate that selected them.",
         example: example!("phantoms", "G2-both-missed-the-others-row"),
     },
     AnomalyEntry {
         name: "phantom",
-        what: "A transaction selected the same class twice, and the second time found a row that had \
-               not been there.",
+        what: "A transaction selected rows by the same predicate twice, and the second result \
+               contained a new row.",
         cause: "A new snapshot for each statement; locks on existing rows only.",
         example: example!("phantoms", "phantom-appears-between-two-selects"),
     },
     AnomalyEntry {
         name: "not-serializable",
-        what: "No order of the transactions explains what they read: there is a cycle, whatever \
-               the version order of each object was.",
-        cause: "The same as for the cycles G0 to G2-item. Which one it was cannot be determined.",
+        what: "The history is not serializable: no serial order of the transactions explains \
+               their reads. Every possible order of each object's versions leads to a dependency \
+               cycle.",
+        cause: "Any of the bugs that cause the anomalies G0 to G2-item. The history does not \
+                reveal which of these anomalies occurred.",
         example: example!(
             "serializable",
             "not-serializable-neither-order-of-two-writes"
@@ -134,9 +137,11 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "not-snapshot-isolated",
-        what: "No snapshots explain what the transactions read, whatever the version order of \
-               each object was.",
-        cause: "The same as for G-single and lost-update. Which one it was cannot be determined.",
+        what: "The history violates snapshot isolation: the transactions cannot all have read \
+               from consistent snapshots and committed without write conflicts. This holds for \
+               every possible order of each object's versions.",
+        cause: "Any of the bugs that cause G-single or lost-update. The history does not reveal \
+                which of these anomalies occurred.",
         example: example!(
             "snapshot-isolation",
             "not-snapshot-isolated-neither-order-of-two-writes"
@@ -146,7 +151,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         name: "thin-air-read",
         what: "A transaction read a value that no client wrote.",
         cause: concat!(
-            "Corruption; answers that are matched to the wrong request. ",
+            "Corruption; responses that are matched to the wrong request. ",
             left_before!()
         ),
         example: example!("read-committed", "thin-air-read-nobody-wrote"),
@@ -159,32 +164,35 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "future-read",
-        what: "A transaction read its own write before it had made it.",
+        what: "A transaction read a value that the same transaction did not write until later.",
         cause: "Operations of a transaction that are reordered.",
         example: example!("read-committed", "future-read-before-its-own-write"),
     },
     AnomalyEntry {
         name: "not-own-write",
-        what: "A transaction wrote an object, and then read another transaction's value of it.",
+        what: "A transaction wrote an object and then read it, but got the value that another \
+               transaction had written.",
         cause: "Reads that ignore the transaction's own writes.",
         example: example!("read-committed", "not-own-write-of-another"),
     },
     AnomalyEntry {
         name: "not-last-own-write",
-        what: "A transaction read an earlier one of its own writes instead of the last.",
-        cause: "A write buffer that is searched from the wrong end.",
+        what: "A transaction read one of its own earlier writes instead of its latest.",
+        cause: "A write buffer that is searched oldest first instead of newest first.",
         example: example!("read-committed", "not-last-own-write-overwritten"),
     },
     AnomalyEntry {
         name: "non-repeatable-read",
-        what: "A transaction read one object twice and got the values of two other transactions.",
-        cause: "A new snapshot for each read: read committed where more was promised.",
+        what: "A transaction read one object twice and got different values, which two other \
+               transactions had written.",
+        cause: "A new snapshot for each read: read committed where a stronger level was promised.",
         example: example!("read-atomic", "non-repeatable-read-of-two-writers"),
     },
     AnomalyEntry {
         name: "fractured-read",
-        what: "A transaction saw only a part of another transaction: one of its writes, but an \
-               older version of a second object that it wrote.",
+        what: "A transaction saw only some of another transaction's writes: it read the new \
+               version of one object, but an older version of a second object that the other \
+               transaction also wrote.",
         cause: "Writes to several shards that become visible one after the other.",
         example: example!("read-atomic", "fractured-read-of-one-write-of-two"),
     },
@@ -199,7 +207,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "wrong-total",
-        what: "A read of all accounts returned more or less money in total than there is.",
+        what: "A read of all accounts returned balances that do not add up to the total.",
         cause: "Read skew, where only one side of a transfer is visible; a transfer that was only \
                 partly executed.",
         example: example!("bank", "wrong-total-seen-by-half"),
@@ -207,7 +215,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "negative-balance",
         what: "An account was overdrawn, although transfers must not do that.",
-        cause: "Write skew; a check that is not part of the transaction.",
+        cause: "Write skew; a balance check that is not part of the transaction.",
         example: example!("bank", "negative-balance-of-payer"),
     },
     AnomalyEntry {
@@ -219,7 +227,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "unexpected-account",
-        what: "A read of all accounts returned one that does not exist.",
+        what: "A read of all accounts returned an account that was never created.",
         cause: "Corruption; a table that is shared with another application.",
         example: example!("bank", "unexpected-account-appears"),
     },

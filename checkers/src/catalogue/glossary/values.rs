@@ -7,12 +7,12 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         name: "stale-read",
         what: "A read returned a value that had certainly been replaced before the read began: a \
                newer value had been acknowledged, or another client had read it. A client that \
-               acts on this answer acts on old data.",
+               relies on this result acts on outdated data.",
         cause: "Reads from a replica that lags, or from a leader that was deposed and does not \
                 know it; a read quorum that does not overlap the write quorum; a leader lease \
                 that is used after it expired; a cache that is not invalidated. If the system \
-                does not promise current answers, such as with asynchronous replication, the \
-                workload `register` does not fit it: use `convergence`, or `cache` for a cache. \
+                does not promise up-to-date reads, as with asynchronous replication, the \
+                `register` workload does not apply: use `convergence`, or `cache` for a cache. \
                 docs/your-system.md lists which workload fits which system.",
         example: example!("linearizable", "stale-read-after-ack"),
     },
@@ -21,42 +21,40 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         what: "A read returned a value that no client had written by then, or that no client ever \
                wrote.",
         cause: concat!(
-            "Corrupted memory or messages; answers that are matched to the wrong request; a value \
-             of another key; a read that is answered before its write is decided. ",
+            "Corrupted memory or messages; responses that are matched to the wrong request; a value \
+             of another key; a read that is served before the write is committed. ",
             left_before!()
         ),
         example: example!("linearizable", "phantom-read-of-value-nobody-wrote"),
     },
     AnomalyEntry {
         name: "aborted-read",
-        what: "A read returned a value whose write was definitely refused. The writer was told \
-               that nothing happened, and will act on that.",
+        what: "A read returned a value whose write had definitely failed. The writer assumes that \
+               the write had no effect.",
         cause: "An error that reports a definite failure where the outcome is unknown, such as a \
                 timeout; a write that is applied before it is validated, and not undone.",
         example: example!("linearizable", "aborted-read-of-refused-write"),
     },
     AnomalyEntry {
         name: "not-linearizable",
-        what: "No order of these operations both preserves real time and is possible with a \
-               single copy of the object, although no two of the operations contradict each other \
-               alone.",
+        what: "No order of these operations both respects real time and is possible on a single \
+               copy of the object. The conflict involves more than two operations.",
         cause: "Two leaders at once; a compare-and-set that compares on one node and sets on \
                 another; a command that was executed twice; state that was lost on restart.",
         example: example!("linearizable", "not-linearizable-two-cas-from-one-version"),
     },
     AnomalyEntry {
         name: "not-sequential",
-        what: "No single order of all operations preserves the order of each client's own, even \
-               if real time is ignored: clients cannot agree on what happened.",
+        what: "No total order of the operations explains the results and preserves each client's \
+               order, even if real time is ignored: clients cannot agree on what happened.",
         cause: "Local reads and writes without a common order: each replica applies its own \
                 writes first, as processors with store buffers do.",
         example: example!("sequential", "not-sequential-both-read-nothing"),
     },
     AnomalyEntry {
         name: "cyclic-causality",
-        what: "Effects precede their causes: the order of each client's operations, and which \
-               read saw which write, form a cycle.",
-        cause: "A read that returns a write before it is decided; a write that becomes visible \
+        what: "Effects precede their causes: session order and the reads-from relation form a cycle.",
+        cause: "A read that returns a write before it is committed; a write that becomes visible \
                 before it is complete.",
         example: example!("causal", "cyclic-causality-of-two-clients"),
     },
@@ -78,16 +76,15 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "cyclic-happens-before",
-        what: "One client's reads fit no order of the writes that it knew of: it saw a write \
-               disappear and come back.",
-        cause: "Concurrent writes that are applied in different orders, and again, on the replica \
-                that a client reads from.",
+        what: "No order of the writes that one client had observed explains its reads: it saw a \
+               write disappear and come back.",
+        cause: "A replica that applies concurrent writes more than once, in different orders.",
         example: example!("causal-memory", "cyclic-happens-before-back-and-forth"),
     },
     AnomalyEntry {
         name: "write-hb-init-read",
-        what: "A client found no value, although its later reads show that its replica had \
-               already applied a write of that key.",
+        what: "A client's read of a key found no value, although the client's later reads show \
+               that its replica had already applied a write of that key.",
         cause: "A replica that forgets writes; reads from several replicas that differ.",
         example: example!("causal-memory", "write-hb-init-read-known-later"),
     },
@@ -102,30 +99,31 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "lost-own-write",
         what: "A client did not see its own earlier write (read your writes).",
-        cause: "Asynchronous replication, and a read from another replica than the write; a \
+        cause: "Asynchronous replication, and a read from a replica that lacks the write; a \
                 failover that loses acknowledged writes.",
         example: example!("read-your-writes", "lost-own-write-older-version"),
     },
     AnomalyEntry {
         name: "non-monotonic-read",
         what: "A client read an older version after a newer one (monotonic reads). Within a \
-               transaction: a later read saw less than an earlier one.",
+               transaction: a later read saw an older state than an earlier one.",
         cause: "Reads that are balanced over replicas with different lag; a restart from an old \
                 snapshot.",
         example: example!("monotonic-reads", "non-monotonic-read-older-version"),
     },
     AnomalyEntry {
         name: "writes-reordered",
-        what: "A client saw another client's later write, but not its earlier one (monotonic \
-               writes).",
+        what: "A client saw another client's later write, but not that client's earlier write (a \
+               violation of monotonic writes).",
         cause: "Writes of one session that reach a replica by different paths; retransmission \
                 without sequence numbers.",
         example: example!("monotonic-writes", "writes-reordered-second-without-first"),
     },
     AnomalyEntry {
         name: "writes-not-following-reads",
-        what: "A client saw a write, but not what its writer had read before: the answer is \
-               there, but not the question (writes follow reads).",
+        what: "A client saw a write, but not an earlier write that the writer had read (a \
+               violation of writes follow reads). This is like seeing a reply without the \
+               original post.",
         cause: "Replication that does not carry dependencies on keys that were read.",
         example: example!(
             "writes-follow-reads",
@@ -138,7 +136,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         what: "A read of several keys saw a later write, but missed one that had been \
                acknowledged before the later one began. This is serializable, but not strictly \
                serializable.",
-        cause: "Timestamps from clocks that differ: the earlier write got the later timestamp.",
+        cause: "Clock skew between nodes: the earlier write got the later timestamp.",
         example: example!("causal-reverse", "causal-reverse-of-registers"),
     },
     AnomalyEntry {
@@ -150,7 +148,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "too-stale",
-        what: "A read returned a value that was older, or more versions behind, than the given \
+        what: "A read returned a value that was older, or more versions behind, than the configured \
                limit allows.",
         cause: "Anti-entropy that is too slow, or that is stuck for some keys.",
         example: example!("staleness", "too-stale-register"),

@@ -8,13 +8,14 @@ pub(crate) mod causes;
 pub(crate) mod scalar;
 
 use rustc_hash::FxHashMap;
-use tribunal_results::message::{MessageAction, MessageEvent};
+use tribunal_results::history::message::{MessageAction, MessageEvent};
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, MessageJournal, RunRecord, Verdict};
 
-/// An event, as its place in the journal.
+/// The position of an event in the journal.
 pub(crate) type EventIndex = u32;
 
+/// The message journal, indexed by node and sorted topologically.
 pub(crate) struct CausalTrace<'a> {
     pub(crate) messages: &'a MessageJournal,
     pub(crate) by_node: Vec<Vec<EventIndex>>,
@@ -22,23 +23,23 @@ pub(crate) struct CausalTrace<'a> {
     pub(crate) rank: Vec<u32>,
     /// For each event that receives or delivers a message, the event that sent it.
     pub(crate) cause: Vec<Option<EventIndex>>,
-    /// All events, causes first.
+    /// All events in a topological order of happens-before.
     pub(crate) order: Vec<EventIndex>,
 }
 
 impl<'a> CausalTrace<'a> {
-    /// Orders a journal.
+    /// Sorts a journal into causal order.
     ///
     /// # Errors
-    /// If the journal is inconsistent: the reason, in one sentence.
+    /// If the journal is inconsistent; the error is a one-sentence reason.
     pub(crate) fn new(messages: &'a MessageJournal) -> Result<Self, String> {
-        let by_node = by_node(messages)?;
-        let cause = causes(messages)?;
+        let by_node = group_by_node(messages)?;
+        let cause = match_sends(messages)?;
         let mut rank = vec![0; messages.events.len()];
-        for places in &by_node {
-            for (at, place) in (0..).zip(places) {
-                if let Some(slot) = rank.get_mut(*place as usize) {
-                    *slot = at;
+        for indices in &by_node {
+            for (position, index) in (0..).zip(indices) {
+                if let Some(slot) = rank.get_mut(*index as usize) {
+                    *slot = position;
                 }
             }
         }
@@ -49,41 +50,42 @@ impl<'a> CausalTrace<'a> {
             cause,
             order: Vec::new(),
         };
-        trace.order = trace.causal_order()?;
+        trace.order = trace.sort_causally()?;
         Ok(trace)
     }
 
-    pub(crate) fn event(&self, place: EventIndex) -> Option<&'a MessageEvent> {
-        self.messages.events.get(place as usize)
+    pub(crate) fn event(&self, index: EventIndex) -> Option<&'a MessageEvent> {
+        self.messages.events.get(index as usize)
     }
 
-    /// The event before it at its node.
-    pub(crate) fn previous(&self, place: EventIndex) -> Option<EventIndex> {
-        let node = self.event(place)?.node as usize;
-        let rank = (*self.rank.get(place as usize)?).checked_sub(1)?;
+    /// The previous event at the same node.
+    pub(crate) fn previous_event(&self, index: EventIndex) -> Option<EventIndex> {
+        let node = self.event(index)?.node as usize;
+        let rank = (*self.rank.get(index as usize)?).checked_sub(1)?;
         self.by_node.get(node)?.get(rank as usize).copied()
     }
 
-    /// The event that sent the message which it receives or delivers.
-    pub(crate) fn sending(&self, place: EventIndex) -> Option<EventIndex> {
-        self.cause.get(place as usize).copied().flatten()
+    /// The send event of the message that this event receives or delivers.
+    pub(crate) fn send_event(&self, index: EventIndex) -> Option<EventIndex> {
+        self.cause.get(index as usize).copied().flatten()
     }
 
-    /// Its name for people: `n1#4`.
-    pub(crate) fn name(&self, place: EventIndex) -> String {
-        self.event(place).map_or_else(String::new, |event| {
-            format!("{}#{}", self.node(event.node), event.step)
+    /// The display name of an event, such as `n1#4`.
+    pub(crate) fn event_name(&self, index: EventIndex) -> String {
+        self.event(index).map_or_else(String::new, |event| {
+            format!("{}#{}", self.node_name(event.node), event.step)
         })
     }
 
-    pub(crate) fn node(&self, node: u32) -> &str {
+    pub(crate) fn node_name(&self, node: u32) -> &str {
         self.messages
             .nodes
             .get(node as usize)
             .map_or("", |name| name)
     }
 
-    pub(crate) fn anomaly(
+    /// Builds an anomaly whose time span covers `events`.
+    pub(crate) fn build_anomaly(
         &self,
         name: &str,
         events: &[EventIndex],
@@ -104,8 +106,9 @@ impl<'a> CausalTrace<'a> {
         }
     }
 
-    /// Walks through all nodes at once; each goes on until it receives what was not sent yet.
-    fn causal_order(&self) -> Result<Vec<EventIndex>, String> {
+    /// Sorts the events topologically. Each node advances until it reaches a receipt whose send is
+    /// not yet in the order, and resumes after that send.
+    fn sort_causally(&self) -> Result<Vec<EventIndex>, String> {
         let events = self.messages.events.len();
         let mut order = Vec::with_capacity(events);
         let mut done = vec![false; events];
@@ -113,58 +116,60 @@ impl<'a> CausalTrace<'a> {
         let mut waiting: FxHashMap<EventIndex, Vec<usize>> = FxHashMap::default();
         let mut ready: Vec<usize> = (0..self.by_node.len()).rev().collect();
         while let Some(node) = ready.pop() {
-            let (Some(places), Some(at)) = (self.by_node.get(node), next.get_mut(node)) else {
+            let (Some(indices), Some(cursor)) = (self.by_node.get(node), next.get_mut(node)) else {
                 continue;
             };
-            while let Some(&place) = places.get(*at) {
+            while let Some(&index) = indices.get(*cursor) {
                 let is_done = |sending: &EventIndex| done.get(*sending as usize) == Some(&true);
-                if let Some(sending) = self.sending(place).filter(|sending| !is_done(sending)) {
+                if let Some(sending) = self.send_event(index).filter(|sending| !is_done(sending)) {
                     waiting.entry(sending).or_default().push(node);
                     break;
                 }
-                if let Some(done) = done.get_mut(place as usize) {
+                if let Some(done) = done.get_mut(index as usize) {
                     *done = true;
                 }
-                order.push(place);
-                *at += 1;
-                ready.extend(waiting.remove(&place).unwrap_or_default());
+                order.push(index);
+                *cursor += 1;
+                ready.extend(waiting.remove(&index).unwrap_or_default());
             }
         }
         if order.len() == events {
             return Ok(order);
         }
+        // All remaining nodes wait for each other: happens-before has a cycle.
         let stuck = waiting.keys().min().copied().unwrap_or_default();
         Err(format!(
-            "the message that {} sends is received before it can have been sent",
-            self.name(stuck)
+            "causal cycle: the message of event {} is received before it is sent",
+            self.event_name(stuck)
         ))
     }
 }
 
-fn by_node(messages: &MessageJournal) -> Result<Vec<Vec<EventIndex>>, String> {
+/// The indices of each node's events, in order. Fails on an unknown node or a duplicate step number.
+fn group_by_node(messages: &MessageJournal) -> Result<Vec<Vec<EventIndex>>, String> {
     let mut by_node: Vec<Vec<(u64, EventIndex)>> = vec![Vec::new(); messages.nodes.len()];
-    for (place, event) in (0..).zip(&messages.events) {
+    for (index, event) in (0..).zip(&messages.events) {
         let events = by_node.get_mut(event.node as usize);
-        let events = events.ok_or_else(|| format!("there is no node {}", event.node))?;
-        events.push((event.step, place));
+        let events = events.ok_or_else(|| format!("unknown node {}", event.node))?;
+        events.push((event.step, index));
     }
     for (node, events) in messages.nodes.iter().zip(&mut by_node) {
         events.sort_unstable();
         let mut pairs = events.iter().zip(events.iter().skip(1));
         if let Some(((step, _), _)) = pairs.find(|(left, right)| left.0 == right.0) {
-            return Err(format!("there are two events {node}#{step}"));
+            return Err(format!("event {node}#{step} occurs twice"));
         }
     }
-    let places = |events: Vec<(u64, EventIndex)>| events.into_iter().map(|(_, at)| at).collect();
-    Ok(by_node.into_iter().map(places).collect())
+    let indices = |events: Vec<(u64, EventIndex)>| events.into_iter().map(|(_, at)| at).collect();
+    Ok(by_node.into_iter().map(indices).collect())
 }
 
-/// For each event, the one that sent its message.
-fn causes(messages: &MessageJournal) -> Result<Vec<Option<EventIndex>>, String> {
+/// For each receipt or delivery, the event that sent its message.
+fn match_sends(messages: &MessageJournal) -> Result<Vec<Option<EventIndex>>, String> {
     let mut sent: FxHashMap<u64, (EventIndex, Option<u32>)> = FxHashMap::default();
-    for (place, event) in (0..).zip(&messages.events) {
+    for (index, event) in (0..).zip(&messages.events) {
         if let MessageAction::Send { message, to } = event.act
-            && sent.insert(message, (place, to)).is_some()
+            && sent.insert(message, (index, to)).is_some()
         {
             return Err(format!("message {message} is sent twice"));
         }
@@ -177,9 +182,9 @@ fn causes(messages: &MessageJournal) -> Result<Vec<Option<EventIndex>>, String> 
         match sent.get(&message) {
             None => Err(format!("message {message} was received, but never sent")),
             Some((_, Some(to))) if *to != event.node => Err(format!(
-                "message {message} was received by another node than it was sent to"
+                "message {message} was received by a node other than its destination"
             )),
-            Some((place, _)) => Ok(Some(*place)),
+            Some((index, _)) => Ok(Some(*index)),
         }
     };
     messages.events.iter().map(cause).collect()
@@ -193,7 +198,8 @@ pub(crate) struct ClockFindings {
 }
 
 impl ClockFindings {
-    /// Counts a contradiction, and describes it if it is among the first.
+    /// Counts a violation. The closure `anomaly` is only called for the first few violations, which
+    /// the verdict lists.
     pub(crate) fn add(&mut self, anomaly: impl FnOnce() -> Anomaly) {
         self.total += 1;
         if self.anomalies.len() < ANOMALIES_LISTED_MAX {
@@ -202,10 +208,13 @@ impl ClockFindings {
     }
 }
 
-pub(crate) fn judge(
+/// Sorts the message journal into a causal trace, runs `find` on the trace, and turns the findings
+/// into a verdict of the checker `name`. `subject` is the plural noun by which the verdict's
+/// summary refers to the checked items.
+pub(crate) fn judge_trace(
     record: &RunRecord,
     name: &str,
-    what: &str,
+    subject: &str,
     find: impl FnOnce(&CausalTrace<'_>) -> ClockFindings,
 ) -> Verdict {
     if record.messages.events.is_empty() {
@@ -213,23 +222,23 @@ pub(crate) fn judge(
     }
     let trace = match CausalTrace::new(&record.messages) {
         Ok(trace) => trace,
-        Err(why) => {
-            let text = format!("the message journal is inconsistent: {why}");
+        Err(reason) => {
+            let text = format!("the message journal is inconsistent: {reason}");
             return Verdict::unknown(name, "malformed-journal", text);
         }
     };
-    let found = find(&trace);
+    let findings = find(&trace);
     let events = record.messages.events.len();
-    let verdict = if found.total > 0 {
-        Verdict::invalid(name, found.anomalies, found.total)
-    } else if found.compared == 0 {
-        Verdict::unknown(name, "vacuous", format!("no {what} were recorded"))
+    let verdict = if findings.total > 0 {
+        Verdict::invalid(name, findings.anomalies, findings.total)
+    } else if findings.compared == 0 {
+        Verdict::unknown(name, "vacuous", format!("no {subject} were recorded"))
     } else {
-        let text = format!("the {what} of {events} events respect the causal order");
+        let text = format!("the {subject} of {events} events respect the causal order");
         Verdict::valid(name, text)
     };
     verdict
         .figure("events", events)
         .figure("messages-lost", record.messages.losses.len())
-        .figure("comparisons", found.compared)
+        .figure("comparisons", findings.compared)
 }

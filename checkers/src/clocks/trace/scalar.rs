@@ -1,94 +1,106 @@
 //! The clock condition for clocks with totally ordered times: if one event happens before another,
 //! its time is smaller.
 //!
-//! It is enough to compare neighbouring events of a node, and the send of a message with its
-//! receipt: the rest follows. Events without a recorded time are skipped.
+//! By transitivity, it suffices to compare consecutive events of a node, and each send with its
+//! receipt. Events without a recorded time are skipped.
 
-use tribunal_results::message::MessageEvent;
+use tribunal_results::history::message::MessageEvent;
 
 use super::{CausalTrace, ClockFindings, EventIndex};
 
 pub(crate) struct ScalarClock<T> {
-    /// Its time at an event, if it was recorded.
+    /// Returns the clock's time at an event, if it was recorded.
     pub(crate) read: fn(&MessageEvent) -> Option<T>,
     pub(crate) show: fn(T) -> String,
     pub(crate) noun: &'static str,
-    /// The anomaly if a node's clock did not increase.
+    /// The name of the anomaly to report if a node's clock did not increase between two of its
+    /// events.
     pub(crate) not_rising: &'static str,
-    /// The anomaly if a receiver's clock is not after the sender's.
+    /// The name of the anomaly to report if the clock at a receipt is not later than at the send.
     pub(crate) not_after: &'static str,
 }
 
 impl<T: Ord + Copy> ScalarClock<T> {
-    /// Checks the clock condition.
-    pub(crate) fn check(&self, trace: &CausalTrace<'_>, findings: &mut ClockFindings) {
+    /// Reports each event whose time is not later than that of its node's previous event, or of its
+    /// send.
+    pub(crate) fn check_clock_condition(
+        &self,
+        trace: &CausalTrace<'_>,
+        findings: &mut ClockFindings,
+    ) {
         let mut last: Vec<Option<(EventIndex, T)>> = vec![None; trace.by_node.len()];
-        for &place in &trace.order {
-            let Some(event) = trace.event(place) else {
+        for &index in &trace.order {
+            let Some(event) = trace.event(index) else {
                 continue;
             };
             let Some(time) = (self.read)(event) else {
                 continue;
             };
+            // Rule 1: the clock increases along the events of a node.
             let last = last.get_mut(event.node as usize);
-            if let Some((before, was)) = last.and_then(|last| last.replace((place, time))) {
+            if let Some((previous, earlier)) = last.and_then(|last| last.replace((index, time))) {
                 findings.compared += 1;
-                if was >= time {
-                    findings.add(|| self.not_rising(trace, (before, was), (place, time)));
+                if earlier >= time {
+                    findings.add(|| {
+                        self.describe_non_increase(trace, (previous, earlier), (index, time))
+                    });
                 }
             }
-            let sending = trace.sending(place);
+            // Rule 2: a receipt has a later time than its send.
+            let sending = trace.send_event(index);
             let sent = sending.and_then(|at| Some((at, (self.read)(trace.event(at)?)?)));
-            if let Some((sending, was)) = sent {
+            if let Some((sending, earlier)) = sent {
                 findings.compared += 1;
-                if was >= time {
-                    findings.add(|| self.not_after(trace, (sending, was), (place, time)));
+                if earlier >= time {
+                    findings.add(|| {
+                        self.describe_early_receipt(trace, (sending, earlier), (index, time))
+                    });
                 }
             }
         }
     }
 
-    fn not_rising(
+    fn describe_non_increase(
         &self,
         trace: &CausalTrace<'_>,
-        (before, was): (EventIndex, T),
-        (place, time): (EventIndex, T),
+        (previous, earlier): (EventIndex, T),
+        (index, time): (EventIndex, T),
     ) -> tribunal_results::Anomaly {
-        let (before_name, name) = (trace.name(before), trace.name(place));
-        let (was, is) = ((self.show)(was), (self.show)(time));
+        let (previous_name, name) = (trace.event_name(previous), trace.event_name(index));
+        let (earlier, later) = ((self.show)(earlier), (self.show)(time));
         let sentence = format!(
-            "the {} did not increase from {before_name} to {name}: it was {was}, then {is}",
+            "the {} did not increase from {previous_name} to {name}: it was {earlier}, then {later}",
             self.noun
         );
         let facts = vec![
-            format!("{before_name} comes before {name} at the same node."),
-            format!("The {} was {was} after {before_name}.", self.noun),
-            format!("The {} was {is} after {name}.", self.noun),
+            format!("{previous_name} comes before {name} at the same node."),
+            format!("The {} was {earlier} after {previous_name}.", self.noun),
+            format!("The {} was {later} after {name}.", self.noun),
         ];
-        trace.anomaly(self.not_rising, &[before, place], sentence, facts)
+        trace.build_anomaly(self.not_rising, &[previous, index], sentence, facts)
     }
 
-    fn not_after(
+    fn describe_early_receipt(
         &self,
         trace: &CausalTrace<'_>,
-        (sending, was): (EventIndex, T),
-        (place, time): (EventIndex, T),
+        (sending, earlier): (EventIndex, T),
+        (index, time): (EventIndex, T),
     ) -> tribunal_results::Anomaly {
-        let (sent, name) = (trace.name(sending), trace.name(place));
-        let (was, is) = ((self.show)(was), (self.show)(time));
+        let (sent, name) = (trace.event_name(sending), trace.event_name(index));
+        let (earlier, later) = ((self.show)(earlier), (self.show)(time));
         let sentence = format!(
-            "the {} is {is} when {name} receives a message, but was already {was} when {sent} \
+            "the {} is {later} when {name} receives a message, but was already {earlier} when {sent} \
              sent it",
             self.noun
         );
         let facts = vec![
             format!("{sent} sends the message that {name} receives."),
-            format!("The {} was {was} after {sent}.", self.noun),
+            format!("The {} was {earlier} after {sent}.", self.noun),
             format!(
-                "The {} was {is} after {name}, which is not later.",
+                "The {} was {later} after {name}, but must be later than at the send.",
                 self.noun
             ),
         ];
-        trace.anomaly(self.not_after, &[sending, place], sentence, facts)
+        trace.build_anomaly(self.not_after, &[sending, index], sentence, facts)
     }
 }

@@ -1,4 +1,4 @@
-//! What must have come before what, and why.
+//! The graph of required orderings between operations, with a reason for each edge.
 
 use super::{DifferentiatedHistory, OpId};
 use crate::graph::{self, Graph, ShortestPaths};
@@ -7,13 +7,17 @@ use crate::graph::{self, Graph, ShortestPaths};
 pub(crate) enum PrecedenceReason {
     Session,
     ReadsFrom,
-    /// The first was behind the read `by`, which yet returned what the second wrote.
+    /// The order of two writes was inferred from the read `by`. The write at the start of the edge
+    /// precedes that read, yet the read returned the write at the end of the edge, which must
+    /// therefore be newer.
     Inferred {
         by: OpId,
-        /// The operations that show it, if they are known; else any path over earlier edges.
+        /// The operations that show that the first write precedes `by`. If this is empty, any path
+        /// over edges that were added earlier shows it.
         path: Vec<OpId>,
     },
-    /// The session of the second had read the first, by this read, before it wrote the second.
+    /// The edge is a writes-follow-reads dependency: a session read the write at the start of the
+    /// edge, and later made the write at the end of the edge. The field is that read.
     Follows(OpId),
 }
 
@@ -21,10 +25,11 @@ pub(crate) enum PrecedenceReason {
 pub(crate) struct PrecedenceEdge {
     pub(crate) from: OpId,
     pub(crate) to: OpId,
-    pub(crate) why: PrecedenceReason,
+    pub(crate) reason: PrecedenceReason,
 }
 
-/// Edges between operations; an edge may rest on those that were added before it.
+/// The ordering edges between operations, in insertion order. To avoid circular proofs, an inferred
+/// edge may only be justified by edges that were added before it.
 #[derive(Clone, Debug)]
 pub(crate) struct PrecedenceEdges {
     nodes: usize,
@@ -39,7 +44,7 @@ impl PrecedenceEdges {
         }
     }
 
-    pub(crate) fn of_sessions(sessions: &DifferentiatedHistory<'_>) -> Self {
+    pub(crate) fn from_session_order(sessions: &DifferentiatedHistory<'_>) -> Self {
         let mut edges = Self::new(sessions.ops.len());
         for session in &sessions.sessions {
             for pair in session.windows(2) {
@@ -49,9 +54,9 @@ impl PrecedenceEdges {
         edges
     }
 
-    /// The order of every session, and every write before its readers.
-    pub(crate) fn causal(sessions: &DifferentiatedHistory<'_>) -> Self {
-        let mut edges = Self::of_sessions(sessions);
+    /// The causal order: session order plus reads-from.
+    pub(crate) fn from_causal_order(sessions: &DifferentiatedHistory<'_>) -> Self {
+        let mut edges = Self::from_session_order(sessions);
         for (id, _, source) in sessions.reads() {
             if let Some(source) = source {
                 edges.add(source, id, PrecedenceReason::ReadsFrom);
@@ -60,8 +65,8 @@ impl PrecedenceEdges {
         edges
     }
 
-    pub(crate) fn add(&mut self, from: OpId, to: OpId, why: PrecedenceReason) {
-        self.edges.push(PrecedenceEdge { from, to, why });
+    pub(crate) fn add(&mut self, from: OpId, to: OpId, reason: PrecedenceReason) {
+        self.edges.push(PrecedenceEdge { from, to, reason });
     }
 
     pub(crate) const fn len(&self) -> usize {
@@ -72,15 +77,15 @@ impl PrecedenceEdges {
         self.edges.truncate(len);
     }
 
-    pub(crate) fn edge(&self, edge: usize) -> &PrecedenceEdge {
-        &self.edges[edge]
+    pub(crate) fn edge(&self, edge_index: usize) -> &PrecedenceEdge {
+        &self.edges[edge_index]
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct PrecedenceGraph<'e> {
     edges: &'e [PrecedenceEdge],
-    /// Each edge with its number as its reason.
+    /// Each edge is labelled with its index in `edges`.
     graph: Graph<u32>,
 }
 
@@ -96,46 +101,55 @@ impl<'e> PrecedenceGraph<'e> {
         }
     }
 
-    pub(crate) fn edge(&self, edge: usize) -> &'e PrecedenceEdge {
-        &self.edges[edge]
+    pub(crate) fn edge(&self, edge_index: usize) -> &'e PrecedenceEdge {
+        &self.edges[edge_index]
     }
 
-    pub(crate) fn after(&self, op: OpId) -> impl Iterator<Item = OpId> {
+    pub(crate) fn successors(&self, op: OpId) -> impl Iterator<Item = OpId> {
         self.graph
-            .after(op as u32)
+            .out_edges(op as u32)
             .iter()
             .map(|edge| edge.0 as OpId)
     }
 
-    /// All operations, each after those before it.
+    /// All operations in topological order.
     ///
     /// # Errors
-    /// If there is a cycle: the edges of one with few between sessions.
-    pub(crate) fn topological(&self) -> Result<Vec<u32>, Vec<usize>> {
-        let order = self.graph.topological();
-        if order.len() == self.graph.nodes() as usize {
+    /// If the graph has a cycle. The error holds the edge indices of a cycle with few cross-session
+    /// edges.
+    pub(crate) fn topological_order(&self) -> Result<Vec<u32>, Vec<usize>> {
+        let order = self.graph.topological_order();
+        // The topological order is incomplete exactly if there is a cycle.
+        if order.len() == self.graph.node_count() as usize {
             return Ok(order);
         }
-        let (cycles, _) = self.graph.cycles(|edge| self.crosses(edge), u64::MAX);
-        Err(numbers(cycles.first().map_or(&[], Vec::as_slice)))
+        let (cycles, _) = self
+            .graph
+            .find_short_cycles(|edge| self.is_cross_session(edge), u64::MAX);
+        Err(edge_indices(cycles.first().map_or(&[], Vec::as_slice)))
     }
 
-    /// The path with the fewest edges between sessions, over the first `limit` edges.
-    pub(crate) fn path(&self, from: OpId, to: OpId, limit: usize) -> Option<Vec<usize>> {
+    /// The edge indices of the path from `from` to `to` that has the fewest cross-session edges.
+    /// Only edges with an index below `limit` are used.
+    pub(crate) fn shortest_path(&self, from: OpId, to: OpId, limit: usize) -> Option<Vec<usize>> {
         let after = |op| {
-            let edges = self.graph.after(op).iter();
-            let known = edges.filter(|(_, edge)| (*edge as usize) < limit);
-            known.map(|&(to, edge)| (to, edge, self.crosses(edge)))
+            let edges = self.graph.out_edges(op).iter();
+            let earlier = edges.filter(|(_, edge)| (*edge as usize) < limit);
+            earlier.map(|&(to, edge)| (to, edge, self.is_cross_session(edge)))
         };
-        let path = ShortestPaths::new(self.graph.nodes()).shortest(from as u32, to as u32, after);
-        path.map(|path| numbers(&path))
+        let path = ShortestPaths::new(self.graph.node_count()).find_shortest_path(
+            from as u32,
+            to as u32,
+            after,
+        );
+        path.map(|path| edge_indices(&path))
     }
 
-    fn crosses(&self, edge: u32) -> bool {
-        self.edge(edge as usize).why != PrecedenceReason::Session
+    fn is_cross_session(&self, edge: u32) -> bool {
+        self.edge(edge as usize).reason != PrecedenceReason::Session
     }
 }
 
-fn numbers(edges: &[graph::Edge<u32>]) -> Vec<usize> {
-    edges.iter().map(|edge| edge.why as usize).collect()
+fn edge_indices(edges: &[graph::Edge<u32>]) -> Vec<usize> {
+    edges.iter().map(|edge| edge.reason as usize).collect()
 }

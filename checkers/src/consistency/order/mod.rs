@@ -1,20 +1,20 @@
-//! Consistency models of registers without real time: which orders the clients' answers allow.
+//! Register consistency models that ignore real time.
 //!
-//! A history is put into *normal form* ([`DifferentiatedHistory`]): each process is a session, and each read
-//! names the one write that it returned, so the writes of one key must be told apart by their
-//! values (the history is *differentiated*). Then causal consistency in its three forms, PRAM and
-//! the session guarantees are graph problems: their violations are the *bad patterns* of
-//! Bouajjani, Enea, Guerraoui & Hamza, *On verifying causal consistency*, POPL 2017. Sequential
-//! consistency is NP-complete (Gibbons & Korach 1997): see [`sequence`].
+//! The history is first put into *normal form* ([`DifferentiatedHistory`]): each process is a
+//! session, and each read refers to the one write whose value it returned. This requires that the
+//! writes of a key have distinct values (the history is *differentiated*). The three forms of
+//! causal consistency, PRAM and the session guarantees are then graph problems: their violations
+//! are the *bad patterns* of Bouajjani, Enea, Guerraoui & Hamza, *On verifying causal consistency*,
+//! POPL 2017. Sequential consistency is NP-complete (Gibbons & Korach 1997): see [`sequence`].
 
 mod causality;
 mod edges;
-mod follow;
 mod guarantee;
 mod saturate;
 mod sequence;
 mod verdict;
 mod witness;
+mod writes_follow_reads;
 
 use rustc_hash::FxHashMap;
 use tribunal_results::{Call, History, Operation, Scalar};
@@ -23,21 +23,21 @@ use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain;
 use crate::history::normal::{ReadOrigin, TransactionHistory};
 
-pub(crate) use causality::{causal, convergent};
-pub(crate) use follow::writes_follow_reads;
-pub(crate) use guarantee::{monotonic_reads, monotonic_writes, read_your_writes};
-pub(crate) use saturate::{memory, pram};
-pub(crate) use sequence::sequential;
+pub(crate) use causality::{check_causal, check_causal_convergence};
+pub(crate) use guarantee::{check_monotonic_reads, check_monotonic_writes, check_read_your_writes};
+pub(crate) use saturate::{check_causal_memory, check_pram};
+pub(crate) use sequence::check_sequential;
 pub(crate) use verdict::BadPatternSearch;
+pub(crate) use writes_follow_reads::check_writes_follow_reads;
 
-/// An operation by its place in [`DifferentiatedHistory::ops`].
+/// An index into [`DifferentiatedHistory::ops`].
 pub(crate) type OpId = usize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OperationRole {
-    /// It wrote a value of its own.
+    /// A write of a unique value.
     Write,
-    /// It returned what that operation wrote; of `None`, that nothing had been written.
+    /// A read that returned the value of the given write, or the initial value if `None`.
     Read(Option<OpId>),
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum OperationRole {
 pub(crate) struct SessionOperation<'a> {
     pub(crate) call: &'a Call,
     pub(crate) session: usize,
-    /// Its place in the session, from 0.
+    /// The zero-based position of the operation within its session.
     pub(crate) place: usize,
     pub(crate) key: usize,
     pub(crate) role: OperationRole,
@@ -58,13 +58,14 @@ pub(crate) struct SessionWrites {
     pub(crate) writes: Vec<OpId>,
 }
 
-/// A differentiated history in normal form. A write whose end is unknown is in it if it was read,
-/// and so took effect; one that nobody read need never have happened.
+/// A register history that is split into sessions, and in which each read refers to the one write
+/// whose value it returned. A write with an unknown outcome is included only if some read returned
+/// it, which proves that it took effect.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DifferentiatedHistory<'a> {
     pub(crate) ops: Vec<SessionOperation<'a>>,
     pub(crate) sessions: Vec<Vec<OpId>>,
-    /// The writes of each key, session by session.
+    /// The writes of each key, grouped by session.
     pub(crate) lines: Vec<Vec<SessionWrites>>,
 }
 
@@ -81,22 +82,23 @@ impl<'a> DifferentiatedHistory<'a> {
         })
     }
 
-    pub(crate) fn lines_of(&self, key: usize) -> &[SessionWrites] {
+    pub(crate) fn writes_by_session(&self, key: usize) -> &[SessionWrites] {
         self.lines.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// How many reads returned what another session wrote: without one, nothing is checked.
-    pub(crate) fn cross_reads(&self) -> usize {
+    /// The number of reads that returned another session's write. If there is none, the sessions
+    /// never interacted, and a consistency check proves nothing.
+    pub(crate) fn count_cross_session_reads(&self) -> usize {
         let crosses = |(_, op, source): &(OpId, &SessionOperation<'a>, Option<OpId>)| {
             source.is_some_and(|source| self.ops[source].session != op.session)
         };
         self.reads().filter(crosses).count()
     }
 
-    fn push(&mut self, call: &'a Call, session: usize, key: usize, role: OperationRole) {
+    fn push_operation(&mut self, call: &'a Call, session: usize, key: usize, role: OperationRole) {
         let id = self.ops.len();
-        grow(&mut self.sessions, session);
-        grow(&mut self.lines, key);
+        grow_to_include(&mut self.sessions, session);
+        grow_to_include(&mut self.lines, key);
         let place = self.sessions[session].len();
         self.sessions[session].push(id);
         if role == OperationRole::Write {
@@ -119,7 +121,7 @@ impl<'a> DifferentiatedHistory<'a> {
     }
 }
 
-fn grow<T: Clone + Default>(list: &mut Vec<T>, index: usize) {
+fn grow_to_include<T: Clone + Default>(list: &mut Vec<T>, index: usize) {
     if list.len() <= index {
         list.resize(index + 1, T::default());
     }
@@ -127,28 +129,30 @@ fn grow<T: Clone + Default>(list: &mut Vec<T>, index: usize) {
 
 #[derive(Debug)]
 pub(crate) enum NormalFormError<'a> {
-    /// Reads returned what nobody wrote: no model allows that.
+    /// Reads returned values that were never written, which no model allows.
     Unwritten(Vec<(Scalar, AnomalyFinding<'a>)>),
-    /// A value that was read was written more than once, so nobody knows which write was read.
+    /// This read returned a value that was written more than once, so its source is unknown.
     Ambiguous(&'a Call),
-    /// A compare-and-set took effect, or may have.
+    /// The history contains this compare-and-set, which may have taken effect. These models support
+    /// only reads and writes.
     Cas(&'a Call),
 }
 
-/// The normal form of a history.
+/// Converts a history to normal form.
 ///
 /// # Errors
-/// If it has none.
-pub(crate) fn normalize(
+/// If a read has no unique source, or the history has a compare-and-set.
+pub(crate) fn normalize_history(
     history: &History,
 ) -> Result<DifferentiatedHistory<'_>, NormalFormError<'_>> {
     use Operation::{Cas, Read, Write};
-    let is_of_register = |of: &Operation| matches!(of, Read { .. } | Write { .. } | Cas { .. });
-    let txns = TransactionHistory::of_those(history, is_of_register);
+    let is_register_operation =
+        |operation: &Operation| matches!(operation, Read { .. } | Write { .. } | Cas { .. });
+    let txns = TransactionHistory::from_operations(history, is_register_operation);
     let mut unwritten = Vec::new();
     let mut ambiguous = None;
     let mut cas = None;
-    // Of each read the write that it returned.
+    // For each read, the write that it returned.
     let mut sources: Vec<Option<u32>> = Vec::with_capacity(txns.len() as usize);
     for txn in 0..txns.len() {
         sources.push(None);
@@ -159,27 +163,28 @@ pub(crate) fn normalize(
             cas = cas.or((!call.is_fail()).then_some(call));
             continue;
         }
-        let Some(seen) = step.saw() else {
+        let Some(seen) = step.observed_value() else {
             continue;
         };
-        let failed = match txns.origin(txn, step.key, seen) {
-            ReadOrigin::Final(writer) | ReadOrigin::Middle(writer) => {
+        let failed = match txns.read_origin(txn, step.key, seen) {
+            ReadOrigin::Final(writer) | ReadOrigin::Intermediate(writer) => {
                 sources[txn as usize] = Some(writer);
                 continue;
             }
             ReadOrigin::Nothing | ReadOrigin::Own => continue,
-            ReadOrigin::Several => {
+            ReadOrigin::Ambiguous => {
                 ambiguous = ambiguous.or(Some(call));
                 continue;
             }
             ReadOrigin::Failed(writer) => txns.call(writer),
-            ReadOrigin::Nobody => None,
+            ReadOrigin::Unwritten => None,
         };
         let value = seen.and_then(|value| txns.value(value));
         if let Some((key, value)) = txns.key(step.key).zip(value) {
-            unwritten.push((key.clone(), contradiction(call, value, failed)));
+            unwritten.push((key.clone(), describe_unwritten_read(call, value, failed)));
         }
     }
+    // An unwritten value is a violation, so it takes priority over reasons for an unknown verdict.
     if !unwritten.is_empty() {
         return Err(NormalFormError::Unwritten(unwritten));
     }
@@ -187,46 +192,52 @@ pub(crate) fn normalize(
         return Err(NormalFormError::Cas(cas));
     }
     ambiguous.map_or_else(
-        || Ok(build(&txns, &sources)),
+        || Ok(number_operations(&txns, &sources)),
         |call| Err(NormalFormError::Ambiguous(call)),
     )
 }
 
-/// Numbers everything that took effect; `sources` has the write of each read.
-fn build<'a>(txns: &TransactionHistory<'a>, sources: &[Option<u32>]) -> DifferentiatedHistory<'a> {
+/// Builds the normal form by assigning an `OpId` to each operation that took effect. `sources` is
+/// indexed by transaction number, and holds the write that each read returned.
+fn number_operations<'a>(
+    txns: &TransactionHistory<'a>,
+    sources: &[Option<u32>],
+) -> DifferentiatedHistory<'a> {
     let mut processes: FxHashMap<u32, usize> = FxHashMap::default();
     let mut ids: Vec<OpId> = Vec::with_capacity(sources.len());
-    let mut built = DifferentiatedHistory::default();
+    let mut normalized = DifferentiatedHistory::default();
     for txn in 0..txns.len() {
-        ids.push(built.ops.len());
-        let step = txns.steps(txn).next().filter(|_| txns.happened(txn));
+        ids.push(normalized.ops.len());
+        // Skip failed operations, and indeterminate writes that no read observed.
+        let step = txns.steps(txn).next().filter(|_| txns.took_effect(txn));
         let Some((call, step)) = txns.call(txn).zip(step) else {
             continue;
         };
-        let role = match step.saw() {
-            // Its write may be numbered later: until then by its place among all.
+        let role = match step.observed_value() {
+            // The write that this read returned may not have an `OpId` yet. Store its transaction
+            // number for now; it is translated to an `OpId` below.
             Some(_) => OperationRole::Read(sources[txn as usize].map(|write| write as OpId)),
             None => OperationRole::Write,
         };
         let next = processes.len();
         let session = *processes.entry(txns.process(txn)).or_insert(next);
-        built.push(call, session, step.key as usize, role);
+        normalized.push_operation(call, session, step.key as usize, role);
     }
-    for op in &mut built.ops {
+    for op in &mut normalized.ops {
         if let OperationRole::Read(Some(write)) = &mut op.role {
             *write = ids[*write];
         }
     }
-    built
+    normalized
 }
 
-fn contradiction<'a>(
+fn describe_unwritten_read<'a>(
     read: &'a Call,
     value: &Scalar,
     failed: Option<&'a Call>,
 ) -> AnomalyFinding<'a> {
-    let (name, why) = match failed {
-        None => ("phantom-read", format!("but nobody ever wrote {value}")),
+    let (name, reason) = match failed {
+        None => ("phantom-read", format!("but no client ever wrote {value}")),
         Some(failed) => {
             let failed = format!("p{}'s {}", failed.process, failed.operation);
             ("aborted-read", format!("although {failed} had failed"))
@@ -234,7 +245,7 @@ fn contradiction<'a>(
     };
     AnomalyFinding {
         name,
-        sentence: format!("{}, {why}", explain::done(read)),
+        sentence: format!("{}, {reason}", explain::describe_result(read)),
         calls: [Some(read), failed].into_iter().flatten().collect(),
         remarks: Vec::new(),
     }

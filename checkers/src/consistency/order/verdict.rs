@@ -1,9 +1,9 @@
-//! From what a model's rule found to the verdict of its checker.
+//! Runs a search for bad patterns within a budget, and turns its result into a verdict.
 
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{RunRecord, Scalar, Verdict};
 
-use super::{DifferentiatedHistory, NormalFormError, normalize};
+use super::{DifferentiatedHistory, NormalFormError, normalize_history};
 use crate::checker::{Budget, CheckerEntry, CheckerRule};
 use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain;
@@ -22,11 +22,11 @@ impl BudgetMeter {
         Self { budget, spent: 0 }
     }
 
-    /// Spends steps.
+    /// Charges steps to the budget.
     ///
     /// # Errors
-    /// If there are not so many left.
-    pub(crate) const fn spend(&mut self, steps: usize) -> Result<(), BudgetExhausted> {
+    /// If the budget is exceeded.
+    pub(crate) const fn spend_steps(&mut self, steps: usize) -> Result<(), BudgetExhausted> {
         self.spent = self.spent.saturating_add(steps as u64);
         if self.spent > self.budget.steps {
             return Err(BudgetExhausted);
@@ -34,36 +34,37 @@ impl BudgetMeter {
         Ok(())
     }
 
-    /// Asks for memory that is held for the whole time.
+    /// Checks that a total memory use of `bytes` is within the budget.
     ///
     /// # Errors
-    /// If the budget has not so many bytes.
-    pub(crate) const fn hold(&self, bytes: u64) -> Result<(), BudgetExhausted> {
+    /// If the budget is exceeded.
+    pub(crate) const fn check_memory(&self, bytes: u64) -> Result<(), BudgetExhausted> {
         if bytes > self.budget.bytes {
             return Err(BudgetExhausted);
         }
         Ok(())
     }
 
-    pub(crate) const fn spent(&self) -> u64 {
+    pub(crate) const fn steps_spent(&self) -> u64 {
         self.spent
     }
 }
 
-/// The contradictions that a rule found; it tells at most as many as a verdict lists.
+/// The violations that a search found. All are counted, but descriptions are built only for the few
+/// that a verdict will list.
 #[derive(Debug, Default)]
 pub(crate) struct BadPatterns<'a> {
-    /// The key that each is about, and the contradiction.
-    pub(crate) told: Vec<(Option<Scalar>, AnomalyFinding<'a>)>,
+    /// Each described violation, with its key.
+    pub(crate) listed: Vec<(Option<Scalar>, AnomalyFinding<'a>)>,
     pub(crate) total: u64,
 }
 
 impl<'a> BadPatterns<'a> {
-    /// Adds one, which is put into words only if it will be listed.
-    pub(crate) fn add(&mut self, tell: impl FnOnce() -> (Option<Scalar>, AnomalyFinding<'a>)) {
+    /// Counts a violation. `describe` is called only if it will be listed.
+    pub(crate) fn add(&mut self, describe: impl FnOnce() -> (Option<Scalar>, AnomalyFinding<'a>)) {
         self.total += 1;
-        if self.told.len() < ANOMALIES_LISTED_MAX {
-            self.told.push(tell());
+        if self.listed.len() < ANOMALIES_LISTED_MAX {
+            self.listed.push(describe());
         }
     }
 
@@ -78,32 +79,33 @@ pub(crate) type BadPatternSearch = for<'a> fn(
 ) -> Result<BadPatterns<'a>, BudgetExhausted>;
 
 impl CheckerRule for BadPatternSearch {
-    fn judge(row: &CheckerEntry<Self>, record: &RunRecord, budget: Budget) -> Verdict {
-        let name = row.name;
-        let sessions = match normalize(&record.history) {
+    fn judge(entry: &CheckerEntry<Self>, record: &RunRecord, budget: Budget) -> Verdict {
+        let name = entry.name;
+        let sessions = match normalize_history(&record.history) {
             Ok(sessions) => sessions,
-            Err(unfit) => return refuse(name, unfit),
+            Err(error) => return normal_form_error_verdict(name, error),
         };
         let mut meter = BudgetMeter::new(budget);
-        let cross = sessions.cross_reads();
-        let operations = explain::count(sessions.ops.len(), "operation");
-        let width = explain::count(sessions.sessions.len(), "session");
-        let verdict = match (row.rule)(&sessions, &mut meter) {
-            Ok(found) if !found.is_empty() => invalid(name, found),
+        let cross = sessions.count_cross_session_reads();
+        let operations = explain::pluralize(sessions.ops.len(), "operation");
+        let session_count = explain::pluralize(sessions.sessions.len(), "session");
+        let verdict = match (entry.rule)(&sessions, &mut meter) {
+            Ok(patterns) if !patterns.is_empty() => invalid_verdict(name, patterns),
             Err(BudgetExhausted) => {
-                let text =
-                    format!("the budget ran out before all of {operations} in {width} was judged");
+                let text = format!(
+                    "the search budget ran out before all {operations} in {session_count} were checked"
+                );
                 Verdict::unknown(name, "budget", text)
             }
             Ok(_) if cross == 0 => {
-                let text = "no session read what another had written, so there is nothing to judge";
+                let text = "no session read another session's write, so there is nothing to judge";
                 Verdict::unknown(name, "vacuous", text)
             }
             Ok(_) => {
-                let are = explain::are(sessions.ops.len());
+                let are = explain::is_or_are(sessions.ops.len());
                 Verdict::valid(
                     name,
-                    format!("{operations} in {width} {are} consistent with {name}"),
+                    format!("{operations} in {session_count} {are} consistent with {name}"),
                 )
             }
         };
@@ -116,39 +118,41 @@ impl CheckerRule for BadPatternSearch {
     }
 }
 
-pub(crate) fn invalid(name: &str, found: BadPatterns<'_>) -> Verdict {
-    let mut anomalies: Vec<_> = found
-        .told
+pub(crate) fn invalid_verdict(name: &str, patterns: BadPatterns<'_>) -> Verdict {
+    let mut anomalies: Vec<_> = patterns
+        .listed
         .into_iter()
-        .map(|(key, contradiction)| contradiction.about(key.as_ref()))
+        .map(|(key, contradiction)| contradiction.into_anomaly(key.as_ref()))
         .collect();
-    // The clearest first: few calls, then early ones.
+    // List the anomalies that are easiest to understand first: those with the fewest calls, and
+    // among these the earliest.
     anomalies.sort_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
-    Verdict::invalid(name, anomalies, found.total)
+    Verdict::invalid(name, anomalies, patterns.total)
 }
 
-/// The verdict on a history that has no normal form.
-pub(crate) fn refuse(name: &str, unfit: NormalFormError<'_>) -> Verdict {
-    match unfit {
-        NormalFormError::Unwritten(bad) => {
-            let mut found = BadPatterns::default();
-            for (key, contradiction) in bad {
-                found.add(|| (Some(key), contradiction));
+/// The verdict for a history that could not be converted to a differentiated history, in which each
+/// read refers to exactly one write.
+pub(crate) fn normal_form_error_verdict(name: &str, error: NormalFormError<'_>) -> Verdict {
+    match error {
+        NormalFormError::Unwritten(reads) => {
+            let mut patterns = BadPatterns::default();
+            for (key, contradiction) in reads {
+                patterns.add(|| (Some(key), contradiction));
             }
-            invalid(name, found)
+            invalid_verdict(name, patterns)
         }
         NormalFormError::Ambiguous(read) => {
             let text = format!(
-                "{}, a value that was written more than once, so it is unknown which write it \
-                 saw; give every write its own value",
-                explain::done(read)
+                "{read_result}, but that value was written more than once, so its writer is \
+                 ambiguous; give every write a unique value",
+                read_result = explain::describe_result(read),
             );
             Verdict::unknown(name, "ambiguous", text)
         }
         NormalFormError::Cas(cas) => {
             let text = format!(
-                "{}: this model covers only reads and writes",
-                explain::returned(cas)
+                "{cas_result}: this model supports only reads and writes, not compare-and-set",
+                cas_result = explain::describe_return(cas),
             );
             Verdict::unknown(name, "unsupported", text)
         }

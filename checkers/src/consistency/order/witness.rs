@@ -1,4 +1,4 @@
-//! Bad patterns in words: each step with its reason.
+//! Describes bad patterns, and collects the calls that prove them.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,10 @@ use tribunal_results::Scalar;
 use super::edges::{PrecedenceGraph, PrecedenceReason};
 use super::{DifferentiatedHistory, OpId, OperationRole};
 use crate::findings::contradiction::AnomalyFinding;
-use crate::findings::explain::{done, whose};
+use crate::findings::explain::{call_with_result, describe_result};
 
-/// The most inferred edges whose premises are shown.
+/// Limits the size of an anomaly: it lists the calls that justify an inferred edge for at most this
+/// many edges.
 const INFERRED_MAX: usize = 24;
 
 pub(crate) type KeyedFinding<'a> = (Option<Scalar>, AnomalyFinding<'a>);
@@ -17,7 +18,7 @@ pub(crate) type KeyedFinding<'a> = (Option<Scalar>, AnomalyFinding<'a>);
 pub(crate) struct WitnessBuilder<'s, 'a> {
     sessions: &'s DifferentiatedHistory<'a>,
     calls: BTreeSet<OpId>,
-    /// The inferred edges whose premises are among the calls.
+    /// The indices of the inferred edges whose justifying calls have already been collected.
     shown: BTreeSet<usize>,
 }
 
@@ -30,45 +31,52 @@ impl<'s, 'a> WitnessBuilder<'s, 'a> {
         }
     }
 
-    /// Adds the calls that show why each operation came before the next, over these edges. Within a
-    /// session the first and the last are enough.
-    pub(crate) fn follow(&mut self, order: &PrecedenceGraph<'_>, path: &[usize]) {
-        let leaves = |at: usize| {
+    /// Collects the calls that justify each edge of `path`. For consecutive session-order edges,
+    /// only the first and the last operation are collected.
+    pub(crate) fn add_path(&mut self, order: &PrecedenceGraph<'_>, path: &[usize]) {
+        let is_cross_session = |at: usize| {
             let edge = path.get(at).map(|edge| order.edge(*edge));
-            edge.is_none_or(|edge| edge.why != PrecedenceReason::Session)
+            edge.is_none_or(|edge| edge.reason != PrecedenceReason::Session)
         };
         for (at, &number) in path.iter().enumerate() {
             let edge = order.edge(number);
-            if at == 0 || leaves(at) || leaves(at - 1) {
+            if at == 0 || is_cross_session(at) || is_cross_session(at - 1) {
                 self.calls.insert(edge.from);
             }
-            if leaves(at) || leaves(at + 1) {
+            if is_cross_session(at) || is_cross_session(at + 1) {
                 self.calls.insert(edge.to);
             }
-            match &edge.why {
+            match &edge.reason {
                 PrecedenceReason::Session | PrecedenceReason::ReadsFrom => {}
-                PrecedenceReason::Follows(read) => self.add(&[*read]),
+                PrecedenceReason::Follows(read) => self.add_operations(&[*read]),
                 PrecedenceReason::Inferred { by, path } => {
-                    self.add(&[*by]);
-                    self.add(path);
+                    self.add_operations(&[*by]);
+                    self.add_operations(path);
+                    // Justify the edge by a path over earlier edges only, so that the proof is not
+                    // circular.
                     if path.is_empty()
                         && self.shown.len() < INFERRED_MAX
                         && self.shown.insert(number)
-                        && let Some(path) = order.path(edge.from, *by, number)
+                        && let Some(path) = order.shortest_path(edge.from, *by, number)
                     {
-                        self.follow(order, &path);
+                        self.add_path(order, &path);
                     }
                 }
             }
         }
     }
 
-    pub(crate) fn add(&mut self, ops: &[OpId]) {
+    pub(crate) fn add_operations(&mut self, ops: &[OpId]) {
         self.calls.extend(ops);
     }
 
-    /// The contradiction, of the key of `about`.
-    pub(crate) fn end(self, name: &'static str, sentence: String, about: OpId) -> KeyedFinding<'a> {
+    /// Builds the finding from the collected calls. Its key is that of the operation `key_op`.
+    pub(crate) fn into_finding(
+        self,
+        name: &'static str,
+        sentence: String,
+        key_op: OpId,
+    ) -> KeyedFinding<'a> {
         let call = |op: &OpId| self.sessions.ops[*op].call;
         let contradiction = AnomalyFinding {
             name,
@@ -76,11 +84,11 @@ impl<'s, 'a> WitnessBuilder<'s, 'a> {
             calls: self.calls.iter().map(call).collect(),
             remarks: Vec::new(),
         };
-        (key_of(self.sessions, about), contradiction)
+        (register_key(self.sessions, key_op), contradiction)
     }
 }
 
-pub(crate) fn key_of(sessions: &DifferentiatedHistory<'_>, op: OpId) -> Option<Scalar> {
+pub(crate) fn register_key(sessions: &DifferentiatedHistory<'_>, op: OpId) -> Option<Scalar> {
     use tribunal_results::Operation;
     match &sessions.ops[op].call.operation {
         Operation::Read { key } | Operation::Write { key, .. } => Some(key.clone()),
@@ -88,23 +96,25 @@ pub(crate) fn key_of(sessions: &DifferentiatedHistory<'_>, op: OpId) -> Option<S
     }
 }
 
-/// The cycle, told from its edges, and from an operation that would precede itself.
-pub(crate) fn cycle<'a>(
+/// Describes a cycle of ordering edges as an anomaly. If possible, the sentence is about a read in
+/// the cycle whose result contradicts the other edges.
+pub(crate) fn describe_cycle<'a>(
     sessions: &DifferentiatedHistory<'a>,
     order: &PrecedenceGraph<'_>,
     cycle: &[usize],
     name: &'static str,
 ) -> KeyedFinding<'a> {
     let mut witness = WitnessBuilder::new(sessions);
-    witness.follow(order, cycle);
-    let ends = |edge: &usize| order.edge(*edge).from;
-    let writes = |op: &OpId| sessions.ops[*op].role == OperationRole::Write;
-    let first = cycle.iter().map(ends).find(writes);
-    let about = first.or_else(|| cycle.first().map(ends)).unwrap_or(0);
-    // An inference shows best what a client saw.
+    witness.add_path(order, cycle);
+    let source = |edge: &usize| order.edge(*edge).from;
+    let is_write = |op: &OpId| sessions.ops[*op].role == OperationRole::Write;
+    let first = cycle.iter().map(source).find(is_write);
+    let about = first.or_else(|| cycle.first().map(source)).unwrap_or(0);
+    // Describe the cycle by one of its reads if it has any, because a wrong read is the easiest
+    // evidence to understand.
     let seen = cycle.iter().rev().find_map(|edge| {
         let edge = order.edge(*edge);
-        match edge.why {
+        match edge.reason {
             PrecedenceReason::Inferred { by, .. } => Some((by, Some(edge.from))),
             PrecedenceReason::ReadsFrom => Some((edge.to, None)),
             _ => None,
@@ -113,21 +123,25 @@ pub(crate) fn cycle<'a>(
     let call = |op: OpId| sessions.ops[op].call;
     let sentence = match seen {
         Some((read, Some(newer))) => format!(
-            "{}, although {} was newer and came before that read",
-            done(call(read)),
-            whose(call(newer))
+            "{read_result}, although {newer_write} wrote a newer value and precedes that read",
+            read_result = describe_result(call(read)),
+            newer_write = call_with_result(call(newer)),
         ),
         Some((read, None)) => format!(
-            "{}, although that write came after the read",
-            done(call(read))
+            "{read_result}, although the write of that value came after the read",
+            read_result = describe_result(call(read)),
         ),
-        None => format!("cycle: {} would have to precede itself", whose(call(about))),
+        None => format!(
+            "cycle: {operation} would have to precede itself",
+            operation = call_with_result(call(about)),
+        ),
     };
-    witness.end(name, sentence, about)
+    witness.into_finding(name, sentence, about)
 }
 
-/// A read that returned nothing, although a write was behind it by that path.
-pub(crate) fn nothing<'a>(
+/// Describes a read that returned the initial value although a write of that key precedes it.
+/// `path` holds the edges that lead from the write to the read.
+pub(crate) fn describe_initial_read<'a>(
     sessions: &DifferentiatedHistory<'a>,
     order: &PrecedenceGraph<'_>,
     path: &[usize],
@@ -135,17 +149,20 @@ pub(crate) fn nothing<'a>(
     name: &'static str,
 ) -> KeyedFinding<'a> {
     let mut witness = WitnessBuilder::new(sessions);
-    witness.follow(order, path);
-    witness.add(&[write, read]);
-    let sentence = unseen(sessions, write, read);
-    witness.end(name, sentence, read)
+    witness.add_path(order, path);
+    witness.add_operations(&[write, read]);
+    let sentence = missed_write_sentence(sessions, write, read);
+    witness.into_finding(name, sentence, read)
 }
 
-/// That a read returned nothing, although a write was behind it.
-pub(crate) fn unseen(sessions: &DifferentiatedHistory<'_>, write: OpId, read: OpId) -> String {
+pub(crate) fn missed_write_sentence(
+    sessions: &DifferentiatedHistory<'_>,
+    write: OpId,
+    read: OpId,
+) -> String {
     format!(
-        "{}, although {} came before that",
-        done(sessions.ops[read].call),
-        whose(sessions.ops[write].call)
+        "{read_result}, although {missed_write} precedes that read",
+        read_result = describe_result(sessions.ops[read].call),
+        missed_write = call_with_result(sessions.ops[write].call),
     )
 }

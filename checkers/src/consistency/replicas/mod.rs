@@ -1,10 +1,10 @@
-//! Replicated objects: who updated them, and what each node showed of them.
+//! Replicated objects: their updates, and the states that each node returned.
 //!
-//! An object is a register, a set, a counter or a list, by the operations on its key; the same key
-//! may name one of each. Operations in transactions belong to none.
+//! The operations on a key determine whether the object is a register, a set, a counter or a list.
+//! One key may name one object of each kind. Operations inside transactions are ignored.
 
 pub(crate) mod agree;
-pub(crate) mod explained;
+pub(crate) mod final_state;
 pub(crate) mod monotone;
 pub(crate) mod settle;
 pub(crate) mod stale;
@@ -17,18 +17,18 @@ use crate::findings::explain;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ReplicatedKind {
-    /// `write`, `cas`; `read`.
+    /// Updated by `write` and `cas`, and read by `read`.
     Register,
-    /// `add`, `remove`; `members`.
+    /// Updated by `add` and `remove`, and read by `members`.
     Set,
-    /// `increment`; `count`.
+    /// Updated by `increment`, and read by `count`.
     Counter,
-    /// `append`; `elements`.
+    /// Updated by `append`, and read by `elements`.
     List,
 }
 
 impl ReplicatedKind {
-    pub(crate) const fn noun(self) -> &'static str {
+    pub(crate) const fn type_name(self) -> &'static str {
         match self {
             Self::Register => "register",
             Self::Set => "set",
@@ -37,8 +37,8 @@ impl ReplicatedKind {
         }
     }
 
-    /// The family of an operation on a whole object, and whether it is an update.
-    const fn of(operation: &Operation) -> Option<(Self, bool)> {
+    /// The kind of object that an operation applies to, and whether it is an update.
+    const fn classify_operation(operation: &Operation) -> Option<(Self, bool)> {
         Some(match operation {
             Operation::Read { .. } => (Self::Register, false),
             Operation::Write { .. } | Operation::Cas { .. } => (Self::Register, true),
@@ -57,25 +57,25 @@ impl ReplicatedKind {
 pub(crate) struct ReplicatedObject<'a> {
     pub(crate) family: ReplicatedKind,
     pub(crate) key: &'a Scalar,
-    /// Its updates, those that failed too, in the order of invocation.
+    /// All updates, including failed ones, in order of invocation.
     pub(crate) updates: Vec<&'a Call>,
-    /// Its reads that were answered, in the order of invocation.
+    /// The successful reads, in order of invocation.
     pub(crate) reads: Vec<(&'a Call, ReplicaObservation<'a>)>,
-    /// For each client, the index of the last read that it invoked, answered or not.
+    /// Maps each client to the invocation index of its last read, whether or not that was answered.
     pub(crate) last_reads: FxHashMap<u64, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ReplicaObservation<'a> {
     Value(Option<&'a Scalar>),
-    /// The elements of a set, in order, each once.
+    /// The elements of a set, sorted and distinct.
     Set(Vec<&'a Scalar>),
     Count(i64),
     List(Vec<&'a Scalar>),
 }
 
 impl<'a> ReplicaObservation<'a> {
-    /// The elements of a set or list; none of anything else.
+    /// The elements of a set or list; empty for other kinds.
     pub(crate) fn elements(&self) -> &[&'a Scalar] {
         match self {
             Self::Set(elements) | Self::List(elements) => elements,
@@ -83,7 +83,7 @@ impl<'a> ReplicaObservation<'a> {
         }
     }
 
-    fn of(call: &'a Call) -> Option<Self> {
+    fn from_call(call: &'a Call) -> Option<Self> {
         let Outcome::Ok(answer) = &call.outcome else {
             return None;
         };
@@ -106,8 +106,8 @@ impl<'a> ReplicaObservation<'a> {
     }
 }
 
-/// The value or element that an update puts in.
-pub(crate) const fn put(call: &Call) -> Option<&Scalar> {
+/// The value or element that an update writes or adds.
+pub(crate) const fn added_value(call: &Call) -> Option<&Scalar> {
     match &call.operation {
         Operation::Write { value, .. }
         | Operation::Cas { to: value, .. }
@@ -117,25 +117,26 @@ pub(crate) const fn put(call: &Call) -> Option<&Scalar> {
     }
 }
 
-/// The element that an update takes out.
-pub(crate) const fn taken(call: &Call) -> Option<&Scalar> {
+/// The element that an update removes.
+pub(crate) const fn removed_value(call: &Call) -> Option<&Scalar> {
     match &call.operation {
         Operation::Remove { value, .. } => Some(value),
         _ => None,
     }
 }
 
-/// Every object of a history, in the order in which they first appear.
-pub(crate) fn objects(history: &History) -> Vec<ReplicatedObject<'_>> {
-    let mut places: FxHashMap<(ReplicatedKind, &Scalar), usize> = FxHashMap::default();
+/// Groups the calls of a history by object, in order of first appearance.
+pub(crate) fn group_by_object(history: &History) -> Vec<ReplicatedObject<'_>> {
+    let mut indices: FxHashMap<(ReplicatedKind, &Scalar), usize> = FxHashMap::default();
     let mut objects: Vec<ReplicatedObject<'_>> = Vec::new();
     for call in history.calls() {
-        let (Some((family, is_update)), Some(key)) =
-            (ReplicatedKind::of(&call.operation), call.operation.key())
-        else {
+        let (Some((family, is_update)), Some(key)) = (
+            ReplicatedKind::classify_operation(&call.operation),
+            call.operation.key(),
+        ) else {
             continue;
         };
-        let place = *places.entry((family, key)).or_insert_with(|| {
+        let index = *indices.entry((family, key)).or_insert_with(|| {
             objects.push(ReplicatedObject {
                 family,
                 key,
@@ -145,7 +146,7 @@ pub(crate) fn objects(history: &History) -> Vec<ReplicatedObject<'_>> {
             });
             objects.len() - 1
         });
-        let Some(object) = objects.get_mut(place) else {
+        let Some(object) = objects.get_mut(index) else {
             continue;
         };
         if is_update {
@@ -154,31 +155,33 @@ pub(crate) fn objects(history: &History) -> Vec<ReplicatedObject<'_>> {
             object.last_reads.insert(call.process, call.invoked.index);
             object
                 .reads
-                .extend(ReplicaObservation::of(call).map(|state| (call, state)));
+                .extend(ReplicaObservation::from_call(call).map(|state| (call, state)));
         }
     }
     objects
 }
 
-/// The name of the node that answered; empty if the client is bound to none.
-pub(crate) fn node(call: &Call) -> &str {
+/// The name of the node that served the call; empty if it was not recorded.
+pub(crate) fn node_name(call: &Call) -> &str {
     call.node.as_deref().unwrap_or_default()
 }
 
-/// The replica that answered: the node, or `p3's node` if the history does not name it.
-pub(crate) fn replica(call: &Call) -> String {
+/// Returns a display name for the replica that served the call. This is the name of the node or, if
+/// that was not recorded, a phrase that names the client, such as `p3's node`.
+pub(crate) fn replica_name(call: &Call) -> String {
     match &call.node {
         Some(node) => node.to_string(),
         None => format!("p{}'s node", call.process),
     }
 }
 
-/// A read in words, without its answer, which may be long: `n1's answer to p3 at 12.402 s`.
-pub(crate) fn answer(call: &Call) -> String {
-    let whose = match node(call) {
+/// Describes a read by its node, client and time, such as `n1's answer to p3 at 12.402 s`. The
+/// returned value is omitted, because it may be long.
+pub(crate) fn describe_response(call: &Call) -> String {
+    let subject = match node_name(call) {
         "" => "the answer".to_owned(),
         node => format!("{node}'s answer"),
     };
-    let at = explain::seconds(explain::ended(call));
-    format!("{whose} to p{} at {at}", call.process)
+    let at = explain::format_seconds(explain::end_time(call));
+    format!("{subject} to p{} at {at}", call.process)
 }

@@ -1,8 +1,7 @@
-//! Replicas of lattice types never go back.
+//! Checks that replicas of lattice types never regress.
 //!
-//! What a node showed of a set that nothing was ever removed from, or of a counter that was never
-//! decremented, only grows: a read that one node answers after another of its answers was complete
-//! shows at least as much.
+//! A set without removals and a counter without decrements only grow. So a read must return at
+//! least as much as every read that completed earlier at the same node.
 
 use std::collections::BTreeMap;
 
@@ -10,73 +9,83 @@ use rustc_hash::FxHashMap;
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly};
 use tribunal_results::{Call, Operation, Scalar};
 
-use super::{ReplicaObservation, ReplicatedKind, ReplicatedObject, answer, node, taken};
+use super::{
+    ReplicaObservation, ReplicatedKind, ReplicatedObject, describe_response, node_name,
+    removed_value,
+};
 use crate::findings::contradiction::ProvenFinding;
 
-/// The first read of each node that shows less than one before it.
-pub(crate) fn went_back(object: &ReplicatedObject<'_>) -> Vec<ProvenAnomaly> {
-    if !only_grows(object) {
+/// For each node, reports the first read that lacks an element, or returns a smaller count,
+/// compared with an earlier read at that node.
+pub(crate) fn find_regressions(object: &ReplicatedObject<'_>) -> Vec<ProvenAnomaly> {
+    if !is_grow_only(object) {
         return Vec::new();
     }
     let mut by_node: BTreeMap<&str, Vec<(&Call, &ReplicaObservation<'_>)>> = BTreeMap::new();
     for (call, state) in &object.reads {
         if call.node.is_some() {
-            by_node.entry(node(call)).or_default().push((call, state));
+            by_node
+                .entry(node_name(call))
+                .or_default()
+                .push((call, state));
         }
     }
-    let found = by_node.values();
-    found
-        .filter_map(|reads| first_back(object, reads))
+    let nodes = by_node.values();
+    nodes
+        .filter_map(|reads| find_first_regression(object, reads))
         .collect()
 }
 
-fn only_grows(object: &ReplicatedObject<'_>) -> bool {
+fn is_grow_only(object: &ReplicatedObject<'_>) -> bool {
     let shrinks = |update: &&&Call| match update.operation {
         Operation::Increment { by, .. } => by < 0,
-        _ => taken(update).is_some(),
+        _ => removed_value(update).is_some(),
     };
     let mut updates = object.updates.iter().filter(|update| !update.is_fail());
     matches!(object.family, ReplicatedKind::Set | ReplicatedKind::Counter)
         && !updates.any(|u| shrinks(&u))
 }
 
-/// What the complete answers of a node have shown until now, and which was the first to.
+/// Everything that one node's completed reads have returned so far (set elements, or the largest
+/// count), each with the first read that returned it.
 #[derive(Default)]
 struct NodeObservations<'a> {
     elements: FxHashMap<&'a Scalar, &'a Call>,
     count: Option<(i64, &'a Call)>,
 }
 
-fn first_back<'a>(
+fn find_first_regression<'a>(
     object: &ReplicatedObject<'a>,
     reads: &[(&'a Call, &ReplicaObservation<'a>)],
 ) -> Option<ProvenAnomaly> {
-    let mut ended = reads.to_vec();
-    ended.sort_by_key(|(call, _)| call.returned());
-    let mut ended = ended.into_iter().peekable();
-    let mut shown = NodeObservations::default();
+    let mut completed = reads.to_vec();
+    completed.sort_by_key(|(call, _)| call.returned());
+    let mut completed = completed.into_iter().peekable();
+    let mut observed = NodeObservations::default();
     for (call, state) in reads {
+        // Only reads that completed before this one was invoked constrain it.
         let before = |(other, _): &(&Call, _)| other.returned() < Some(call.invoked.index);
-        while let Some((other, state)) = ended.next_if(before) {
-            shown.add(other, state);
+        while let Some((other, state)) = completed.next_if(before) {
+            observed.record_read(other, state);
         }
-        if let Some((other, what)) = shown.more_than(state) {
-            let (at, noun, key) = (node(call), object.family.noun(), object.key);
+        if let Some((other, missing)) = observed.find_missing_part(state) {
+            let (node_name, noun, key) = (node_name(call), object.family.type_name(), object.key);
             let sentence = format!(
-                "{at} went back on {noun} {key}: it showed {what} in {}, but not in {}",
-                answer(other),
-                answer(call)
+                "{node_name} regressed on {noun} {key}: it returned {missing} in \
+                 {earlier_response}, but not in {later_response}",
+                earlier_response = describe_response(other),
+                later_response = describe_response(call),
             );
-            let proof = Proof::went_back(other, call, &what);
-            let found = ProvenFinding::new(key, sentence, [other, *call], proof);
-            return Some(found.into_anomaly("replica-went-back"));
+            let proof = Proof::went_back(other, call, &missing);
+            let finding = ProvenFinding::new(key, sentence, [other, *call], proof);
+            return Some(finding.into_anomaly("replica-went-back"));
         }
     }
     None
 }
 
 impl<'a> NodeObservations<'a> {
-    fn add(&mut self, call: &'a Call, state: &ReplicaObservation<'a>) {
+    fn record_read(&mut self, call: &'a Call, state: &ReplicaObservation<'a>) {
         for element in state.elements() {
             self.elements.entry(element).or_insert(call);
         }
@@ -87,8 +96,9 @@ impl<'a> NodeObservations<'a> {
         }
     }
 
-    /// What a state lacks of this, with the read that showed it.
-    fn more_than(&self, state: &ReplicaObservation<'a>) -> Option<(&'a Call, Scalar)> {
+    /// Finds an element or count that this node returned earlier but that `state` lacks. Returns
+    /// the earlier read and the missing value.
+    fn find_missing_part(&self, state: &ReplicaObservation<'a>) -> Option<(&'a Call, Scalar)> {
         match state {
             ReplicaObservation::Count(count) => {
                 let (most, call) = self.count.filter(|(most, _)| most > count)?;
@@ -97,6 +107,9 @@ impl<'a> NodeObservations<'a> {
             _ => {
                 let elements = state.elements();
                 let kept = elements.iter().filter(|e| self.elements.contains_key(*e));
+                // Fast path: count the elements of this read that the node has returned before. If
+                // that equals the number of all elements that it has ever returned, none is
+                // missing, because `elements` has no duplicates.
                 if kept.count() == self.elements.len() {
                     return None;
                 }

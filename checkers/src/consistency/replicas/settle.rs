@@ -1,25 +1,27 @@
-//! When an object is settled, and what its nodes showed then.
+//! Defines when an object has settled, and which reads are final.
 //!
-//! An object is settled from `settle_ms` after the latest of: the cure of the last fault that was
-//! injected, and the end of the object's last update that did not fail. An update of unknown end
-//! is over, for this, when its client gave up; that it may land later all the same is allowed for
-//! where final reads are compared. A fault that is never cured, or an update that is still open
-//! at the record's end, leaves nothing settled. The final read of a node is the last that was
-//! answered by it and invoked when the object was settled.
+//! An object has settled once `settle_ms` have passed since both the healing of the last fault and
+//! the completion of the object's last update. Failed updates are ignored. An update with an
+//! unknown outcome counts as complete when its client gave up, although the comparison of final
+//! reads allows it to take effect later. Nothing settles if a fault is never healed, or if an
+//! update is still pending at the end of the record.
 //!
-//! Histories of other tools do not name nodes. There each client stands for a replica, and only its
-//! last attempt to read is final: an earlier one may be from before the pause.
+//! The *final read* of a node is its last successful read invoked after the object had settled.
+//!
+//! Histories from other tools do not name nodes, so each client is taken to represent one replica.
+//! Only the client's last attempt to read can then be final, because an earlier read may have been
+//! made before the replicas had time to converge.
 
 use std::collections::BTreeMap;
 
 use tribunal_results::{Call, History, Nanos};
 
-use super::{ReplicaObservation, ReplicatedObject, replica};
+use super::{ReplicaObservation, ReplicatedObject, replica_name};
 
-/// When all faults were over; 0 if there was none.
+/// The time at which the last fault was healed; 0 if there were no faults.
 ///
 /// # Errors
-/// The first fault that never was.
+/// If a fault was never healed; the error describes the first such fault.
 pub(crate) fn last_heal_time(history: &History) -> Result<Nanos, String> {
     let mut last = 0;
     for span in history.fault_spans() {
@@ -28,9 +30,9 @@ pub(crate) fn last_heal_time(history: &History) -> Result<Nanos, String> {
             Some(to) => last = last.max(to),
             None => {
                 return Err(format!(
-                    "the fault {} of {} was never healed",
+                    "the fault {} injected at {} was never healed",
                     span.fault,
-                    crate::findings::explain::seconds(span.from)
+                    crate::findings::explain::format_seconds(span.from)
                 ));
             }
         }
@@ -38,8 +40,12 @@ pub(crate) fn last_heal_time(history: &History) -> Result<Nanos, String> {
     Ok(last)
 }
 
-/// When a system may lose what it acknowledged: from so many milliseconds before each fault on.
-pub(crate) fn lossy_spans(history: &History, may_lose_ms: Option<u64>) -> Vec<(Nanos, Nanos)> {
+/// The intervals in which acknowledged updates may be lost: from `may_lose_ms` before each fault
+/// until it is healed.
+pub(crate) fn allowed_loss_intervals(
+    history: &History,
+    may_lose_ms: Option<u64>,
+) -> Vec<(Nanos, Nanos)> {
     let Some(ms) = may_lose_ms else {
         return Vec::new();
     };
@@ -56,16 +62,23 @@ pub(crate) fn lossy_spans(history: &History, may_lose_ms: Option<u64>) -> Vec<(N
         .collect()
 }
 
-/// The time from which the object is settled; `None` if it never is.
-pub(crate) fn settled(object: &ReplicatedObject<'_>, cured: Nanos, settle: Nanos) -> Option<Nanos> {
-    let mut last = cured;
+/// The time from which reads of the object are final: `settle` nanoseconds after both the last heal
+/// (`healed`) and the completion of its last update. `None` if an update never completes.
+pub(crate) fn settle_time(
+    object: &ReplicatedObject<'_>,
+    healed: Nanos,
+    settle: Nanos,
+) -> Option<Nanos> {
+    let mut last = healed;
     for update in object.updates.iter().filter(|update| !update.is_fail()) {
         last = last.max(update.completed?.time);
     }
     Some(last.saturating_add(settle))
 }
 
-pub(crate) fn finals<'o, 'a>(
+/// The last successful read of each replica that was invoked after the time `settled`, keyed by the
+/// replica's name.
+pub(crate) fn final_reads<'o, 'a>(
     object: &'o ReplicatedObject<'a>,
     settled: Nanos,
 ) -> BTreeMap<String, (&'a Call, &'o ReplicaObservation<'a>)> {
@@ -75,11 +88,11 @@ pub(crate) fn finals<'o, 'a>(
         .filter_map(|update| update.completed.map(|stamp| stamp.index))
         .max();
     for (call, state) in &object.reads {
-        let after = last.is_none_or(|last| call.invoked.index > last);
+        let is_after_updates = last.is_none_or(|last| call.invoked.index > last);
         let may_be_final = call.node.is_some()
             || object.last_reads.get(&call.process) == Some(&call.invoked.index);
-        if may_be_final && call.invoked.time >= settled && after {
-            finals.insert(replica(call), (*call, state));
+        if may_be_final && call.invoked.time >= settled && is_after_updates {
+            finals.insert(replica_name(call), (*call, state));
         }
     }
     finals

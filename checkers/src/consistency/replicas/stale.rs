@@ -1,139 +1,148 @@
-//! How stale reads are, for certain.
+//! Computes lower bounds on the staleness of reads.
 //!
-//! A write took effect by the time it was acknowledged, or some read that showed its value was
-//! complete, whichever came first. If a write was invoked only when the one that a read shows had
-//! taken effect, it comes after that one in every order; if it also had taken effect when the read
-//! was invoked, the read is one version behind, and as old as the time in between. All such writes
-//! count; any other may as well come before the value shown, or after the read, so that these are
-//! the largest bounds that hold whatever the order. Of sets and lists, the elements that are
-//! missing count, if nobody removes them; there a read also comes after all that it shows was asked
-//! for.
+//! A write has taken effect once it is acknowledged or a read of its value has completed. Suppose a
+//! read returns write A, and write B was invoked after A had taken effect. Then B follows A in
+//! every order. If B had also taken effect before the read was invoked, the read is one version
+//! behind, and stale by the time in between. Any other write may precede A or follow the read, so
+//! counting all such B gives the largest bounds that hold in every order.
+//!
+//! A read of a set or list is stale by the elements that it lacks, except those that a client may
+//! have removed. Such a read cannot have taken effect before the invocation of any add whose
+//! element it returns, which can raise the bound.
 
 use rustc_hash::FxHashMap;
 use tribunal_results::{Call, EventStamp, Nanos, Scalar};
 
-use super::{ReplicaObservation, ReplicatedObject, put, taken};
+use super::{ReplicaObservation, ReplicatedObject, added_value, removed_value};
 
-/// What shows that an update had taken effect, and when.
+/// Evidence that an update had taken effect no later than a particular event of the history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EffectProof<'a> {
-    /// The update, acknowledged, or a read of it.
+    /// The acknowledged update itself, or a read of its value.
     pub(crate) call: &'a Call,
     pub(crate) by: EventStamp,
 }
 
-/// An update: a value written, or an element put in.
+/// A written value or an added element.
 #[derive(Debug)]
 pub(crate) struct UpdateVersion<'a> {
-    /// The first call that may have brought it.
+    /// The first call that may have written the value or added the element.
     pub(crate) update: &'a Call,
-    /// When it had taken effect for certain; `None` if nobody knows that it ever did.
+    /// The earliest evidence that the update took effect; `None` if it may never have taken effect.
     pub(crate) effect: Option<EffectProof<'a>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct StaleRead<'a> {
     pub(crate) read: &'a Call,
-    /// Shows that the returned value had been written; `None` of the initial value, sets and lists.
+    /// Evidence that the write of the returned value had taken effect. `None` if the read returned
+    /// the initial value, and for sets and lists.
     pub(crate) old: Option<EffectProof<'a>>,
-    /// The first update that it misses.
+    /// The first update that the read misses.
     pub(crate) missed: &'a Call,
-    /// What shows that this one had taken effect.
+    /// Evidence that `missed` had taken effect.
     pub(crate) effect: EffectProof<'a>,
-    /// How many updates it misses at least.
+    /// A lower bound on the number of missed updates.
     pub(crate) behind: usize,
-    /// For how long it has missed the first, at least.
+    /// A lower bound on the time since `missed` took effect.
     pub(crate) age: Nanos,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct ObjectStaleness<'a> {
     pub(crate) judged: usize,
-    /// How many could not: nobody knows which update they show.
+    /// The number of reads that were not judged, because their value cannot be traced to exactly
+    /// one update.
     pub(crate) ambiguous: usize,
     pub(crate) stale: Vec<StaleRead<'a>>,
 }
 
-/// The updates of an object and the one that brings each value, if only one does.
+/// The updates of an object, indexed by value.
 pub(crate) struct UpdateVersions<'a> {
-    /// In the order of invocation; failed ones and removals left out. Of a set or list, one for
-    /// each element that nobody may have removed; of a register, one for each write.
+    /// The versions in order of invocation, excluding failed updates and removals. A register has
+    /// one version per write. A set or list has one per element that no client may have removed.
     pub(crate) all: Vec<UpdateVersion<'a>>,
-    of: FxHashMap<&'a Scalar, Option<usize>>,
+    index_by_value: FxHashMap<&'a Scalar, Option<usize>>,
 }
 
 impl<'a> UpdateVersions<'a> {
-    /// Gathers them, with what shows when they took effect.
-    pub(crate) fn of(object: &ReplicatedObject<'a>, is_register: bool) -> Self {
+    /// Collects the updates, with the earliest evidence that each took effect.
+    pub(crate) fn new(object: &ReplicatedObject<'a>, is_register: bool) -> Self {
         let mut versions = Self {
             all: Vec::new(),
-            of: FxHashMap::default(),
+            index_by_value: FxHashMap::default(),
         };
         let possible = || object.updates.iter().filter(|update| !update.is_fail());
-        let removed = possible().filter_map(|update| taken(update));
-        versions.of.extend(removed.map(|element| (element, None)));
+        // First mark the elements that a client may have removed, because a read that lacks one of
+        // them is not stale.
+        let removed = possible().filter_map(|update| removed_value(update));
+        versions
+            .index_by_value
+            .extend(removed.map(|element| (element, None)));
         for update in possible() {
-            if let Some(value) = put(update) {
-                versions.add(value, update, is_register);
+            if let Some(value) = added_value(update) {
+                versions.add_update(value, update, is_register);
             }
         }
         for (read, state) in &object.reads {
             if let ReplicaObservation::Value(Some(value)) = state {
-                versions.shown(value, read);
+                versions.record_read(value, read);
             }
             for element in state.elements() {
-                versions.shown(element, read);
+                versions.record_read(element, read);
             }
         }
         versions
     }
 
-    /// The place of the one update that brings a value.
-    pub(crate) fn place(&self, value: &Scalar) -> Option<usize> {
-        self.of.get(value).copied().flatten()
+    /// The index of the unique update that introduces a value.
+    pub(crate) fn update_index(&self, value: &Scalar) -> Option<usize> {
+        self.index_by_value.get(value).copied().flatten()
     }
 
-    /// When a read took effect at the earliest: it was invoked, and so was what it shows.
-    fn earliest(&self, read: &Call, shown: &[&Scalar]) -> EventStamp {
-        let versions = shown
+    /// The earliest point at which a read can have taken effect: after its own invocation and those
+    /// of the updates that it returns.
+    fn earliest_read_point(&self, read: &Call, returned_values: &[&Scalar]) -> EventStamp {
+        let versions = returned_values
             .iter()
-            .filter_map(|value| self.all.get(self.place(value)?));
+            .filter_map(|value| self.all.get(self.update_index(value)?));
         let invoked = versions.map(|version| version.update.invoked);
         invoked.fold(read.invoked, EventStamp::max)
     }
 
-    fn add(&mut self, value: &'a Scalar, update: &'a Call, is_register: bool) {
+    fn add_update(&mut self, value: &'a Scalar, update: &'a Call, is_register: bool) {
         let by = update.completed.filter(|_| update.is_ok());
         let effect = by.map(|by| EffectProof { call: update, by });
-        match self.of.get_mut(value) {
-            // Added before, or removed: the first effect counts, or none.
-            Some(place) if !is_register => {
-                if let Some(version) = place.and_then(|place| self.all.get_mut(place)) {
-                    earlier(&mut version.effect, effect);
+        match self.index_by_value.get_mut(value) {
+            // The set or list element is already known. If it was added before, keep the earliest
+            // evidence that it took effect. If a client may have removed it, ignore it.
+            Some(index) if !is_register => {
+                if let Some(version) = index.and_then(|index| self.all.get_mut(index)) {
+                    keep_earlier_proof(&mut version.effect, effect);
                 }
                 return;
             }
-            // Written twice: nobody knows which write a read shows.
-            Some(place) => *place = None,
+            // The value is written twice, so a read of it has no unique source.
+            Some(index) => *index = None,
             None => {
-                self.of.insert(value, Some(self.all.len()));
+                self.index_by_value.insert(value, Some(self.all.len()));
             }
         }
         self.all.push(UpdateVersion { update, effect });
     }
 
-    fn shown(&mut self, value: &Scalar, read: &'a Call) {
+    fn record_read(&mut self, value: &Scalar, read: &'a Call) {
         let Some(by) = read.completed else { return };
-        let place = self.place(value);
-        if let Some(version) = place.and_then(|place| self.all.get_mut(place))
+        let index = self.update_index(value);
+        if let Some(version) = index.and_then(|index| self.all.get_mut(index))
             && version.update.invoked.index < by.index
         {
-            earlier(&mut version.effect, Some(EffectProof { call: read, by }));
+            keep_earlier_proof(&mut version.effect, Some(EffectProof { call: read, by }));
         }
     }
 }
 
-fn earlier<'a>(known: &mut Option<EffectProof<'a>>, other: Option<EffectProof<'a>>) {
+fn keep_earlier_proof<'a>(known: &mut Option<EffectProof<'a>>, other: Option<EffectProof<'a>>) {
     if let Some(other) = other
         && known.is_none_or(|known| other.by < known.by)
     {
@@ -141,19 +150,20 @@ fn earlier<'a>(known: &mut Option<EffectProof<'a>>, other: Option<EffectProof<'a
     }
 }
 
-pub(crate) fn of_register<'a>(
+/// The staleness of the reads of a register.
+pub(crate) fn register_staleness<'a>(
     object: &ReplicatedObject<'a>,
     versions: &UpdateVersions<'a>,
 ) -> ObjectStaleness<'a> {
-    let first = first_effects(&versions.all);
+    let first = first_effect_per_suffix(&versions.all);
     let mut staleness = ObjectStaleness::default();
     let mut since = Vec::new();
     for (read, state) in &object.reads {
         let old = match state {
             ReplicaObservation::Value(None) => None,
             ReplicaObservation::Value(Some(value)) => {
-                let place = versions.place(value);
-                let Some(version) = place.and_then(|place| versions.all.get(place)) else {
+                let index = versions.update_index(value);
+                let Some(version) = index.and_then(|index| versions.all.get(index)) else {
                     staleness.ambiguous += 1;
                     continue;
                 };
@@ -162,6 +172,9 @@ pub(crate) fn of_register<'a>(
             _ => continue,
         };
         staleness.judged += 1;
+        // Find the index `from` of the first update that was invoked after the returned value had
+        // taken effect. That update and all later ones are newer than the returned value in every
+        // order.
         let after =
             |v: &UpdateVersion<'_>| old.is_some_and(|old| v.update.invoked.index <= old.by.index);
         let from = versions.all.partition_point(after);
@@ -179,12 +192,15 @@ pub(crate) fn of_register<'a>(
             });
         }
     }
-    count_behind(&versions.all, &since, &mut staleness.stale);
+    count_missed_versions(&versions.all, &since, &mut staleness.stale);
     staleness
 }
 
-/// From each place on, the update that had taken effect first.
-fn first_effects<'a>(versions: &[UpdateVersion<'a>]) -> Vec<Option<(&'a Call, EffectProof<'a>)>> {
+/// Returns a list whose entry `i` is the update in `versions[i..]` that is known to have taken
+/// effect first, together with the call that proves this.
+fn first_effect_per_suffix<'a>(
+    versions: &[UpdateVersion<'a>],
+) -> Vec<Option<(&'a Call, EffectProof<'a>)>> {
     let mut first: Vec<Option<(&Call, EffectProof<'_>)>> = vec![None; versions.len()];
     let mut best: Option<(&Call, EffectProof<'_>)> = None;
     for (version, slot) in versions.iter().zip(&mut first).rev() {
@@ -198,9 +214,14 @@ fn first_effects<'a>(versions: &[UpdateVersion<'a>]) -> Vec<Option<(&'a Call, Ef
     first
 }
 
-/// For each stale read, the updates from `since` on that had taken effect when it was invoked:
-/// in the order of time, with a tree of partial sums (Fenwick 1994).
-fn count_behind(versions: &[UpdateVersion<'_>], since: &[usize], stale: &mut [StaleRead<'_>]) {
+/// Sets the number of missed updates of each stale read. For `stale[i]`, this counts the updates in
+/// `versions[since[i]..]` that had taken effect when the read was invoked. Sweeps in time order
+/// with a Fenwick tree (Fenwick 1994).
+fn count_missed_versions(
+    versions: &[UpdateVersion<'_>],
+    since: &[usize],
+    stale: &mut [StaleRead<'_>],
+) {
     if stale.is_empty() {
         return;
     }
@@ -213,34 +234,43 @@ fn count_behind(versions: &[UpdateVersion<'_>], since: &[usize], stale: &mut [St
     let mut effects = effects.into_iter().peekable();
     let mut tree = vec![0_usize; versions.len() + 1];
     let mut done = 0;
-    // Stale reads are in the order of invocation.
+    // Stale reads are in order of invocation, so each update is inserted into the Fenwick tree only
+    // once, when the sweep passes the time at which it took effect.
     for (read, &since) in stale.iter_mut().zip(since) {
         while let Some((_, at)) = effects.next_if(|(by, _)| *by < read.read.invoked.index) {
             done += 1;
-            let mut place = at + 1;
-            while let Some(sum) = tree.get_mut(place) {
+            let mut index = at + 1;
+            while let Some(sum) = tree.get_mut(index) {
                 *sum += 1;
-                place += place & place.wrapping_neg();
+                index += index & index.wrapping_neg();
             }
         }
-        let (mut before, mut place) = (0, since);
-        while place > 0 {
-            before += tree.get(place).copied().unwrap_or(0);
-            place &= place - 1;
+        // The versions before index `since` are not newer than the returned one. Count those that
+        // had taken effect with a prefix sum, and subtract them.
+        let (mut before, mut index) = (0, since);
+        while index > 0 {
+            before += tree.get(index).copied().unwrap_or(0);
+            index &= index - 1;
         }
         read.behind = done - before;
     }
 }
 
 /// The staleness of the reads of a set or list.
-pub(crate) fn of_elements<'a>(
+pub(crate) fn collection_staleness<'a>(
     object: &ReplicatedObject<'a>,
     versions: &UpdateVersions<'a>,
 ) -> ObjectStaleness<'a> {
     let mut effects: Vec<(&Scalar, &Call, EffectProof<'_>)> = versions
         .all
         .iter()
-        .filter_map(|version| Some((put(version.update)?, version.update, version.effect?)))
+        .filter_map(|version| {
+            Some((
+                added_value(version.update)?,
+                version.update,
+                version.effect?,
+            ))
+        })
         .collect();
     effects.sort_by_key(|(_, _, effect)| effect.by);
     let mut staleness = ObjectStaleness::default();
@@ -249,10 +279,14 @@ pub(crate) fn of_elements<'a>(
         shown.sort_unstable();
         shown.dedup();
         staleness.judged += 1;
-        let from = versions.earliest(read, &shown);
+        let from = versions.earliest_read_point(read, &shown);
+        // Count the elements that the read lacks although they had been added before `from`, the
+        // earliest point at which the read can have taken effect.
         let due = effects.partition_point(|(_, _, effect)| effect.by < from);
         let in_time = |element: &&&Scalar| {
-            let version = versions.place(element).and_then(|at| versions.all.get(at));
+            let version = versions
+                .update_index(element)
+                .and_then(|at| versions.all.get(at));
             let effect = version.and_then(|version| version.effect);
             effect.is_some_and(|effect| effect.by < from)
         };

@@ -1,8 +1,8 @@
-//! How long it took until what was acknowledged could be seen at each node.
+//! Measures how long acknowledged updates take to become visible at each node.
 //!
-//! From the acknowledgement of an update until the first read by the node that showed it was
-//! complete. What was never seen at a node, because it was overwritten or nobody looked, tells
-//! nothing; so these are figures, and no verdict rests on them.
+//! The latency runs from the acknowledgement of an update to the completion of the node's first
+//! read that returns it. An update that a node never returned may have been overwritten or never
+//! read, so these latencies are only figures and do not affect the verdict.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,19 @@ use tribunal_results::Nanos;
 
 use super::stale::UpdateVersions;
 use super::{ReplicaObservation, ReplicatedObject};
-use crate::findings::explain::milliseconds;
+use crate::findings::explain::to_milliseconds;
 
-/// By node, the times that updates took to be seen, in nanoseconds.
+/// The visibility latencies of each node, in nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct VisibilityLatencies<'a>(BTreeMap<&'a str, Vec<Nanos>>);
 
 impl<'a> VisibilityLatencies<'a> {
-    /// Adds those of an object.
-    pub(crate) fn learn(&mut self, object: &ReplicatedObject<'a>, versions: &UpdateVersions<'a>) {
+    /// Adds the latencies of an object's updates.
+    pub(crate) fn add_object(
+        &mut self,
+        object: &ReplicatedObject<'a>,
+        versions: &UpdateVersions<'a>,
+    ) {
         let mut seen: FxHashMap<&str, Vec<Option<Nanos>>> = FxHashMap::default();
         for (read, state) in &object.reads {
             let (Some(node), Some(end)) = (read.node.as_deref(), read.completed) else {
@@ -34,8 +38,8 @@ impl<'a> VisibilityLatencies<'a> {
                 _ => None,
             };
             for value in state.elements().iter().copied().chain(value) {
-                let place = versions.place(value);
-                if let Some(slot) = place.and_then(|place| first.get_mut(place)) {
+                let index = versions.update_index(value);
+                if let Some(slot) = index.and_then(|index| first.get_mut(index)) {
                     *slot = Some(slot.map_or(end.time, |time| time.min(end.time)));
                 }
             }
@@ -52,25 +56,25 @@ impl<'a> VisibilityLatencies<'a> {
         }
     }
 
-    /// For each node, how many updates were seen there, and after how many milliseconds.
-    pub(crate) fn figure(self) -> Json {
-        let of_node = |(node, mut delays): (&str, Vec<Nanos>)| {
+    /// Returns a JSON summary with, for each node, the number of updates that became visible there
+    /// and their latencies in milliseconds.
+    pub(crate) fn into_json(self) -> Json {
+        let summarize = |(node, mut delays): (&str, Vec<Nanos>)| {
             delays.sort_unstable();
             let figures = json!({
                 "seen": delays.len(),
-                "p50": milliseconds(quantile(&delays, 0, 50)),
-                "p99": milliseconds(quantile(&delays, 0, 99)),
-                "max": milliseconds(delays.last().copied().unwrap_or(0)),
+                "p50": to_milliseconds(percentile_with_zeros(&delays, 0, 50)),
+                "p99": to_milliseconds(percentile_with_zeros(&delays, 0, 99)),
+                "max": to_milliseconds(delays.last().copied().unwrap_or(0)),
             });
             (node.to_owned(), figures)
         };
-        Json::Object(self.0.into_iter().map(of_node).collect())
+        Json::Object(self.0.into_iter().map(summarize).collect())
     }
 }
 
-/// The least number that at least so many of a hundred do not exceed, where so many zeros stand
-/// before the sorted numbers.
-pub(crate) fn quantile(sorted: &[Nanos], zeros: usize, percent: usize) -> Nanos {
+/// The nearest-rank percentile of a sample that consists of `zeros` zeros followed by `sorted`.
+pub(crate) fn percentile_with_zeros(sorted: &[Nanos], zeros: usize, percent: usize) -> Nanos {
     let rank = ((sorted.len() + zeros) * percent).div_ceil(100);
     let at = rank.checked_sub(zeros + 1);
     at.and_then(|at| sorted.get(at)).copied().unwrap_or(0)

@@ -1,45 +1,48 @@
-//! Descriptions of calls for people.
+//! Human-readable descriptions of calls.
 
+pub(crate) mod context;
 mod faults;
-pub(crate) mod meanwhile;
 
 use std::fmt::Display;
 
-use tribunal_results::position::EventPosition;
+use tribunal_results::history::EventPosition;
 use tribunal_results::{Call, EventStamp, Nanos, OperationKind, Outcome};
 
-/// How much of each end of a long answer is shown.
+/// When a long answer is shortened, this many characters are kept at its start, and as many at its
+/// end.
 const ANSWER_END_CHARS: usize = 80;
 
 /// The longest error text that a sentence quotes, in characters.
 pub(crate) const ERROR_LENGTH_MAX: usize = 200;
 
-/// A call by its client and its invocation: `p3's txn at 0.120 s (event 17)`. Many may begin
-/// within a millisecond; the event is its own.
-pub(crate) fn name(call: &Call) -> String {
-    let when = seconds(call.invoked.time);
+/// Identifies a call by its client and invocation: `p3's txn at 0.120 s (event 17)`. The event
+/// number distinguishes calls that start within the same millisecond.
+pub(crate) fn call_name(call: &Call) -> String {
+    let time = format_seconds(call.invoked.time);
     let event = match EventPosition::of(call.invoked.time) {
         Some(_) => String::new(),
         None => format!(" (event {})", call.event()),
     };
-    let what = match call.operation.kind() {
+    let shown_kind = match call.operation.kind() {
         OperationKind::TableTxn => OperationKind::Txn,
         kind => kind,
     };
-    format!("p{}'s {what} at {when}{event}", call.process)
+    format!("p{}'s {shown_kind} at {time}{event}", call.process)
 }
 
-/// The client: `p4`, or `the beginning` for calls before the history.
-fn client(call: &Call) -> String {
+/// The display name of a call's client: `p4`, or `the beginning` for calls that set up the initial
+/// state.
+fn client_name(call: &Call) -> String {
     match call.process {
         Call::BEFORE => "the beginning".to_owned(),
         process => format!("p{process}"),
     }
 }
 
-/// A time in seconds with three decimals: `12.402 s`; with more if it is less than a millisecond.
-/// In a history without times, the position in its file: `line 12`.
-pub(crate) fn seconds(nanos: Nanos) -> String {
+/// Formats a time in seconds with three decimals (`12.402 s`), or with more decimals if it is below
+/// a millisecond. In a history without timestamps, `nanos` encodes the event's position in its
+/// file, and that position is shown instead (`line 12`).
+pub(crate) fn format_seconds(nanos: Nanos) -> String {
     if let Some(position) = EventPosition::of(nanos) {
         return position.to_string();
     }
@@ -51,43 +54,50 @@ pub(crate) fn seconds(nanos: Nanos) -> String {
     }
 }
 
-/// Nanoseconds in milliseconds, with three decimals.
-pub(crate) fn milliseconds(nanos: Nanos) -> f64 {
+/// Converts nanoseconds to milliseconds, with three decimals.
+pub(crate) fn to_milliseconds(nanos: Nanos) -> f64 {
     (nanos / 1000) as f64 / 1000.0
 }
 
-/// The node in brackets, with a space before; empty if the client has no fixed node.
-pub(crate) fn place(call: &Call) -> String {
+/// Returns the name of the call's node in parentheses after a space, for appending to a sentence.
+/// Returns an empty string if the client has no fixed node.
+pub(crate) fn node_suffix(call: &Call) -> String {
     call.node
         .as_ref()
         .map(|node| format!(" ({node})"))
         .unwrap_or_default()
 }
 
-/// When the call ended; its invocation if the record ends first.
-pub(crate) fn ended(call: &Call) -> Nanos {
+/// The completion time of a call, or its invocation time if the record ends first.
+pub(crate) fn end_time(call: &Call) -> Nanos {
     call.completed.unwrap_or(call.invoked).time
 }
 
-/// The call with its answer, to begin a sentence: `p4's read k7 → 3`.
-pub(crate) fn whose(call: &Call) -> String {
-    format!("{}'s {}{}", client(call), call.operation, answer(call))
+/// Formats a call with its result, as the subject of a sentence: `p4's read k7 → 3`.
+pub(crate) fn call_with_result(call: &Call) -> String {
+    format!(
+        "{}'s {}{}",
+        client_name(call),
+        call.operation,
+        answer_suffix(call)
+    )
 }
 
-/// The answer, with an arrow and a space before; empty if it has no value.
-fn answer(call: &Call) -> String {
+/// Returns an arrow followed by the call's result, for appending to the text of its operation, such
+/// as ` → 3`. Returns an empty string if the call succeeded without returning a value.
+fn answer_suffix(call: &Call) -> String {
     let answer = match &call.outcome {
         Outcome::Ok(answer) => answer.to_string(),
         Outcome::Fail(_) => "refused".into(),
         Outcome::Info(_) => "unknown".into(),
     };
-    let answer = shortened(answer);
+    let answer = elide_middle(answer);
     let arrow = if answer.is_empty() { "" } else { " → " };
     format!("{arrow}{answer}")
 }
 
-/// Keeps both ends of a long answer: the newest elements of a list are at its end.
-fn shortened(answer: String) -> String {
+/// Elides the middle of a long answer. The end is kept because it holds a list's newest elements.
+fn elide_middle(answer: String) -> String {
     let head = answer.char_indices().nth(ANSWER_END_CHARS);
     let tail = answer.char_indices().nth_back(ANSWER_END_CHARS);
     let Some(((head, _), (tail, _))) = head.zip(tail) else {
@@ -101,66 +111,65 @@ fn shortened(answer: String) -> String {
     format!("{}, …{}", &answer[..cut], &answer[resumed..])
 }
 
-/// What a read returned: `p4 read k7 → 3 at 12.402 s (n2)`; or when another operation returned.
-pub(crate) fn done(call: &Call) -> String {
+/// Describes who made a call, what it returned, when, and on which node. A read gets the short form
+/// `p4 read k7 → 3 at 12.402 s (n2)`; other calls are passed to [`describe_return`].
+pub(crate) fn describe_result(call: &Call) -> String {
     if call.operation.kind() != OperationKind::Read {
-        return returned(call);
+        return describe_return(call);
     }
     format!(
         "{} {}{} at {}{}",
-        client(call),
+        client_name(call),
         call.operation,
-        answer(call),
-        seconds(ended(call)),
-        place(call)
+        answer_suffix(call),
+        format_seconds(end_time(call)),
+        node_suffix(call)
     )
 }
 
-/// When a call returned, and its answer: `p4's read k7 → 3 returned at 12.402 s (n2)`.
-pub(crate) fn returned(call: &Call) -> String {
+/// Returns a clause that says what a call returned, when, and on which node, such as `p4's read k7
+/// → 3 returned at 12.402 s (n2)`.
+pub(crate) fn describe_return(call: &Call) -> String {
     let verb = match (call.operation.kind(), call.is_ok()) {
         (OperationKind::Write, true) => "was acknowledged",
         _ => "returned",
     };
-    let (when, place) = (seconds(ended(call)), place(call));
-    format!("{} {verb} at {when}{place}", whose(call))
+    let (time, place) = (format_seconds(end_time(call)), node_suffix(call));
+    format!("{} {verb} at {time}{place}", call_with_result(call))
 }
 
-/// When a call was acknowledged: `p1's write k7 = 5 was acknowledged at 11.980 s (n1)`.
-pub(crate) fn acknowledged(call: &Call) -> String {
-    let when = seconds(ended(call));
-    format!(
-        "{}'s {} was acknowledged at {when}{}",
-        client(call),
-        call.operation,
-        place(call)
-    )
+/// Returns a clause that says when and on which node a call was acknowledged, such as `p1's write
+/// k7 = 5 was acknowledged at 11.980 s (n1)`.
+pub(crate) fn describe_ack(call: &Call) -> String {
+    let (client, operation) = (client_name(call), &call.operation);
+    let (time, node) = (format_seconds(end_time(call)), node_suffix(call));
+    format!("{client}'s {operation} was acknowledged at {time}{node}")
 }
 
-/// When a call was invoked: `p1's write k7 = 5 was invoked at 11.930 s (n1)`.
-pub(crate) fn invoked(call: &Call) -> String {
-    let when = seconds(call.invoked.time);
-    format!(
-        "{}'s {} was invoked at {when}{}",
-        client(call),
-        call.operation,
-        place(call)
-    )
+/// Returns a clause that says when and on which node a call was invoked, such as `p1's write k7 = 5
+/// was invoked at 11.930 s (n1)`.
+pub(crate) fn describe_invoke(call: &Call) -> String {
+    let (client, operation) = (client_name(call), &call.operation);
+    let (time, node) = (format_seconds(call.invoked.time), node_suffix(call));
+    format!("{client}'s {operation} was invoked at {time}{node}")
 }
 
-/// When it began: `p1's write k7 = 5 began at 11.930 s (n1)`.
-pub(crate) fn began(call: &Call) -> String {
-    let (when, place) = (seconds(call.invoked.time), place(call));
-    format!("{} began at {when}{place}", whose(call))
+/// Returns a clause that says when and on which node a call began. Unlike [`describe_invoke`], it
+/// includes the call's result, as in `p4's read k7 → 3 began at 11.930 s (n1)`.
+pub(crate) fn describe_start(call: &Call) -> String {
+    let (time, place) = (format_seconds(call.invoked.time), node_suffix(call));
+    format!("{} began at {time}{place}", call_with_result(call))
 }
 
-/// How long it took: `p1's write k7 = 5 began at 11.930 s (n1) and returned at 11.980 s`.
-pub(crate) fn lasted(call: &Call) -> String {
-    format!("{} and returned at {}", began(call), seconds(ended(call)))
+/// Returns a clause that says when a call began and when it returned, such as `p1's write k7 = 5
+/// began at 11.930 s (n1) and returned at 11.980 s`.
+pub(crate) fn describe_interval(call: &Call) -> String {
+    let (call_began, return_time) = (describe_start(call), format_seconds(end_time(call)));
+    format!("{call_began} and returned at {return_time}")
 }
 
-/// `1 key`, `2 keys`.
-pub(crate) fn count(n: usize, noun: &str) -> String {
+/// Formats the number `n` followed by the noun, which gets a plural `s` unless `n` is 1.
+pub(crate) fn pluralize(n: usize, noun: &str) -> String {
     if n == 1 {
         format!("1 {noun}")
     } else {
@@ -168,32 +177,34 @@ pub(crate) fn count(n: usize, noun: &str) -> String {
     }
 }
 
-/// Says that no order of the `total` calls of an anomaly explains an answer.
-pub(crate) fn impossible_in_any_order(total: usize, object: impl Display) -> String {
+/// A relative clause that says that a result cannot be explained by any order of `total` operations
+/// on `object`: `which is impossible in every order of these 3 operations on k7`.
+pub(crate) fn no_valid_order_clause(total: usize, object: impl Display) -> String {
     match total {
         0 | 1 => format!("which no operation on {object} explains"),
         _ => format!("which is impossible in every order of these {total} operations on {object}"),
     }
 }
 
-/// `is` or `are`.
-pub(crate) const fn are(n: usize) -> &'static str {
+/// Returns the verb that agrees with a subject of `n` things: `is` for one, otherwise `are`.
+pub(crate) const fn is_or_are(n: usize) -> &'static str {
     if n == 1 { "is" } else { "are" }
 }
 
-/// The events and the span of an anomaly's calls. What was there before the history has no event.
-pub(crate) fn extent(calls: &[&Call]) -> (Vec<u64>, (Nanos, Nanos)) {
-    let own = || calls.iter().filter(|call| call.is_recorded());
-    let mut events: Vec<u64> = own().map(|call| call.event()).collect();
+/// The event numbers and the time span of an anomaly's calls. Calls that set up the initial state
+/// have no event and are skipped.
+pub(crate) fn events_and_span(calls: &[&Call]) -> (Vec<u64>, (Nanos, Nanos)) {
+    let recorded = || calls.iter().filter(|call| call.is_recorded());
+    let mut events: Vec<u64> = recorded().map(|call| call.event()).collect();
     events.sort_unstable();
     events.dedup();
-    // Of a history without times, the events.
+    // If the history has no timestamps, express the span in event numbers instead.
     let time = |call: &Call, stamp: EventStamp| match EventPosition::of(stamp.time) {
         Some(_) => stamp.index - call.moved,
         None => stamp.time,
     };
-    let from = own().map(|call| time(call, call.invoked)).min();
-    let to = own().map(|call| time(call, call.completed.unwrap_or(call.invoked)));
+    let from = recorded().map(|call| time(call, call.invoked)).min();
+    let to = recorded().map(|call| time(call, call.completed.unwrap_or(call.invoked)));
     let to = to.max();
     (events, (from.unwrap_or_default(), to.unwrap_or_default()))
 }

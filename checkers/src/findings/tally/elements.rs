@@ -1,29 +1,29 @@
-//! Elements of a set: the calls that added them, and the reads of the whole set.
+//! Indexes the calls on a set: the adds and removals of each element, and the reads of the whole set.
 
 use tribunal_results::{Answer, Call, Operation, OperationKind, Outcome, Scalar};
 
-use super::end;
+use super::effect_deadline;
 use crate::history::intern::ScalarInterner;
 
 #[derive(Clone)]
 pub(crate) struct ElementCalls<'a> {
     pub(crate) element: &'a Scalar,
-    /// The add that was invoked first, of those that may have taken effect.
+    /// The earliest invoked add of this element, among those that succeeded or are indeterminate.
     pub(crate) attempt: Option<&'a Call>,
-    /// Index of that invocation; the maximum if there is none.
+    /// The event index of the invocation of `attempt`; `u64::MAX` if there is no attempt.
     invoked: u64,
     /// The add that was acknowledged first.
     pub(crate) acknowledged: Option<&'a Call>,
     pub(crate) refused: Option<&'a Call>,
-    /// Whether a client may have removed it.
+    /// Whether a client may have removed the element.
     pub(crate) removed: bool,
 }
 
 pub(crate) struct SetCalls<'a> {
     pub(crate) key: &'a Scalar,
-    /// In the order in which they were first named.
+    /// The calls on each element, in order of the elements' first appearance.
     pub(crate) elements: Vec<ElementCalls<'a>>,
-    /// Reads that were answered, in the order of invocation.
+    /// The successful reads, in order of invocation.
     pub(crate) reads: Vec<(&'a Call, &'a [Scalar])>,
     numbers: ScalarInterner,
 }
@@ -35,19 +35,23 @@ impl<'a> SetCalls<'a> {
         OperationKind::Members,
     ];
 
-    /// From the calls of one set, in the order of invocation.
-    pub(crate) fn of(key: &'a Scalar, calls: &[&'a Call]) -> Self {
+    /// Indexes the calls of one set, which must be in order of invocation.
+    pub(crate) fn from_calls(key: &'a Scalar, calls: &[&'a Call]) -> Self {
         let mut set = Self {
             key,
             elements: Vec::with_capacity(calls.len()),
             reads: Vec::new(),
-            numbers: ScalarInterner::expecting(calls.len()),
+            numbers: ScalarInterner::with_expected_len(calls.len()),
         };
         for call in calls {
             match (&call.operation, &call.outcome) {
-                (Operation::Add { value, .. }, _) => set.named(value).add(call),
+                (Operation::Add { value, .. }, _) => {
+                    set.get_or_insert_element(value).record_add(call)
+                }
                 (Operation::Remove { .. }, Outcome::Fail(_)) => {}
-                (Operation::Remove { value, .. }, _) => set.named(value).removed = true,
+                (Operation::Remove { value, .. }, _) => {
+                    set.get_or_insert_element(value).removed = true
+                }
                 (Operation::Members { .. }, Outcome::Ok(Answer::Values(seen))) => {
                     set.reads.push((call, seen));
                 }
@@ -57,13 +61,13 @@ impl<'a> SetCalls<'a> {
         set
     }
 
-    pub(crate) fn number(&self, element: &Scalar) -> Option<usize> {
+    pub(crate) fn element_index(&self, element: &Scalar) -> Option<usize> {
         self.numbers.get(element).map(|number| number as usize)
     }
 
-    fn named(&mut self, element: &'a Scalar) -> &mut ElementCalls<'a> {
+    fn get_or_insert_element(&mut self, element: &'a Scalar) -> &mut ElementCalls<'a> {
         let next = self.elements.len();
-        let number = self.numbers.number(element) as usize;
+        let number = self.numbers.intern(element) as usize;
         if number == next {
             self.elements.push(ElementCalls {
                 element,
@@ -79,7 +83,7 @@ impl<'a> SetCalls<'a> {
 }
 
 impl<'a> ElementCalls<'a> {
-    fn add(&mut self, call: &'a Call) {
+    fn record_add(&mut self, call: &'a Call) {
         if call.is_fail() {
             self.refused = Some(call);
             return;
@@ -88,13 +92,17 @@ impl<'a> ElementCalls<'a> {
             self.attempt = Some(call);
             self.invoked = call.invoked.index;
         }
-        if call.is_ok() && self.acknowledged.is_none_or(|known| end(call) < end(known)) {
+        if call.is_ok()
+            && self
+                .acknowledged
+                .is_none_or(|known| effect_deadline(call) < effect_deadline(known))
+        {
             self.acknowledged = Some(call);
         }
     }
 
-    /// Whether a read that returned at that event can have returned it.
-    pub(crate) fn possible_until(&self, returned: u64) -> bool {
-        self.invoked < returned
+    /// Whether an add may have taken effect before the event at `event_index`.
+    pub(crate) fn may_exist_before(&self, event_index: u64) -> bool {
+        self.invoked < event_index
     }
 }

@@ -1,13 +1,15 @@
-//! Lists as figures of a verdict. The last entry of a long one says how many are missing.
+//! Builds lists of limited length for the statistics (*figures*) of a verdict. A truncated list
+//! ends with the number of omitted entries.
 
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::{Nanos, Scalar};
 
-/// The most entries of a list in the figures of a verdict.
+/// The maximum number of entries that a list in a verdict's figures shows.
 const LISTED_MAX: usize = 32;
 
-/// The first entries, and how many more there are.
-pub(crate) fn bounded(entries: impl IntoIterator<Item = Json>, total: usize) -> Json {
+/// Returns a JSON array of the first [`LISTED_MAX`] entries. If `total` is larger, the array ends
+/// with the number of omitted entries.
+pub(crate) fn truncated_json_list(entries: impl IntoIterator<Item = Json>, total: usize) -> Json {
     let mut listed: Vec<Json> = entries.into_iter().take(LISTED_MAX).collect();
     if total > listed.len() {
         listed.push(json!(format!("and {} more", total - listed.len())));
@@ -15,10 +17,11 @@ pub(crate) fn bounded(entries: impl IntoIterator<Item = Json>, total: usize) -> 
     Json::Array(listed)
 }
 
-/// Elements of several objects, to be listed in order with neighbouring integers as one entry.
+/// Elements of several objects, listed in order with consecutive integers merged into ranges.
 #[derive(Default)]
 pub(crate) struct ElementListing<'a> {
-    /// Neighbours differ in their keys.
+    /// The elements, grouped by object. A new group starts whenever the key changes, so one key may
+    /// have several groups.
     objects: Vec<ListedElements<'a>>,
     len: usize,
 }
@@ -37,8 +40,9 @@ impl<'a> ListedElements<'a> {
         }
     }
 
-    /// Their names in order, with neighbouring integers as one, and the number of elements of each.
-    fn sorted(&mut self) -> impl Iterator<Item = (String, usize)> + '_ {
+    /// Sorts the elements and merges consecutive integers into ranges such as `1..3`. Yields the
+    /// text of each entry, and the number of elements that it covers.
+    fn sorted_entries(&mut self) -> impl Iterator<Item = (String, usize)> + '_ {
         self.integers.sort_unstable();
         self.texts.sort_unstable();
         let follows = |one: &i64, next: &i64| one.checked_add(1) == Some(*next);
@@ -69,10 +73,12 @@ impl<'a> ElementListing<'a> {
         self.len
     }
 
-    /// `["1..3", "7"]`; with the object before each where there are several.
-    pub(crate) fn json(mut self) -> Json {
-        // Merges entries of the same key.
-        self.objects.sort_by(|one, other| one.key.cmp(other.key));
+    /// Renders the elements as a JSON array of strings, each a single element or a range, such as
+    /// `["1..3", "7"]`. If there are several objects, each string starts with its object's key.
+    pub(crate) fn into_json(mut self) -> Json {
+        // Merge the entries of each key.
+        self.objects
+            .sort_by(|first, other| first.key.cmp(other.key));
         self.objects.dedup_by(|next, kept| {
             let is_same = next.key == kept.key;
             if is_same {
@@ -81,7 +87,7 @@ impl<'a> ElementListing<'a> {
             }
             is_same
         });
-        let several = self.objects.len() > 1;
+        let has_several_objects = self.objects.len() > 1;
         let mut entries = Vec::new();
         let mut listed = 0;
         for object in &mut self.objects {
@@ -90,8 +96,8 @@ impl<'a> ElementListing<'a> {
             if left == 0 {
                 break;
             }
-            for (name, count) in object.sorted().take(left) {
-                entries.push(json!(match several {
+            for (name, count) in object.sorted_entries().take(left) {
+                entries.push(json!(match has_several_objects {
                     true => format!("{key}: {name}"),
                     false => name,
                 }));
@@ -105,8 +111,9 @@ impl<'a> ElementListing<'a> {
     }
 }
 
-/// Jepsen's quantiles in milliseconds: the smallest, the half, 95 and 99 percent, the largest.
-pub(crate) fn quantiles(mut durations: Vec<Nanos>) -> Json {
+/// Returns the quantiles of `durations` that Jepsen reports (0, 0.5, 0.95, 0.99, 1) as JSON, in
+/// milliseconds.
+pub(crate) fn quantiles_json(mut durations: Vec<Nanos>) -> Json {
     durations.sort_unstable();
     let quantile = |percent: usize| {
         let last = durations.len().checked_sub(1)?;
@@ -138,36 +145,36 @@ mod tests {
         for element in &elements {
             listing.add(&key, element);
         }
-        assert_eq!(listing.json(), json!(["1..3", "7", "a"]));
+        assert_eq!(listing.into_json(), json!(["1..3", "7", "a"]));
     }
 
     #[test]
-    fn elements_of_several_objects_are_told_apart() {
+    fn elements_of_several_objects_are_prefixed_with_their_key() {
         let (s, t, one, two) = ("s".into(), "t".into(), 1.into(), 2.into());
         let mut listing = ElementListing::default();
         listing.add(&t, &two);
         listing.add(&s, &one);
-        assert_eq!(listing.json(), json!(["s: 1", "t: 2"]));
+        assert_eq!(listing.into_json(), json!(["s: 1", "t: 2"]));
     }
 
     #[test]
     fn a_long_list_says_how_many_more_there_are() {
         let key = Scalar::from("s");
-        let odd: Vec<Scalar> = (0..100).map(|n| Scalar::Int(2 * n)).collect();
+        let spaced: Vec<Scalar> = (0..100).map(|n| Scalar::Int(2 * n)).collect();
         let mut listing = ElementListing::default();
-        for element in &odd {
+        for element in &spaced {
             listing.add(&key, element);
         }
-        let entries = listing.json();
+        let entries = listing.into_json();
         assert_eq!(entries[LISTED_MAX], json!("and 68 more"));
-        assert_eq!(bounded([json!(1)], 3), json!([1, "and 2 more"]));
+        assert_eq!(truncated_json_list([json!(1)], 3), json!([1, "and 2 more"]));
     }
 
     #[test]
     fn quantiles_are_those_of_jepsen_in_milliseconds() {
         let durations = (1..=100).rev().map(|ms| ms * 1_000_000).collect();
         let expected = json!({"0": 1, "0.5": 51, "0.95": 96, "0.99": 100, "1": 100});
-        assert_eq!(quantiles(durations), expected);
-        assert_eq!(quantiles(Vec::new()), json!({}));
+        assert_eq!(quantiles_json(durations), expected);
+        assert_eq!(quantiles_json(Vec::new()), json!({}));
     }
 }

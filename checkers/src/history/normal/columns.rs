@@ -5,48 +5,56 @@ use tribunal_results::{OperationKind, Scalar};
 use super::ObjectKind;
 use crate::graph::JaggedArray;
 
-/// The return of an indeterminate operation: later than all others.
+/// The return index of an indeterminate operation: later than every event.
 pub const OPEN: u32 = u32::MAX;
-/// No value: an absent register, an empty queue or stack.
+/// The value number that stands for no value, as returned by a read of an absent register or by a
+/// removal from an empty queue or stack.
 pub const NONE: u32 = 0;
 /// The answer of an operation that returns no result.
 pub const DONE: u32 = 0;
-/// The answer *no*.
+/// The encoded answer of an operation that returned `false`.
 pub const NO: u32 = 1;
-/// The answer *yes*.
+/// The encoded answer of an operation that returned `true`. As the answer to an acquire on a
+/// semaphore, it means that the permits were granted with a lease.
 pub const YES: u32 = 2;
-/// An amount that is negative or too large for a column.
+/// Stands for an amount that a `u32` column cannot hold, because it is negative or too large.
 pub const OUTSIDE: u32 = u32::MAX;
 
-/// An operation on an object, as numbers.
+/// An operation on an object, with its values replaced by their interned numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObjectOperation {
     /// The kind of operation.
     pub kind: OperationKind,
-    /// The client that called the operation.
+    /// The client that invoked the operation.
     pub process: u32,
-    /// The number of the value that it writes, adds, removes or asks about; or an amount.
+    /// The interned number of the value that the operation writes, adds, removes or tests for. For
+    /// counters and semaphores, this is the amount itself.
     pub argument: u32,
-    /// The number of the value that it returned, or that a compare-and-set expected; an amount;
-    /// [`DONE`], [`NO`] or [`YES`]; or the number of a list.
+    /// The answer, encoded as a number. Depending on `kind`, it is one of:
+    ///
+    /// - the interned number of the returned value (for a compare-and-set, the expected value);
+    /// - an amount, such as the value of a counter;
+    /// - [`DONE`], [`NO`] or [`YES`];
+    /// - the number of a stored list of values.
     pub answer: u32,
-    /// Index of the event of its call.
+    /// The event index of its invocation.
     pub call: u32,
-    /// Index of the event of its return, or [`OPEN`].
+    /// The event index of its completion, or [`OPEN`].
     pub ret: u32,
     /// Index of the operation in [`tribunal_results::History::calls`].
     pub place: u32,
 }
 
-/// An operation that definitely failed, so that nobody may read its value.
+/// An operation that definitely failed, so that no read may return its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedOperation {
     /// The kind of operation.
     pub kind: OperationKind,
-    /// The number of its value; [`NONE`] if it would not have changed the register.
+    /// The interned number of the value that the operation tried to write or add; [`NONE`] if it
+    /// would not have changed the register.
     pub value: u32,
-    /// The number of the value that the register did not hold, so that the operation was refused;
-    /// [`NONE`] if that is not known to be the reason.
+    /// For a failed compare-and-set, the interned number of the value that it expected and did not
+    /// find. [`NONE`] if the operation is not known to have failed because of such a mismatch.
     pub other: u32,
     /// Index of the operation in [`tribunal_results::History::calls`].
     pub place: u32,
@@ -74,7 +82,7 @@ pub struct ObjectHistory {
 }
 
 impl ObjectHistory {
-    /// An object without operations.
+    /// Creates an empty history.
     pub const fn new(family: ObjectKind) -> Self {
         Self {
             family,
@@ -94,7 +102,7 @@ impl ObjectHistory {
         }
     }
 
-    /// The operations must not refer to lists.
+    /// Builds a history from rows, which must not refer to lists.
     pub(crate) fn from_rows(family: ObjectKind, rows: &[ObjectOperation]) -> Self {
         let mut columns = Self::new(family);
         for row in rows {
@@ -103,14 +111,14 @@ impl ObjectHistory {
         columns
     }
 
-    pub(super) fn reserve(&mut self, more: usize) {
-        self.kinds.reserve_exact(more);
-        for column in self.numbers_of_rows() {
-            column.reserve_exact(more);
+    pub(super) fn reserve(&mut self, additional_rows: usize) {
+        self.kinds.reserve_exact(additional_rows);
+        for column in self.numeric_columns() {
+            column.reserve_exact(additional_rows);
         }
     }
 
-    const fn numbers_of_rows(&mut self) -> [&mut Vec<u32>; 6] {
+    const fn numeric_columns(&mut self) -> [&mut Vec<u32>; 6] {
         [
             &mut self.processes,
             &mut self.arguments,
@@ -121,7 +129,7 @@ impl ObjectHistory {
         ]
     }
 
-    /// Adds an operation. It must have been called after all others.
+    /// Appends an operation, which must have been invoked after all others.
     pub fn push(&mut self, row: ObjectOperation) {
         self.kinds.push(row.kind);
         self.processes.push(row.process);
@@ -132,13 +140,13 @@ impl ObjectHistory {
         self.places.push(row.place);
         if self.family.has_values() {
             self.largest = self.largest.max(row.argument);
-            if !answers_a_list(row.kind) {
+            if !returns_list(row.kind) {
                 self.largest = self.largest.max(row.answer);
             }
         }
     }
 
-    /// Adds a list, to which the answer of a later operation can refer by the returned number.
+    /// Stores a list and returns its number, which a later operation can use as its answer.
     pub fn push_list(&mut self, values: impl IntoIterator<Item = u32>) -> u32 {
         let start = self.listed.len();
         self.listed.extend(values);
@@ -166,15 +174,15 @@ impl ObjectHistory {
 
     /// The operation at this index.
     #[inline]
-    pub fn row(&self, at: usize) -> Option<ObjectOperation> {
+    pub fn row(&self, row_index: usize) -> Option<ObjectOperation> {
         Some(ObjectOperation {
-            kind: *self.kinds.get(at)?,
-            process: *self.processes.get(at)?,
-            argument: *self.arguments.get(at)?,
-            answer: *self.answers.get(at)?,
-            call: *self.calls.get(at)?,
-            ret: *self.rets.get(at)?,
-            place: *self.places.get(at)?,
+            kind: *self.kinds.get(row_index)?,
+            process: *self.processes.get(row_index)?,
+            argument: *self.arguments.get(row_index)?,
+            answer: *self.answers.get(row_index)?,
+            call: *self.calls.get(row_index)?,
+            ret: *self.rets.get(row_index)?,
+            place: *self.places.get(row_index)?,
         })
     }
 
@@ -183,12 +191,12 @@ impl ObjectHistory {
         (0..self.len()).filter_map(|at| self.row(at))
     }
 
-    /// The indexes of the events of all calls.
+    /// The event index of each operation's invocation.
     pub fn calls(&self) -> &[u32] {
         &self.calls
     }
 
-    /// The indexes of the events of all returns.
+    /// The event index of each operation's completion.
     pub fn rets(&self) -> &[u32] {
         &self.rets
     }
@@ -204,9 +212,10 @@ impl ObjectHistory {
             .unwrap_or_default()
     }
 
-    /// The number of answers that could contradict the rest. Without any, nothing is checked.
+    /// Counts the operations whose answers could reveal a violation. If there are none, checking
+    /// this object proves nothing.
     pub fn observations(&self) -> usize {
-        let told = |row: ObjectOperation| match row.kind {
+        let count_observations = |row: ObjectOperation| match row.kind {
             _ if row.ret == OPEN => 0,
             OperationKind::Dequeue | OperationKind::Pop | OperationKind::Read => {
                 usize::from(row.answer != NONE)
@@ -221,7 +230,7 @@ impl ObjectHistory {
             | OperationKind::AcquirePermits => 1,
             _ => 0,
         };
-        self.rows().map(told).sum()
+        self.rows().map(count_observations).sum()
     }
 
     /// The operations that failed.
@@ -229,17 +238,18 @@ impl ObjectHistory {
         &self.refused
     }
 
-    /// The operation that failed to write or add this value.
+    /// The failed operation that tried to write or add this value.
     pub fn refusal(&self, value: u32) -> Option<FailedOperation> {
         self.refused.iter().find(|r| r.value == value).copied()
     }
 
-    /// One more than the largest number of a value.
+    /// An exclusive upper bound on the interned numbers of values, for sizing tables that are
+    /// indexed by value.
     pub const fn numbers(&self) -> usize {
         self.largest as usize + 1
     }
 
-    /// The value with this number, as text.
+    /// Formats the value that has the interned number `value`.
     pub fn show(&self, value: u32) -> String {
         let known = (value as usize).checked_sub(1);
         match known.and_then(|at| self.values.get(at)) {
@@ -249,129 +259,135 @@ impl ObjectHistory {
         }
     }
 
-    /// Sets the names of the values, beginning with number 1.
-    pub(super) fn name_values(&mut self, values: Vec<Scalar>) {
+    /// Sets the table of interned values: `values[i]` is the value with the number `i + 1`.
+    pub(super) fn set_values(&mut self, values: Vec<Scalar>) {
         self.values = values;
     }
 
     pub(super) fn retain(&mut self, mut wanted: impl FnMut(ObjectOperation) -> bool) {
         let keep: Vec<bool> = self.rows().map(&mut wanted).collect();
-        self.keep(&keep);
+        self.retain_marked_rows(&keep);
     }
 
-    pub(crate) fn remove(&mut self, places: &[usize]) {
+    pub(crate) fn remove_rows(&mut self, row_indices: &[usize]) {
         let mut keep = vec![true; self.len()];
-        for at in places {
+        for at in row_indices {
             if let Some(keep) = keep.get_mut(*at) {
                 *keep = false;
             }
         }
-        self.keep(&keep);
+        self.retain_marked_rows(&keep);
     }
 
-    fn keep(&mut self, keep: &[bool]) {
+    fn retain_marked_rows(&mut self, keep: &[bool]) {
         if keep.iter().all(|keep| *keep) {
             return;
         }
-        retain(&mut self.kinds, keep);
-        for column in self.numbers_of_rows() {
-            retain(column, keep);
+        retain_marked(&mut self.kinds, keep);
+        for column in self.numeric_columns() {
+            retain_marked(column, keep);
         }
     }
 }
 
-fn retain<T>(column: &mut Vec<T>, keep: &[bool]) {
+fn retain_marked<T>(column: &mut Vec<T>, keep: &[bool]) {
     let mut keep = keep.iter();
     column.retain(|_| keep.next().is_some_and(|keep| *keep));
 }
 
-/// Whether the answer of such an operation is the number of a list.
-pub(super) const fn answers_a_list(kind: OperationKind) -> bool {
+/// Whether operations of this kind return several values, so that their answer column holds the
+/// number of a stored list.
+pub(super) const fn returns_list(kind: OperationKind) -> bool {
     matches!(
         kind,
         OperationKind::Elements | OperationKind::Members | OperationKind::Drain
     )
 }
 
-/// Events are sorted by counting if there are at most this many indexes for each operation.
-const SPARSE: usize = 16;
+/// The threshold for sorting completions by counting sort, which needs one slot per event index. It
+/// is used if the object's history spans at most this many event indices per operation.
+const COUNTING_SORT_SPAN_MAX: usize = 16;
 
 /// The call or the return of an operation, by its index in an [`ObjectHistory`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectEvent {
     /// The operation was invoked.
     Called(usize),
-    /// The operation ended.
+    /// The operation completed.
     Returned(usize),
 }
 
 impl ObjectHistory {
-    /// All calls and returns in order. At equal indexes, calls come first, since intervals are
-    /// closed. Indeterminate operations have no return.
+    /// All invocations and completions in event order. An invocation comes before a completion with
+    /// the same event index, so that such operations count as concurrent. Indeterminate operations
+    /// have no completion.
     pub fn events(&self) -> impl Iterator<Item = ObjectEvent> + '_ {
-        let returned = self.by_return();
+        let returned = self.completion_order();
         let (mut call, mut ret) = (0, 0);
         std::iter::from_fn(move || {
-            let due = returned.get(ret).map(|at| *at as usize);
-            let due_at = due.and_then(|at| self.rets().get(at)).copied();
-            match (self.calls().get(call), due) {
-                (Some(at), _) if due_at.is_none_or(|due| *at <= due) => {
+            let next_return = returned.get(ret).map(|at| *at as usize);
+            let next_return_index = next_return.and_then(|at| self.rets().get(at)).copied();
+            match (self.calls().get(call), next_return) {
+                (Some(at), _) if next_return_index.is_none_or(|next_return| *at <= next_return) => {
                     call += 1;
                     Some(ObjectEvent::Called(call - 1))
                 }
-                (_, Some(due)) => {
+                (_, Some(next_return)) => {
                     ret += 1;
-                    Some(ObjectEvent::Returned(due))
+                    Some(ObjectEvent::Returned(next_return))
                 }
                 _ => None,
             }
         })
     }
 
-    /// The completed operations, sorted by their return.
-    fn by_return(&self) -> Vec<u32> {
-        let ended = (0_u32..).zip(&self.rets).filter(|(_, ret)| **ret != OPEN);
+    /// The indices of the completed operations, in order of completion.
+    fn completion_order(&self) -> Vec<u32> {
+        let completed = (0_u32..).zip(&self.rets).filter(|(_, ret)| **ret != OPEN);
         let first = self.calls.first().copied().unwrap_or_default();
-        let last = ended.clone().map(|(_, ret)| *ret).max();
+        let last = completed.clone().map(|(_, ret)| *ret).max();
         let span = last.map_or(0, |last| last.saturating_sub(first) + 1);
-        if span as usize > SPARSE * self.rets.len() {
-            let mut order: Vec<u32> = ended.map(|(at, _)| at).collect();
+        if span as usize > COUNTING_SORT_SPAN_MAX * self.rets.len() {
+            let mut order: Vec<u32> = completed.map(|(at, _)| at).collect();
             order.sort_by_key(|at| self.rets.get(*at as usize));
             return order;
         }
-        let ended = ended.map(|(at, ret)| (ret.saturating_sub(first), at));
-        JaggedArray::sorted(span, ended).into_items()
+        let completed = completed.map(|(at, ret)| (ret.saturating_sub(first), at));
+        JaggedArray::from_row_items(span, completed).into_items()
     }
 
-    /// Removes indeterminate mutators that no answer depends on: see the [module](super).
+    /// Removes the indeterminate updates on which no answer depends, since they can be assumed not
+    /// to have happened. See the [module documentation](super) for the rules.
     pub fn drop_unneeded(&mut self) {
-        let judges = self.family.has_values() && self.family != ObjectKind::Register;
-        if !judges || !self.rets().contains(&OPEN) {
+        let can_drop = self.family.has_values() && self.family != ObjectKind::Register;
+        if !can_drop || !self.rets().contains(&OPEN) {
             return;
         }
+        // Mark every value that a completed operation returned or, in a set, asked about.
         let mut needed = vec![false; self.numbers()];
         for row in self.rows().filter(|row| row.ret != OPEN) {
-            let asked = self.family == ObjectKind::Set && !answers_a_list(row.kind);
-            let answered = !asked && !answers_a_list(row.kind);
-            let listed = if answers_a_list(row.kind) {
+            let uses_argument = self.family == ObjectKind::Set && !returns_list(row.kind);
+            let uses_answer = !uses_argument && !returns_list(row.kind);
+            let listed = if returns_list(row.kind) {
                 self.list(row.answer)
             } else {
                 &[]
             };
-            let own = asked.then_some(row.argument).into_iter();
-            let seen = answered.then_some(row.answer).into_iter();
+            let own = uses_argument.then_some(row.argument).into_iter();
+            let seen = uses_answer.then_some(row.answer).into_iter();
             for value in own.chain(seen).chain(listed.iter().copied()) {
                 if let Some(needed) = needed.get_mut(value as usize).filter(|_| value != NONE) {
                     *needed = true;
                 }
             }
         }
-        let lists = self.rows().any(|row| row.kind == OperationKind::Members);
+        let has_full_read = self.rows().any(|row| row.kind == OperationKind::Members);
         let is_needed = |value: u32| needed.get(value as usize).is_some_and(|needed| *needed);
         self.retain(|row| match row.kind {
             _ if row.ret != OPEN => true,
-            // Elements that a read of the whole set lacks may have been removed.
-            OperationKind::Remove => lists || is_needed(row.argument),
+            // Keep an indeterminate removal if its element is needed or the whole set was read,
+            // since the removal may explain why that read lacks the element.
+            OperationKind::Remove => has_full_read || is_needed(row.argument),
             OperationKind::Append
             | OperationKind::Add
             | OperationKind::Enqueue

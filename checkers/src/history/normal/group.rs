@@ -1,159 +1,122 @@
-//! From a history to the columns of its objects.
+//! Splits a history by object, and converts each object's calls to columns.
 
 use rustc_hash::FxHashMap;
 use tribunal_results::{Answer, Call, History, Operation, OperationKind, Outcome, Reason, Scalar};
 
-use super::{DONE, FailedOperation, NO, NONE, OPEN, OUTSIDE, ObjectHistory, ObjectOperation, YES};
+use super::{
+    DONE, FailedOperation, NO, NONE, OPEN, OUTSIDE, ObjectHistory, ObjectKind, ObjectOperation, YES,
+};
 use crate::history::intern::ScalarInterner;
 
-/// The data types of objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum ObjectKind {
-    /// Supports read, write and compare-and-set.
-    Register,
-    /// Supports appending, and reading the whole list.
-    List,
-    /// Supports adding, removing and asking for an element, and reading the whole set.
-    Set,
-    /// Supports incrementing and reading.
-    Counter,
-    /// First in, first out.
-    Queue,
-    /// Last in, first out.
-    Stack,
-    /// Supports acquiring and releasing permits. A mutex is a semaphore with one permit.
-    Semaphore,
-}
-
-impl ObjectKind {
-    /// The data type that has operations of this kind.
-    pub const fn of(kind: OperationKind) -> Option<Self> {
-        Some(match kind {
-            OperationKind::Read | OperationKind::Write | OperationKind::Cas => Self::Register,
-            OperationKind::Append | OperationKind::Elements => Self::List,
-            OperationKind::Add
-            | OperationKind::Remove
-            | OperationKind::Contains
-            | OperationKind::Members => Self::Set,
-            OperationKind::Increment | OperationKind::Count => Self::Counter,
-            OperationKind::Enqueue | OperationKind::Dequeue | OperationKind::Drain => Self::Queue,
-            OperationKind::Push | OperationKind::Pop => Self::Stack,
-            OperationKind::AcquirePermits | OperationKind::ReleasePermits => Self::Semaphore,
-            _ => return None,
-        })
-    }
-
-    /// Whether its operations have values, not amounts.
-    pub(super) const fn has_values(self) -> bool {
-        !matches!(self, Self::Counter | Self::Semaphore)
-    }
-}
-
-/// The operations of a history by object, sorted by data type and key. Each object can be judged
-/// alone, since linearizability is local (Herlihy & Wing 1990).
+/// Splits a history by object, sorted by data type and key. Each object can be checked alone,
+/// because linearizability is local (Herlihy & Wing 1990).
 pub fn by_object(history: &History) -> Vec<ObjectHistory> {
-    let objects = placed(history.calls(), 1, |_| true);
-    let columns = objects.iter().map(|it| it.columns(history.calls()));
+    let objects = group_calls_by_object(history.calls(), 1, |_| true);
+    let columns = objects
+        .iter()
+        .map(|object| object.to_columns(history.calls()));
     columns.collect()
 }
 
 #[derive(Debug)]
-pub(crate) struct ObjectCallPlaces<'a> {
+pub(crate) struct ObjectCallIndices<'a> {
     pub(crate) family: ObjectKind,
     pub(crate) key: &'a Scalar,
-    /// The places of its calls in the history, in the order of invocation.
+    /// The indices of its calls in the history, in order of invocation.
     pub(crate) places: Vec<u32>,
 }
 
-impl ObjectCallPlaces<'_> {
-    pub(crate) fn columns(&self, calls: &[Call]) -> ObjectHistory {
-        columns_of(self.family, self.key, &self.places, calls)
+impl ObjectCallIndices<'_> {
+    pub(crate) fn to_columns(&self, calls: &[Call]) -> ObjectHistory {
+        build_columns(self.family, self.key, &self.places, calls)
     }
 }
 
-/// Touching this many calls of an object ahead lets the processor fetch them at the same time.
-const TOGETHER: usize = 16;
+/// The calls of an object are scattered in memory. They are prefetched in batches of this size
+/// before they are converted, so that their cache misses overlap.
+const PREFETCH_CALLS: usize = 16;
 
-/// Converts the calls at these places, which must be those of one object.
-pub(crate) fn columns_of(
+/// Converts the calls at the indices `call_indices` to columns. They must all belong to the object
+/// with this type and key.
+pub(crate) fn build_columns(
     family: ObjectKind,
     key: &Scalar,
-    places: &[u32],
+    call_indices: &[u32],
     calls: &[Call],
 ) -> ObjectHistory {
-    let mut object = ObjectHistoryBuilder::new(family, key, places.len());
-    for some in places.chunks(TOGETHER) {
-        let found = some.iter().filter_map(|place| calls.get(*place as usize));
-        std::hint::black_box(found.fold(0, |touched, call| touched ^ call.invoked.index));
-        for place in some.iter().map(|place| *place as usize) {
+    let mut object = ObjectHistoryBuilder::new(family, key, call_indices.len());
+    for batch in call_indices.chunks(PREFETCH_CALLS) {
+        let batch_calls = batch.iter().filter_map(|place| calls.get(*place as usize));
+        std::hint::black_box(batch_calls.fold(0, |touched, call| touched ^ call.invoked.index));
+        for place in batch.iter().map(|place| *place as usize) {
             if let Some(call) = calls.get(place) {
-                object.push(place, call);
+                object.push_call(place, call);
             }
         }
     }
     object.finish()
 }
 
-/// Finds the objects of all wanted data types, sorted by type and key, on up to `threads` threads.
-pub(crate) fn placed(
+/// Groups the calls by object, sorted by type and key, using up to `threads` threads.
+pub(crate) fn group_calls_by_object(
     calls: &[Call],
     threads: usize,
-    wanted: impl Fn(ObjectKind) -> bool + Sync,
-) -> Vec<ObjectCallPlaces<'_>> {
+    include_kind: impl Fn(ObjectKind) -> bool + Sync,
+) -> Vec<ObjectCallIndices<'_>> {
     if threads < 2 {
-        return placed_from(0, calls, wanted);
+        return group_chunk(0, calls, include_kind);
     }
-    let part = calls.len().div_ceil(threads).max(1);
-    let wanted = &wanted;
-    let mut objects: Vec<ObjectCallPlaces<'_>> = std::thread::scope(|scope| {
+    let chunk_len = calls.len().div_ceil(threads).max(1);
+    let include_kind = &include_kind;
+    let mut objects: Vec<ObjectCallIndices<'_>> = std::thread::scope(|scope| {
         let find = |(at, calls)| {
-            let find = move || placed_from(at * part, calls, wanted);
-            // If the system refuses more threads, this one does the work.
-            let finder = std::thread::Builder::new().spawn_scoped(scope, find);
-            finder.map_err(|_| find())
+            let find = move || group_chunk(at * chunk_len, calls, include_kind);
+            // If no thread can be spawned, do the work on this one.
+            let worker = std::thread::Builder::new().spawn_scoped(scope, find);
+            worker.map_err(|_| find())
         };
-        let finders: Vec<_> = calls.chunks(part).enumerate().map(find).collect();
-        let found = finders.into_iter().map(|finder| match finder {
-            Ok(finder) => finder.join(),
-            Err(found) => Ok(found),
+        let workers: Vec<_> = calls.chunks(chunk_len).enumerate().map(find).collect();
+        let groups = workers.into_iter().map(|worker| match worker {
+            Ok(worker) => worker.join(),
+            Err(groups) => Ok(groups),
         });
-        found
-            .flat_map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        groups
+            .flat_map(|item| item.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
             .collect()
     });
-    // The sort is stable, so the calls of an object that several threads found stay in order.
-    objects.sort_by_key(|it| (it.family, it.key));
+    // The sort is stable, so the chunks of one object stay in history order.
+    objects.sort_by_key(|item| (item.family, item.key));
     objects.dedup_by(|later, first| {
-        let same = (later.family, later.key) == (first.family, first.key);
-        if same {
+        let is_same = (later.family, later.key) == (first.family, first.key);
+        if is_same {
             first.places.append(&mut later.places);
         }
-        same
+        is_same
     });
     objects
 }
 
-/// Does the same on one thread. `first` is the place of the first call in the history.
-fn placed_from(
+/// Groups one chunk of the calls. `first` is the index of its first call in the history.
+fn group_chunk(
     first: usize,
     calls: &[Call],
-    wanted: impl Fn(ObjectKind) -> bool,
-) -> Vec<ObjectCallPlaces<'_>> {
-    let mut of_key: FxHashMap<(ObjectKind, &Scalar), usize> = FxHashMap::default();
-    let mut objects: Vec<ObjectCallPlaces<'_>> = Vec::new();
+    include_kind: impl Fn(ObjectKind) -> bool,
+) -> Vec<ObjectCallIndices<'_>> {
+    let mut index_by_key: FxHashMap<(ObjectKind, &Scalar), usize> = FxHashMap::default();
+    let mut objects: Vec<ObjectCallIndices<'_>> = Vec::new();
     let mut last = 0;
     for (place, call) in (first..).zip(calls) {
-        let family = ObjectKind::of(call.operation.kind()).filter(|family| wanted(*family));
+        let family = ObjectKind::of(call.operation.kind()).filter(|family| include_kind(*family));
         let (Some(family), Some(key)) = (family, call.operation.key()) else {
             continue;
         };
-        let same = |it: &ObjectCallPlaces<'_>| it.family == family && it.key == key;
-        if !objects.get(last).is_some_and(same) {
-            last = *of_key.entry((family, key)).or_insert(objects.len());
+        let is_same = |it: &ObjectCallIndices<'_>| it.family == family && it.key == key;
+        if !objects.get(last).is_some_and(is_same) {
+            last = *index_by_key.entry((family, key)).or_insert(objects.len());
         }
         if last == objects.len() {
             let places = Vec::new();
-            objects.push(ObjectCallPlaces {
+            objects.push(ObjectCallIndices {
                 family,
                 key,
                 places,
@@ -167,13 +130,13 @@ fn placed_from(
     objects
 }
 
-/// Whether a compare-and-set failed because it found another value than it expected.
-pub(crate) fn says_other(reason: &Reason) -> bool {
+/// Whether a compare-and-set failed because the register did not hold the expected value.
+pub(crate) fn is_precondition_failure(reason: &Reason) -> bool {
     reason.code == "precondition-failed"
 }
 
-/// Whether columns can represent the answer, if there is one.
-pub(crate) fn has_form(call: &Call) -> bool {
+/// Whether the call's answer, if any, has the type that its operation requires.
+pub(crate) fn has_expected_answer_type(call: &Call) -> bool {
     let Outcome::Ok(answer) = &call.outcome else {
         return true;
     };
@@ -201,37 +164,37 @@ struct ObjectHistoryBuilder {
 }
 
 impl ObjectHistoryBuilder {
-    pub(crate) fn new(family: ObjectKind, key: &Scalar, calls: usize) -> Self {
+    pub(crate) fn new(family: ObjectKind, key: &Scalar, call_count: usize) -> Self {
         let mut columns = ObjectHistory::new(family);
         columns.key = Some(key.clone());
-        columns.reserve(calls);
+        columns.reserve(call_count);
         Self {
             columns,
-            numbers: ScalarInterner::expecting(calls),
+            numbers: ScalarInterner::with_expected_len(call_count),
             values: Vec::new(),
         }
     }
 
-    /// The number of a value, in the order of first appearance, from 1.
-    fn number(&mut self, value: &Scalar) -> u32 {
-        let number = self.numbers.number(value);
+    /// Interns a value. Numbers start at 1, because 0 is [`NONE`].
+    fn intern_value(&mut self, value: &Scalar) -> u32 {
+        let number = self.numbers.intern(value);
         if number as usize == self.values.len() {
             self.values.push(value.clone());
         }
         number + 1
     }
 
-    /// Adds the call at this place in the history. It must have been invoked after all others.
-    pub(crate) fn push(&mut self, place: usize, call: &Call) {
+    /// Appends the call at this index of the history. It must have been invoked after all others.
+    pub(crate) fn push_call(&mut self, call_index: usize, call: &Call) {
         let kind = call.operation.kind();
-        let argument = self.argument(&call.operation);
+        let argument = self.encode_argument(&call.operation);
         if let Outcome::Fail(reason) = &call.outcome {
             if kind.mutates() && self.columns.family.has_values() && argument != NONE {
-                self.refuse(place, call, argument, reason);
+                self.push_failed(call_index, call, argument, reason);
             }
             return;
         }
-        let Some(answer) = self.answer(call) else {
+        let Some(answer) = self.encode_answer(call) else {
             return;
         };
         self.columns.push(ObjectOperation {
@@ -241,21 +204,23 @@ impl ObjectHistoryBuilder {
             answer,
             call: call.invoked.index as u32,
             ret: call.returned().map_or(OPEN, |ret| ret as u32),
-            place: place as u32,
+            place: call_index as u32,
         });
     }
 
-    fn refuse(&mut self, place: usize, call: &Call, argument: u32, reason: &Reason) {
+    fn push_failed(&mut self, call_index: usize, call: &Call, argument: u32, reason: &Reason) {
         let mut refused = FailedOperation {
             kind: call.operation.kind(),
             value: argument,
             other: NONE,
-            place: place as u32,
+            place: call_index as u32,
         };
         if let Operation::Cas { from, to, .. } = &call.operation {
-            if says_other(reason) {
-                refused.other = self.number(from);
+            if is_precondition_failure(reason) {
+                refused.other = self.intern_value(from);
             }
+            // A failed compare-and-set from a value to the same value would not have changed the
+            // register. A later read of that value is therefore not an aborted read.
             if from == to {
                 refused.value = NONE;
             }
@@ -263,7 +228,7 @@ impl ObjectHistoryBuilder {
         self.columns.push_refused(refused);
     }
 
-    fn argument(&mut self, operation: &Operation) -> u32 {
+    fn encode_argument(&mut self, operation: &Operation) -> u32 {
         match operation {
             Operation::Write { value, .. }
             | Operation::Cas { to: value, .. }
@@ -272,7 +237,7 @@ impl ObjectHistoryBuilder {
             | Operation::Remove { value, .. }
             | Operation::Contains { value, .. }
             | Operation::Enqueue { value, .. }
-            | Operation::Push { value, .. } => self.number(value),
+            | Operation::Push { value, .. } => self.intern_value(value),
             Operation::Increment { by, .. } => u32::try_from(*by).unwrap_or(OUTSIDE),
             Operation::AcquirePermits { permits, .. }
             | Operation::ReleasePermits { permits, .. } => *permits,
@@ -280,10 +245,11 @@ impl ObjectHistoryBuilder {
         }
     }
 
-    /// `None` if the call constrains nothing, so that it is left out.
-    fn answer(&mut self, call: &Call) -> Option<u32> {
+    /// Encodes the answer of a call as a number. Returns `None` if the call neither changes the
+    /// object nor reveals its state, so that it can be left out of the columns.
+    fn encode_answer(&mut self, call: &Call) -> Option<u32> {
         if let Operation::Cas { from, .. } = &call.operation {
-            return Some(self.number(from));
+            return Some(self.intern_value(from));
         }
         let Outcome::Ok(answer) = &call.outcome else {
             return call.operation.kind().mutates().then_some(DONE);
@@ -294,9 +260,12 @@ impl ObjectHistoryBuilder {
                 _ => return None,
             },
             Answer::Grant(_) => YES,
-            Answer::Value(Some(value)) => self.number(value),
+            Answer::Value(Some(value)) => self.intern_value(value),
             Answer::Values(values) => {
-                let numbers: Vec<u32> = values.iter().map(|value| self.number(value)).collect();
+                let numbers: Vec<u32> = values
+                    .iter()
+                    .map(|value| self.intern_value(value))
+                    .collect();
                 self.columns.push_list(numbers)
             }
             Answer::Flag(yes) => {
@@ -317,7 +286,7 @@ impl ObjectHistoryBuilder {
     }
 
     fn finish(mut self) -> ObjectHistory {
-        self.columns.name_values(self.values);
+        self.columns.set_values(self.values);
         self.columns.drop_unneeded();
         self.columns
     }

@@ -1,4 +1,4 @@
-//! The sources of what transactions read: another transaction, or the initial content of an object.
+//! Traces each value that a transaction read to its source: a write, or the object's initial content.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use tribunal_results::Scalar;
 
 use super::MicroOpKind;
 
-/// Stands for no number.
+/// A sentinel for a key, transaction or step number that is not set.
 const NONE: u32 = u32::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,24 +15,24 @@ pub(crate) enum ReadOrigin {
     /// The object was empty.
     Nothing,
     /// No transaction wrote the value.
-    Nobody,
-    /// This transaction's last write or append to the key.
+    Unwritten,
+    /// The value is this transaction's last write or append to the key.
     Final(u32),
-    /// An intermediate write or append of this transaction: it wrote to the key again.
-    Middle(u32),
-    /// The reader itself, before or after the read.
+    /// The value is an intermediate write or append: this transaction wrote the key again.
+    Intermediate(u32),
+    /// The reader wrote the value itself, before or after the read.
     Own,
     /// Only failed transactions wrote the value; this is one of them.
     Failed(u32),
     /// More than one transaction may have written the value.
-    Several,
+    Ambiguous,
 }
 
 impl ReadOrigin {
     /// The other transaction that wrote the value, if it may have taken effect.
     pub(crate) const fn writer(self) -> Option<u32> {
         match self {
-            Self::Final(writer) | Self::Middle(writer) => Some(writer),
+            Self::Final(writer) | Self::Intermediate(writer) => Some(writer),
             _ => None,
         }
     }
@@ -43,53 +43,62 @@ struct ValueWrite {
     key: u32,
     txn: u32,
     step: u32,
-    standing: WriterStatus,
+    status: WriterStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriterStatus {
     Single,
     Failed,
-    Several,
+    Ambiguous,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ReadOrigins {
-    /// For each value, the write to the key that it was written to first.
+    /// Maps each value number to the write of that value. If the value was written to several keys,
+    /// only the first key is stored here, and the rest in `other_keys`. That is rare, so most
+    /// lookups need no hashing.
     first: Vec<ValueWrite>,
-    /// Writes of the same values to other keys, by [`pair`].
-    more: FxHashMap<u64, ValueWrite>,
-    /// For each key, the last transaction that wrote to it, and the step.
+    /// The writes of a value to keys other than its first one, indexed by the key and the value as
+    /// packed by [`pack_pair`].
+    other_keys: FxHashMap<u64, ValueWrite>,
+    /// For each key, the last transaction that wrote to it, and the index of the step that did so.
     last: Vec<(u32, u32)>,
     /// For each step, whether its transaction wrote to the same key again.
     overwritten: Vec<bool>,
-    twice: Option<(u32, u32)>,
+    first_duplicate: Option<(u32, u32)>,
 }
 
-/// A key and a value as one number, which is quicker to compare.
-const fn pair(key: u32, value: u32) -> u64 {
+/// Packs a key and a value into one number, which is faster to hash and compare.
+const fn pack_pair(key: u32, value: u32) -> u64 {
     (key as u64) << 32 | value as u64
 }
 
 impl ReadOrigins {
-    pub(super) fn new(steps: usize, values: usize, keys: usize) -> Self {
-        let none = ValueWrite {
+    pub(super) fn new(step_count: usize, value_count: usize, key_count: usize) -> Self {
+        let vacant = ValueWrite {
             key: NONE,
             txn: NONE,
             step: NONE,
-            standing: WriterStatus::Single,
+            status: WriterStatus::Single,
         };
         Self {
-            first: vec![none; values],
-            more: FxHashMap::default(),
-            last: vec![(NONE, NONE); keys],
-            overwritten: vec![false; steps],
-            twice: None,
+            first: vec![vacant; value_count],
+            other_keys: FxHashMap::default(),
+            last: vec![(NONE, NONE); key_count],
+            overwritten: vec![false; step_count],
+            first_duplicate: None,
         }
     }
 
     /// Records that `txn` wrote a value to a key. All steps must be added in order.
-    pub(super) fn add(&mut self, value: u32, (key, step): (u32, u32), (txn, failed): (u32, bool)) {
+    pub(super) fn record_write(
+        &mut self,
+        value: u32,
+        (key, step): (u32, u32),
+        (txn, failed): (u32, bool),
+    ) {
+        // If the transaction has already written this key, mark its previous write as overwritten.
         if let Some(last) = self.last.get_mut(key as usize) {
             let before = std::mem::replace(last, (txn, step));
             if before.0 == txn
@@ -102,7 +111,7 @@ impl ReadOrigins {
             key,
             txn,
             step,
-            standing: if failed {
+            status: if failed {
                 WriterStatus::Failed
             } else {
                 WriterStatus::Single
@@ -114,66 +123,74 @@ impl ReadOrigins {
         let entry = if first.key == NONE || first.key == key {
             first
         } else {
-            let none = ValueWrite { key: NONE, ..new };
-            self.more.entry(pair(key, value)).or_insert(none)
+            let vacant = ValueWrite { key: NONE, ..new };
+            self.other_keys
+                .entry(pack_pair(key, value))
+                .or_insert(vacant)
         };
-        // A failed write does not matter if there is another one.
-        if entry.key == NONE || (entry.standing == WriterStatus::Failed && !failed) {
+        // Prefer a write that may have taken effect. A failed write is kept as the source of a
+        // value only as long as there is no such write.
+        if entry.key == NONE || (entry.status == WriterStatus::Failed && !failed) {
             *entry = new;
         } else if !failed {
-            entry.standing = WriterStatus::Several;
-            self.twice = self.twice.or(Some((key, value)));
+            entry.status = WriterStatus::Ambiguous;
+            self.first_duplicate = self.first_duplicate.or(Some((key, value)));
         }
     }
 
-    pub(super) fn of(&self, reader: u32, key: u32, seen: Option<u32>) -> ReadOrigin {
+    /// The source of the value that transaction `reader` read from `key`. `seen` is the number of
+    /// that value, or `None` if the read found the object empty.
+    pub(super) fn read_origin(&self, reader: u32, key: u32, seen: Option<u32>) -> ReadOrigin {
         let Some(value) = seen else {
             return ReadOrigin::Nothing;
         };
-        let Some(entry) = self.entry(key, value) else {
-            return ReadOrigin::Nobody;
+        let Some(entry) = self.find_write(key, value) else {
+            return ReadOrigin::Unwritten;
         };
         let overwritten = self.overwritten.get(entry.step as usize);
-        match entry.standing {
-            WriterStatus::Several => ReadOrigin::Several,
+        match entry.status {
+            WriterStatus::Ambiguous => ReadOrigin::Ambiguous,
             _ if entry.txn == reader => ReadOrigin::Own,
             WriterStatus::Failed => ReadOrigin::Failed(entry.txn),
-            WriterStatus::Single if overwritten == Some(&true) => ReadOrigin::Middle(entry.txn),
+            WriterStatus::Single if overwritten == Some(&true) => {
+                ReadOrigin::Intermediate(entry.txn)
+            }
             WriterStatus::Single => ReadOrigin::Final(entry.txn),
         }
     }
 
-    /// The transaction and the step that wrote the value, unless there are several.
-    pub(super) fn writer(&self, key: u32, value: u32) -> Option<(u32, u32)> {
-        let entry = self.entry(key, value)?;
-        (entry.standing != WriterStatus::Several).then_some((entry.txn, entry.step))
+    /// The numbers of the transaction and the step that wrote `value` to `key`; `None` if there is
+    /// no such write, or more than one.
+    pub(super) fn unique_writer(&self, key: u32, value: u32) -> Option<(u32, u32)> {
+        let entry = self.find_write(key, value)?;
+        (entry.status != WriterStatus::Ambiguous).then_some((entry.txn, entry.step))
     }
 
-    fn entry(&self, key: u32, value: u32) -> Option<&ValueWrite> {
+    fn find_write(&self, key: u32, value: u32) -> Option<&ValueWrite> {
         let first = self.first.get(value as usize);
-        let here = first.filter(|entry| entry.key == key);
-        here.or_else(|| self.more.get(&pair(key, value)))
+        let same_key = first.filter(|entry| entry.key == key);
+        same_key.or_else(|| self.other_keys.get(&pack_pair(key, value)))
     }
 
-    /// The first key and value with several writes, so that reads have several possible sources.
-    pub(super) const fn twice(&self) -> Option<(u32, u32)> {
-        self.twice
+    /// The first key and value that were written more than once, which makes reads ambiguous.
+    pub(super) const fn first_duplicate(&self) -> Option<(u32, u32)> {
+        self.first_duplicate
     }
 }
 
-/// The name of the value that nobody wrote.
+/// The display name of the placeholder for a value that was never written.
 pub(super) static NOTHING: LazyLock<Scalar> = LazyLock::new(|| "nothing".into());
 
-/// The initial content of an object, by the numbers of its values.
+/// The initial content of an object, as value numbers.
 #[derive(Debug, Default)]
 struct InitialObject {
     values: Vec<u32>,
     is_list: bool,
     /// Whether an initial value was written again, so that a read of it has two possible sources.
-    again: bool,
+    is_rewritten: bool,
 }
 
-/// The initial contents of objects, by the numbers of their keys.
+/// The initial contents of objects, by key number.
 #[derive(Debug, Default)]
 pub(super) struct InitialObjects(FxHashMap<u32, InitialObject>);
 
@@ -183,85 +200,106 @@ impl InitialObjects {
     }
 
     /// Adds an initial value. The elements of a list must come in order.
-    pub(super) fn add(&mut self, key: u32, value: u32, is_list: bool) {
-        let first = self.0.entry(key).or_default();
-        first.is_list = is_list;
-        first.values.push(value);
+    pub(super) fn add_initial_value(&mut self, key: u32, value: u32, is_list: bool) {
+        let object = self.0.entry(key).or_default();
+        object.is_list = is_list;
+        object.values.push(value);
     }
 
-    pub(super) fn written(&mut self, key: u32, value: u32) {
-        if let Some(first) = self.0.get_mut(&key) {
-            first.again |= first.values.contains(&value);
+    pub(super) fn record_write(&mut self, key: u32, value: u32) {
+        if let Some(object) = self.0.get_mut(&key) {
+            object.is_rewritten |= object.values.contains(&value);
         }
     }
 
-    /// The initial values of objects to which one of these was written again.
-    pub(super) fn again(&self) -> impl Iterator<Item = (u32, u32)> {
-        let again = self.0.iter().filter(|(_, first)| first.again);
-        again.flat_map(|(key, first)| first.values.iter().map(|value| (*key, *value)))
+    /// The keys and initial values of the objects in which an initial value was written again.
+    pub(super) fn rewritten_values(&self) -> impl Iterator<Item = (u32, u32)> {
+        let rewritten = self.0.iter().filter(|(_, object)| object.is_rewritten);
+        rewritten.flat_map(|(key, object)| object.values.iter().map(|value| (*key, *value)))
     }
 
-    /// The initial value of a register, unless it was written again.
-    pub(super) fn register(&self, key: u32) -> Option<u32> {
-        let first = self
+    /// The number of a register's initial value; `None` if it has none, or if a transaction also
+    /// wrote that value to it.
+    pub(super) fn register_value(&self, key: u32) -> Option<u32> {
+        let object = self
             .0
             .get(&key)
-            .filter(|first| !first.is_list && !first.again);
-        first?.values.first().copied()
+            .filter(|object| !object.is_list && !object.is_rewritten);
+        object?.values.first().copied()
     }
 
-    /// The initial value of a register, if it was written again.
-    pub(super) fn rewritten_register(&self, key: u32) -> Option<u32> {
-        let first = self
+    /// The number of a register's initial value, but only if a transaction also wrote that value to
+    /// the register.
+    pub(super) fn rewritten_register_value(&self, key: u32) -> Option<u32> {
+        let object = self
             .0
             .get(&key)
-            .filter(|first| !first.is_list && first.again);
-        first?.values.first().copied()
+            .filter(|object| !object.is_list && object.is_rewritten);
+        object?.values.first().copied()
     }
 
-    /// The initial elements of a list, unless one of them was written again.
-    pub(super) fn list(&self, key: u32) -> &[u32] {
-        let first = self
+    /// The value numbers of a list's initial elements; empty if a transaction also appended one of
+    /// them.
+    pub(super) fn list_elements(&self, key: u32) -> &[u32] {
+        let object = self
             .0
             .get(&key)
-            .filter(|first| first.is_list && !first.again);
-        first.map_or(&[], |first| &first.values)
+            .filter(|object| object.is_list && !object.is_rewritten);
+        object.map_or(&[], |object| &object.values)
     }
 }
 
-/// What a step read, if all objects count as empty at the beginning.
+/// A read, rewritten as if every object had started empty.
 pub(super) enum AdjustedObservation {
     Same,
     Nothing,
-    /// A value that nobody wrote.
-    Nobodys,
+    /// The placeholder for a value that was never written.
+    Unwritten,
     List(Vec<u32>),
 }
 
 /// Removes the initial contents from what transactions read.
 pub(super) struct ObservationAdjuster<'f> {
-    pub(super) firsts: &'f InitialObjects,
-    pub(super) nobodys: u32,
+    pub(super) initial: &'f InitialObjects,
+    pub(super) unwritten: u32,
     pub(super) listed: Vec<u32>,
     pub(super) list_starts: Vec<u32>,
 }
 
 impl ObservationAdjuster<'_> {
-    /// What a step read. `value` is the number of a value or of a list.
-    pub(super) fn seen(&self, did: MicroOpKind, key: u32, value: u32) -> AdjustedObservation {
-        let is_of = |wanted: bool| self.firsts.0.get(&key).is_some_and(|f| f.is_list == wanted);
-        let (register, list) = (self.firsts.register(key), self.firsts.list(key));
-        match did {
+    /// Rewrites a read as if its object had started empty. `value` is the number of the value that
+    /// it returned or, for a list read, the number of the list.
+    pub(super) fn adjust_read(
+        &self,
+        kind: MicroOpKind,
+        key: u32,
+        value: u32,
+    ) -> AdjustedObservation {
+        let has_initial = |wanted: bool| {
+            self.initial
+                .0
+                .get(&key)
+                .is_some_and(|f| f.is_list == wanted)
+        };
+        let (register, list) = (
+            self.initial.register_value(key),
+            self.initial.list_elements(key),
+        );
+        match kind {
             MicroOpKind::Saw if register == Some(value) => AdjustedObservation::Nothing,
-            MicroOpKind::SawNothing if is_of(false) => AdjustedObservation::Nobodys,
-            MicroOpKind::SawNothing if is_of(true) => AdjustedObservation::List(vec![self.nobodys]),
+            // The read found nothing, although the object had initial content. Make it return a
+            // value that was never written, so that checkers report it as an anomaly.
+            MicroOpKind::SawNothing if has_initial(false) => AdjustedObservation::Unwritten,
+            MicroOpKind::SawNothing if has_initial(true) => {
+                AdjustedObservation::List(vec![self.unwritten])
+            }
             MicroOpKind::SawList => {
                 let at = |place: u32| self.list_starts.get(place as usize).map(|at| *at as usize);
                 let range = at(value).unwrap_or(0)..at(value + 1).unwrap_or(0);
                 let seen = self.listed.get(range).unwrap_or_default();
                 AdjustedObservation::List(match seen.strip_prefix(list) {
                     Some(rest) => rest.to_vec(),
-                    None => [&[self.nobodys], seen].concat(),
+                    None => [&[self.unwritten], seen].concat(),
                 })
             }
             _ => AdjustedObservation::Same,
@@ -277,34 +315,43 @@ mod tests {
     const READER: u32 = 9;
 
     #[test]
-    fn a_value_is_traced_to_who_alone_may_have_written_it() {
+    fn a_value_is_traced_to_its_only_possible_writer() {
         let mut origins = ReadOrigins::new(8, 8, 2);
-        origins.add(0, (KEY, 0), (0, false));
-        origins.add(1, (KEY, 1), (0, false));
-        origins.add(2, (KEY, 2), (1, true));
-        origins.add(3, (KEY, 3), (2, true));
-        origins.add(3, (KEY, 4), (3, false));
-        let of = |value| origins.of(READER, KEY, Some(value));
-        assert_eq!(of(0), ReadOrigin::Middle(0));
-        assert_eq!(of(1), ReadOrigin::Final(0));
-        assert_eq!(of(2), ReadOrigin::Failed(1));
-        assert_eq!(of(3), ReadOrigin::Final(3), "who failed wrote nothing");
-        assert_eq!(of(4), ReadOrigin::Nobody);
-        assert_eq!(origins.of(READER, KEY, None), ReadOrigin::Nothing);
-        assert_eq!(origins.of(0, KEY, Some(1)), ReadOrigin::Own);
-        assert_eq!(origins.twice(), None);
+        origins.record_write(0, (KEY, 0), (0, false));
+        origins.record_write(1, (KEY, 1), (0, false));
+        origins.record_write(2, (KEY, 2), (1, true));
+        origins.record_write(3, (KEY, 3), (2, true));
+        origins.record_write(3, (KEY, 4), (3, false));
+        let origin = |value| origins.read_origin(READER, KEY, Some(value));
+        assert_eq!(origin(0), ReadOrigin::Intermediate(0));
+        assert_eq!(origin(1), ReadOrigin::Final(0));
+        assert_eq!(origin(2), ReadOrigin::Failed(1));
+        assert_eq!(origin(3), ReadOrigin::Final(3), "a failed write is ignored");
+        assert_eq!(origin(4), ReadOrigin::Unwritten);
+        assert_eq!(origins.read_origin(READER, KEY, None), ReadOrigin::Nothing);
+        assert_eq!(origins.read_origin(0, KEY, Some(1)), ReadOrigin::Own);
+        assert_eq!(origins.first_duplicate(), None);
     }
 
     #[test]
-    fn one_value_in_two_keys_is_no_doubt_but_twice_in_one_is() {
+    fn a_value_is_ambiguous_only_if_written_twice_to_one_key() {
         let mut origins = ReadOrigins::new(8, 8, 2);
-        origins.add(0, (0, 0), (0, false));
-        origins.add(0, (1, 1), (1, false));
-        assert_eq!(origins.of(READER, 0, Some(0)), ReadOrigin::Final(0));
-        assert_eq!(origins.of(READER, 1, Some(0)), ReadOrigin::Final(1));
-        origins.add(0, (1, 2), (2, false));
-        assert_eq!(origins.of(READER, 1, Some(0)), ReadOrigin::Several);
-        assert_eq!(origins.writer(1, 0), None);
-        assert_eq!(origins.twice(), Some((1, 0)));
+        origins.record_write(0, (0, 0), (0, false));
+        origins.record_write(0, (1, 1), (1, false));
+        assert_eq!(
+            origins.read_origin(READER, 0, Some(0)),
+            ReadOrigin::Final(0)
+        );
+        assert_eq!(
+            origins.read_origin(READER, 1, Some(0)),
+            ReadOrigin::Final(1)
+        );
+        origins.record_write(0, (1, 2), (2, false));
+        assert_eq!(
+            origins.read_origin(READER, 1, Some(0)),
+            ReadOrigin::Ambiguous
+        );
+        assert_eq!(origins.unique_writer(1, 0), None);
+        assert_eq!(origins.first_duplicate(), Some((1, 0)));
     }
 }

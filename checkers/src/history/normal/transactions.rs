@@ -3,16 +3,17 @@
 //! They share these rules:
 //!
 //! - A single read, write or append is a transaction with one step. A compare-and-set reads the
-//!   expected value, and then writes; of a refused one, only the write counts.
-//! - Other reads count only if the transaction succeeded, or else are [`MicroOpKind::Asked`].
+//!   expected value and then writes; if it failed, only its write is kept.
+//! - The reads of a transaction that did not succeed have no result ([`MicroOpKind::UnknownRead`]).
 //! - A *failed* transaction is kept for its writes, since a read of these is an aborted read
-//!   ([`ReadOrigin::Failed`]). This includes refused compare-and-sets. What they prove about the
-//!   register's value is not used.
+//!   ([`ReadOrigin::Failed`]). This includes failed compare-and-sets, although the checkers ignore
+//!   what such a failure reveals about the register's value.
 //! - An *indeterminate* transaction never returns ([`OPEN`]). It took effect if another one read a
-//!   value that it alone wrote ([`TransactionHistory::happened`]). Otherwise it may not have, and
-//!   is left out of orders.
-//! - The initial content of objects ([`Call::BEFORE`]) is no transaction: reading it is reading
-//!   nothing, and reading less is reading a value that nobody wrote ([`super::origins`]).
+//!   value that only it wrote ([`TransactionHistory::took_effect`]). Otherwise it is left out of
+//!   all orders, since it may not have happened.
+//! - The initial content of objects ([`Call::BEFORE`]) is not a transaction. A read that returns
+//!   exactly that content counts as a read of an empty object. A read that lacks some of it counts
+//!   as a read of a value that was never written ([`super::origins`]).
 //! - Keys and values are numbered over the whole history, in the order of their first step.
 
 mod tables;
@@ -21,56 +22,12 @@ use tribunal_results::{
     Answer, Call, History, MicroOp, Operation, OperationKind, Outcome, ReadObservation, Scalar,
 };
 
-use super::OPEN;
 use super::origins::{
     AdjustedObservation, InitialObjects, NOTHING, ObservationAdjuster, ReadOrigin, ReadOrigins,
 };
+use super::{MicroOpKind, NumberedMicroOp, OPEN};
 use crate::history::intern::ScalarInterner;
-pub(crate) use tables::table_reads;
-
-/// In place of the value that a step wrote: it left nothing there.
-pub(crate) const GONE: u32 = u32::MAX;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MicroOpKind {
-    Wrote,
-    Appended,
-    Saw,
-    SawNothing,
-    SawList,
-    /// A read whose result is unknown.
-    Asked,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NumberedMicroOp {
-    pub(crate) did: MicroOpKind,
-    pub(crate) key: u32,
-    /// The number of the value or of the list; 0 if there is none.
-    pub(crate) value: u32,
-}
-
-impl NumberedMicroOp {
-    /// The value that the step wrote or appended; [`GONE`] if it left nothing.
-    pub(crate) fn brought(self) -> Option<u32> {
-        matches!(self.did, MicroOpKind::Wrote | MicroOpKind::Appended).then_some(self.value)
-    }
-
-    /// What a register holds after the step, if that wrote it.
-    pub(crate) fn left(self) -> Option<Option<u32>> {
-        let value = self.brought()?;
-        Some((value != GONE).then_some(value))
-    }
-
-    /// What the step read from a register, `Some(None)` if it found nothing; `None` if it read none.
-    pub(crate) fn saw(self) -> Option<Option<u32>> {
-        match self.did {
-            MicroOpKind::Saw => Some(Some(self.value)),
-            MicroOpKind::SawNothing => Some(None),
-            _ => None,
-        }
-    }
-}
+pub(crate) use tables::count_table_reads;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionOutcome {
@@ -87,54 +44,59 @@ pub(crate) struct TransactionHistory<'a> {
     processes: Vec<u32>,
     calls: Vec<u32>,
     rets: Vec<u32>,
-    ends: Vec<TransactionOutcome>,
+    outcomes: Vec<TransactionOutcome>,
     happened: Vec<bool>,
-    /// The number of each transaction's first step, and at the end the number of all steps.
+    /// The index of each transaction's first step, followed by the total number of steps.
     starts: Vec<u32>,
     steps: Vec<MicroOpKind>,
     step_keys: Vec<u32>,
     step_values: Vec<u32>,
-    /// The elements of all lists that were read, one list after the other.
+    /// The concatenated elements of all lists that were read.
     pub(crate) listed: Vec<u32>,
     list_starts: Vec<u32>,
     keys: Vec<&'a Scalar>,
-    /// Of each key, the class of the row that it stands for; empty if keys are registers or lists.
+    /// Maps each key that encodes a table row to the row's class, which is the predicate by which
+    /// selects find the row. The list is empty if the history has ordinary keys instead of table
+    /// rows.
     classes: Vec<&'a Scalar>,
     values: Vec<&'a Scalar>,
     origins: ReadOrigins,
-    firsts: InitialObjects,
+    initial: InitialObjects,
 }
 
 impl<'a> TransactionHistory<'a> {
-    pub(crate) fn of(history: &'a History) -> Self {
-        Self::of_those(history, |_| true)
+    pub(crate) fn from_history(history: &'a History) -> Self {
+        Self::from_operations(history, |_| true)
     }
 
-    /// Treats the wanted operations of a history as transactions, and ignores all others.
-    pub(crate) fn of_those(history: &'a History, wanted: impl Fn(&Operation) -> bool) -> Self {
+    /// Converts the operations that satisfy `wanted`, and ignores all others.
+    pub(crate) fn from_operations(
+        history: &'a History,
+        wanted: impl Fn(&Operation) -> bool,
+    ) -> Self {
         let steps = history.calls().iter().map(|call| match &call.operation {
             Operation::Txn { micros } => micros.len(),
             _ => 1,
         });
         let steps = steps.sum();
         let mut builder = TransactionHistoryBuilder {
-            all: Self::none(history, steps),
-            keys: ScalarInterner::expecting(steps),
-            values: ScalarInterner::expecting(steps),
+            txns: Self::with_capacity(history, steps),
+            keys: ScalarInterner::with_expected_len(steps),
+            values: ScalarInterner::with_expected_len(steps),
         };
         let numbered = (0_u32..).zip(history.calls());
         for (place, call) in numbered.filter(|(_, call)| wanted(&call.operation)) {
-            builder.add(place, call);
+            builder.add_call(place, call);
         }
-        let mut all = builder.all;
-        if !all.firsts.is_empty() {
-            all.begin();
+        let mut txns = builder.txns;
+        if !txns.initial.is_empty() {
+            txns.remove_initial_contents();
         }
-        all.trace();
-        all
+        txns.resolve_origins();
+        txns
     }
 
-    fn none(history: &'a History, steps: usize) -> Self {
+    fn with_capacity(history: &'a History, step_count: usize) -> Self {
         let calls = history.calls().len();
         let column = || Vec::with_capacity(calls);
         Self {
@@ -143,56 +105,60 @@ impl<'a> TransactionHistory<'a> {
             processes: column(),
             calls: column(),
             rets: column(),
-            ends: Vec::with_capacity(calls),
+            outcomes: Vec::with_capacity(calls),
             happened: Vec::new(),
             starts: vec![0],
-            steps: Vec::with_capacity(steps),
-            step_keys: Vec::with_capacity(steps),
-            step_values: Vec::with_capacity(steps),
+            steps: Vec::with_capacity(step_count),
+            step_keys: Vec::with_capacity(step_count),
+            step_values: Vec::with_capacity(step_count),
             listed: Vec::new(),
             list_starts: vec![0],
             keys: Vec::new(),
             classes: Vec::new(),
             values: Vec::new(),
             origins: ReadOrigins::default(),
-            firsts: InitialObjects::default(),
+            initial: InitialObjects::default(),
         }
     }
 
-    /// Removes the initial contents from all reads, so that objects are empty at the beginning.
-    fn begin(&mut self) {
-        let ends = &self.ends;
-        let txns = self.starts.windows(2).zip(ends);
-        let kept = txns.filter(|(_, end)| **end != TransactionOutcome::Failed);
-        let kept = kept.flat_map(|(range, _)| range.iter().take(1).zip(range.iter().skip(1)));
-        for (from, to) in kept {
+    /// Removes the initial contents from all reads, so that checkers can assume empty objects.
+    fn remove_initial_contents(&mut self) {
+        // First find the initial values that a transaction also wrote. A read of such a value may
+        // have seen either source, so it cannot be rewritten to an empty read.
+        let outcomes = &self.outcomes;
+        let txns = self.starts.windows(2).zip(outcomes);
+        let unfailed = txns.filter(|(_, end)| **end != TransactionOutcome::Failed);
+        let unfailed =
+            unfailed.flat_map(|(range, _)| range.iter().take(1).zip(range.iter().skip(1)));
+        for (from, to) in unfailed {
             for at in *from as usize..*to as usize {
                 if let (Some(MicroOpKind::Wrote | MicroOpKind::Appended), Some(key), Some(value)) = (
                     self.steps.get(at),
                     self.step_keys.get(at),
                     self.step_values.get(at),
                 ) {
-                    self.firsts.written(*key, *value);
+                    self.initial.record_write(*key, *value);
                 }
             }
         }
-        let nobodys = self.values.len() as u32;
+        // Allocate a value number that no step writes.
+        let unwritten = self.values.len() as u32;
         self.values.push(&NOTHING);
-        let before = ObservationAdjuster {
-            firsts: &self.firsts,
-            nobodys,
+        let adjuster = ObservationAdjuster {
+            initial: &self.initial,
+            unwritten,
             listed: std::mem::take(&mut self.listed),
             list_starts: std::mem::replace(&mut self.list_starts, vec![0]),
         };
         let steps = self.steps.iter_mut().zip(&self.step_keys);
-        for ((did, key), value) in steps.zip(&mut self.step_values) {
-            match before.seen(*did, *key, *value) {
+        for ((kind, key), value) in steps.zip(&mut self.step_values) {
+            match adjuster.adjust_read(*kind, *key, *value) {
                 AdjustedObservation::Same => {}
-                AdjustedObservation::Nothing => *did = MicroOpKind::SawNothing,
-                AdjustedObservation::Nobodys => (*did, *value) = (MicroOpKind::Saw, nobodys),
+                AdjustedObservation::Nothing => *kind = MicroOpKind::SawNothing,
+                AdjustedObservation::Unwritten => (*kind, *value) = (MicroOpKind::Saw, unwritten),
                 AdjustedObservation::List(elements) => {
                     self.listed.extend(elements);
-                    *did = MicroOpKind::SawList;
+                    *kind = MicroOpKind::SawList;
                     *value = self.list_starts.len() as u32 - 1;
                     self.list_starts.push(self.listed.len() as u32);
                 }
@@ -201,42 +167,47 @@ impl<'a> TransactionHistory<'a> {
     }
 
     /// Finds the sources of all values, and the indeterminate transactions that took effect.
-    fn trace(&mut self) {
+    fn resolve_origins(&mut self) {
         let mut origins = ReadOrigins::new(self.steps.len(), self.values.len(), self.keys.len());
         // If an initial value is written again, a read of it has two possible sources.
-        for (key, value) in self.firsts.again() {
-            origins.add(value, (key, OPEN), (OPEN, false));
+        for (key, value) in self.initial.rewritten_values() {
+            origins.record_write(value, (key, OPEN), (OPEN, false));
         }
         for txn in 0..self.len() {
-            let failed = self.ended(txn) == TransactionOutcome::Failed;
-            for (at, step) in self.numbered(txn) {
-                if let Some(value) = step.brought() {
+            let failed = self.outcome(txn) == TransactionOutcome::Failed;
+            for (at, step) in self.numbered_steps(txn) {
+                if let Some(value) = step.written_value() {
                     let step = (step.key, at);
-                    origins.add(value, step, (txn, failed));
+                    origins.record_write(value, step, (txn, failed));
                 }
             }
         }
         self.origins = origins;
         self.happened = self
-            .ends
+            .outcomes
             .iter()
             .map(|end| *end == TransactionOutcome::Ok)
             .collect();
-        if !self.ends.contains(&TransactionOutcome::Unknown) {
+        if !self.outcomes.contains(&TransactionOutcome::Unknown) {
             return;
         }
-        let mut seen = Vec::new();
-        for txn in (0..self.len()).filter(|txn| self.ended(*txn) == TransactionOutcome::Ok) {
+        // An indeterminate transaction took effect if a committed one read a value that only it
+        // wrote.
+        let mut observed_writers = Vec::new();
+        for txn in (0..self.len()).filter(|txn| self.outcome(*txn) == TransactionOutcome::Ok) {
             for step in self.steps(txn) {
-                let one = step.saw().flatten();
-                let all = one.into_iter().chain(self.elements(step).iter().copied());
-                seen.extend(
-                    all.filter_map(|value| self.origin(txn, step.key, Some(value)).writer()),
+                let register_value = step.observed_value().flatten();
+                let values = register_value
+                    .into_iter()
+                    .chain(self.list_elements(step).iter().copied());
+                observed_writers.extend(
+                    values
+                        .filter_map(|value| self.read_origin(txn, step.key, Some(value)).writer()),
                 );
             }
         }
-        for txn in seen {
-            if self.ended(txn) == TransactionOutcome::Unknown
+        for txn in observed_writers {
+            if self.outcome(txn) == TransactionOutcome::Unknown
                 && let Some(happened) = self.happened.get_mut(txn as usize)
             {
                 *happened = true;
@@ -248,13 +219,13 @@ impl<'a> TransactionHistory<'a> {
         self.places.len() as u32
     }
 
-    /// The number of all steps.
-    pub(crate) const fn size(&self) -> usize {
+    /// The total number of steps.
+    pub(crate) const fn step_count(&self) -> usize {
         self.steps.len()
     }
 
     /// The number of elements in all lists that were read.
-    pub(crate) const fn listed(&self) -> usize {
+    pub(crate) const fn list_element_count(&self) -> usize {
         self.listed.len()
     }
 
@@ -267,25 +238,25 @@ impl<'a> TransactionHistory<'a> {
         self.processes.get(txn as usize).copied().unwrap_or(0)
     }
 
-    /// The indexes of the events of its call and its return, or [`OPEN`].
-    pub(crate) fn interval(&self, txn: u32) -> (u32, u32) {
+    /// The event indices of a transaction's invocation and completion; the latter may be [`OPEN`].
+    pub(crate) fn event_interval(&self, txn: u32) -> (u32, u32) {
         let at = |column: &[u32]| column.get(txn as usize).copied().unwrap_or(OPEN);
         (at(&self.calls), at(&self.rets))
     }
 
-    pub(crate) fn ended(&self, txn: u32) -> TransactionOutcome {
-        self.ends
+    pub(crate) fn outcome(&self, txn: u32) -> TransactionOutcome {
+        self.outcomes
             .get(txn as usize)
             .copied()
             .unwrap_or(TransactionOutcome::Unknown)
     }
 
-    /// Whether it certainly took effect: it succeeded, or another transaction read what it wrote.
-    pub(crate) fn happened(&self, txn: u32) -> bool {
+    /// Whether a transaction definitely took effect: it succeeded, or another one read its write.
+    pub(crate) fn took_effect(&self, txn: u32) -> bool {
         self.happened.get(txn as usize).copied().unwrap_or(false)
     }
 
-    fn range(&self, txn: u32) -> std::ops::Range<usize> {
+    fn step_range(&self, txn: u32) -> std::ops::Range<usize> {
         let at = |place: usize| self.starts.get(place).map_or(0, |start| *start as usize);
         at(txn as usize)..at(txn as usize + 1)
     }
@@ -294,28 +265,29 @@ impl<'a> TransactionHistory<'a> {
         &self,
         txn: u32,
     ) -> impl DoubleEndedIterator<Item = NumberedMicroOp> + Clone + '_ {
-        self.range(txn).filter_map(|at| self.step(at as u32))
+        self.step_range(txn).filter_map(|at| self.step(at as u32))
     }
 
-    pub(crate) fn numbered(
+    /// The steps of a transaction, each with its index among all steps of the history.
+    pub(crate) fn numbered_steps(
         &self,
         txn: u32,
     ) -> impl Iterator<Item = (u32, NumberedMicroOp)> + Clone + '_ {
-        let numbers = self.range(txn).map(|at| at as u32);
+        let numbers = self.step_range(txn).map(|at| at as u32);
         numbers.filter_map(|at| Some((at, self.step(at)?)))
     }
 
     #[inline]
-    pub(crate) fn step(&self, at: u32) -> Option<NumberedMicroOp> {
+    pub(crate) fn step(&self, step_index: u32) -> Option<NumberedMicroOp> {
         Some(NumberedMicroOp {
-            did: *self.steps.get(at as usize)?,
-            key: *self.step_keys.get(at as usize)?,
-            value: *self.step_values.get(at as usize)?,
+            did: *self.steps.get(step_index as usize)?,
+            key: *self.step_keys.get(step_index as usize)?,
+            value: *self.step_values.get(step_index as usize)?,
         })
     }
 
     /// The list that the step read; empty if it read none.
-    pub(crate) fn elements(&self, step: NumberedMicroOp) -> &[u32] {
+    pub(crate) fn list_elements(&self, step: NumberedMicroOp) -> &[u32] {
         if step.did != MicroOpKind::SawList {
             return &[];
         }
@@ -331,7 +303,7 @@ impl<'a> TransactionHistory<'a> {
         self.keys.get(key as usize).copied()
     }
 
-    pub(crate) const fn keys(&self) -> u32 {
+    pub(crate) const fn key_count(&self) -> u32 {
         self.keys.len() as u32
     }
 
@@ -339,21 +311,23 @@ impl<'a> TransactionHistory<'a> {
         self.values.get(value as usize).copied()
     }
 
-    /// The initial value of a register.
-    pub(crate) fn first(&self, key: u32) -> Option<&'a Scalar> {
-        self.value(self.firsts.register(key)?)
+    /// The value that the register with this key number held before the history began, if any.
+    pub(crate) fn initial_value(&self, key: u32) -> Option<&'a Scalar> {
+        self.value(self.initial.register_value(key)?)
     }
 
-    /// Whether a value is the initial one of a register, and was also written to it.
+    /// Whether a value is the initial value of a register and was also written to it.
     pub(crate) fn is_rewritten_initial(&self, key: u32, value: u32) -> bool {
-        self.firsts.rewritten_register(key) == Some(value)
+        self.initial.rewritten_register_value(key) == Some(value)
     }
 
-    pub(crate) fn micro(&self, at: u32) -> Option<MicroOp> {
-        let step = self.step(at)?;
+    /// Converts the step at `step_index` back to a micro-operation. A read gets back the initial
+    /// contents that `remove_initial_contents` removed from it.
+    pub(crate) fn to_micro_op(&self, step_index: u32) -> Option<MicroOp> {
+        let step = self.step(step_index)?;
         let key = self.key(step.key)?.clone();
         let value = || self.value(step.value).cloned();
-        let named = |value: &u32| self.value(*value).cloned();
+        let lookup = |value: &u32| self.value(*value).cloned();
         Some(match step.did {
             MicroOpKind::Wrote => MicroOp::Write {
                 key,
@@ -367,42 +341,42 @@ impl<'a> TransactionHistory<'a> {
                 key,
                 seen: ReadObservation::Value(value()?),
             },
-            MicroOpKind::SawNothing | MicroOpKind::Asked => {
+            MicroOpKind::SawNothing | MicroOpKind::UnknownRead => {
                 let first = self
-                    .first(step.key)
-                    .filter(|_| step.did != MicroOpKind::Asked);
+                    .initial_value(step.key)
+                    .filter(|_| step.did != MicroOpKind::UnknownRead);
                 let seen = first.map_or(ReadObservation::Nothing, |first| {
                     ReadObservation::Value(first.clone())
                 });
                 MicroOp::Read { key, seen }
             }
             MicroOpKind::SawList => {
-                let first = self.firsts.list(step.key).iter();
-                let all = first.chain(self.elements(step));
-                let seen = ReadObservation::List(all.filter_map(named).collect());
+                let first = self.initial.list_elements(step.key).iter();
+                let elements = first.chain(self.list_elements(step));
+                let seen = ReadObservation::List(elements.filter_map(lookup).collect());
                 MicroOp::Read { key, seen }
             }
         })
     }
 
-    pub(crate) fn origin(&self, reader: u32, key: u32, seen: Option<u32>) -> ReadOrigin {
-        self.origins.of(reader, key, seen)
+    pub(crate) fn read_origin(&self, reader: u32, key: u32, seen: Option<u32>) -> ReadOrigin {
+        self.origins.read_origin(reader, key, seen)
     }
 
-    /// The only transaction and step that may have written the value to the key; a failed one if
-    /// there is no other.
-    pub(crate) fn writer(&self, key: u32, value: u32) -> Option<(u32, u32)> {
-        self.origins.writer(key, value)
+    /// Returns the numbers of the transaction and the step that wrote `value` to `key`, if exactly
+    /// one may have. A failed transaction is returned only if no other one wrote the value.
+    pub(crate) fn unique_writer(&self, key: u32, value: u32) -> Option<(u32, u32)> {
+        self.origins.unique_writer(key, value)
     }
 
-    /// A key and a value that may have been written to it more than once.
-    pub(crate) fn written_twice(&self) -> Option<(&'a Scalar, &'a Scalar)> {
-        let (key, value) = self.origins.twice()?;
+    /// A key and a value that may have been written to that key more than once.
+    pub(crate) fn first_duplicate_write(&self) -> Option<(&'a Scalar, &'a Scalar)> {
+        let (key, value) = self.origins.first_duplicate()?;
         Some((self.key(key)?, self.value(value)?))
     }
 }
 
-const fn outcome_of(call: &Call) -> TransactionOutcome {
+const fn transaction_outcome(call: &Call) -> TransactionOutcome {
     match &call.outcome {
         Outcome::Ok(_) => TransactionOutcome::Ok,
         Outcome::Fail(_) => TransactionOutcome::Failed,
@@ -411,116 +385,126 @@ const fn outcome_of(call: &Call) -> TransactionOutcome {
 }
 
 struct TransactionHistoryBuilder<'a> {
-    all: TransactionHistory<'a>,
+    txns: TransactionHistory<'a>,
     keys: ScalarInterner,
     values: ScalarInterner,
 }
 
 impl<'a> TransactionHistoryBuilder<'a> {
     /// Records the initial content of an object.
-    fn begin(&mut self, call: &'a Call) {
+    fn add_initial_content(&mut self, call: &'a Call) {
         if let Operation::Write { key, value } | Operation::Append { key, value } = &call.operation
         {
             let is_list = call.operation.kind() == OperationKind::Append;
-            let (key, value) = (self.key(key), self.value(value));
-            self.all.firsts.add(key, value, is_list);
+            let (key, value) = (self.intern_key(key), self.intern_value(value));
+            self.txns.initial.add_initial_value(key, value, is_list);
         }
     }
 
-    fn add(&mut self, place: u32, call: &'a Call) {
+    fn add_call(&mut self, call_index: u32, call: &'a Call) {
         if call.process == Call::BEFORE {
-            return self.begin(call);
+            return self.add_initial_content(call);
         }
-        let ended = outcome_of(call);
+        let outcome = transaction_outcome(call);
         match (&call.operation, &call.outcome) {
             (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => {
-                micros.iter().for_each(|micro| self.micro(micro, true));
+                micros
+                    .iter()
+                    .for_each(|micro| self.push_micro_op(micro, true));
             }
             (Operation::Txn { micros }, _) => {
-                micros.iter().for_each(|micro| self.micro(micro, false));
+                micros
+                    .iter()
+                    .for_each(|micro| self.push_micro_op(micro, false));
             }
             (Operation::Append { key, value }, _) => {
-                self.step(MicroOpKind::Appended, key, Some(value))
+                self.push_step(MicroOpKind::Appended, key, Some(value))
             }
-            (Operation::Write { key, value }, _) => self.step(MicroOpKind::Wrote, key, Some(value)),
+            (Operation::Write { key, value }, _) => {
+                self.push_step(MicroOpKind::Wrote, key, Some(value))
+            }
             (Operation::Read { key }, Outcome::Ok(Answer::Value(seen))) => {
-                let did = seen
+                let kind = seen
                     .as_ref()
                     .map_or(MicroOpKind::SawNothing, |_| MicroOpKind::Saw);
-                self.step(did, key, seen.as_ref());
+                self.push_step(kind, key, seen.as_ref());
             }
             (Operation::Elements { key }, Outcome::Ok(Answer::Values(seen))) => {
-                self.read_list(key, seen);
+                self.push_list_read(key, seen);
             }
             (Operation::Cas { key, from, to }, _) => {
-                if ended != TransactionOutcome::Failed {
-                    self.step(MicroOpKind::Saw, key, Some(from));
+                if outcome != TransactionOutcome::Failed {
+                    self.push_step(MicroOpKind::Saw, key, Some(from));
                 }
-                self.step(MicroOpKind::Wrote, key, Some(to));
+                self.push_step(MicroOpKind::Wrote, key, Some(to));
             }
             _ => return,
         }
-        self.end(place, call, ended);
+        self.finish_transaction(call_index, call, outcome);
     }
 
-    /// Ends the steps of a call.
-    fn end(&mut self, place: u32, call: &Call, ended: TransactionOutcome) {
-        let all = &mut self.all;
-        all.places.push(place);
-        all.processes.push(call.process as u32);
-        all.calls.push(call.invoked.index as u32);
-        all.rets
+    /// Records a call whose steps have all been added.
+    fn finish_transaction(&mut self, call_index: u32, call: &Call, outcome: TransactionOutcome) {
+        let txns = &mut self.txns;
+        txns.places.push(call_index);
+        txns.processes.push(call.process as u32);
+        txns.calls.push(call.invoked.index as u32);
+        txns.rets
             .push(call.returned().map_or(OPEN, |ret| ret as u32));
-        all.ends.push(ended);
-        all.starts.push(all.steps.len() as u32);
+        txns.outcomes.push(outcome);
+        txns.starts.push(txns.steps.len() as u32);
     }
 
-    fn micro(&mut self, micro: &'a MicroOp, is_known: bool) {
+    fn push_micro_op(&mut self, micro: &'a MicroOp, has_result: bool) {
         match micro {
-            MicroOp::Write { key, value } => self.step(MicroOpKind::Wrote, key, Some(value)),
-            MicroOp::Append { key, value } => self.step(MicroOpKind::Appended, key, Some(value)),
-            MicroOp::Read { key, .. } if !is_known => self.step(MicroOpKind::Asked, key, None),
+            MicroOp::Write { key, value } => self.push_step(MicroOpKind::Wrote, key, Some(value)),
+            MicroOp::Append { key, value } => {
+                self.push_step(MicroOpKind::Appended, key, Some(value))
+            }
+            MicroOp::Read { key, .. } if !has_result => {
+                self.push_step(MicroOpKind::UnknownRead, key, None)
+            }
             MicroOp::Read { key, seen } => match seen {
-                ReadObservation::Nothing => self.step(MicroOpKind::SawNothing, key, None),
-                ReadObservation::Value(value) => self.step(MicroOpKind::Saw, key, Some(value)),
-                ReadObservation::List(elements) => self.read_list(key, elements),
+                ReadObservation::Nothing => self.push_step(MicroOpKind::SawNothing, key, None),
+                ReadObservation::Value(value) => self.push_step(MicroOpKind::Saw, key, Some(value)),
+                ReadObservation::List(elements) => self.push_list_read(key, elements),
             },
         }
     }
 
-    fn read_list(&mut self, key: &'a Scalar, elements: &'a [Scalar]) {
+    fn push_list_read(&mut self, key: &'a Scalar, elements: &'a [Scalar]) {
         for element in elements {
-            let number = self.value(element);
-            self.all.listed.push(number);
+            let number = self.intern_value(element);
+            self.txns.listed.push(number);
         }
-        let list = self.all.list_starts.len() as u32 - 1;
-        self.all.list_starts.push(self.all.listed.len() as u32);
-        self.step(MicroOpKind::SawList, key, None);
-        if let Some(value) = self.all.step_values.last_mut() {
+        let list = self.txns.list_starts.len() as u32 - 1;
+        self.txns.list_starts.push(self.txns.listed.len() as u32);
+        self.push_step(MicroOpKind::SawList, key, None);
+        if let Some(value) = self.txns.step_values.last_mut() {
             *value = list;
         }
     }
 
-    fn key(&mut self, key: &'a Scalar) -> u32 {
-        let number = self.keys.number(key);
-        if number == self.all.keys.len() as u32 {
-            self.all.keys.push(key);
+    fn intern_key(&mut self, key: &'a Scalar) -> u32 {
+        let number = self.keys.intern(key);
+        if number == self.txns.keys.len() as u32 {
+            self.txns.keys.push(key);
         }
         number
     }
 
-    fn step(&mut self, did: MicroOpKind, key: &'a Scalar, value: Option<&'a Scalar>) {
-        let number = self.key(key);
-        let value = value.map_or(0, |value| self.value(value));
-        self.all.steps.push(did);
-        self.all.step_keys.push(number);
-        self.all.step_values.push(value);
+    fn push_step(&mut self, kind: MicroOpKind, key: &'a Scalar, value: Option<&'a Scalar>) {
+        let number = self.intern_key(key);
+        let value = value.map_or(0, |value| self.intern_value(value));
+        self.txns.steps.push(kind);
+        self.txns.step_keys.push(number);
+        self.txns.step_values.push(value);
     }
 
-    fn value(&mut self, value: &'a Scalar) -> u32 {
-        let number = self.values.number(value);
-        if number == self.all.values.len() as u32 {
-            self.all.values.push(value);
+    fn intern_value(&mut self, value: &'a Scalar) -> u32 {
+        let number = self.values.intern(value);
+        if number == self.txns.values.len() as u32 {
+            self.txns.values.push(value);
         }
         number
     }
@@ -567,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_unknown_end_counts_what_others_saw() {
+    fn an_indeterminate_transaction_took_effect_only_if_it_was_observed() {
         let seen = ReadObservation::List(vec![scalar(7)]);
         let calls = vec![
             txn(&[append(7), read(ReadObservation::Nothing)], false),
@@ -575,16 +559,16 @@ mod tests {
             txn(&[read(seen.clone())], true),
         ];
         let history = history(calls);
-        let txns = TransactionHistory::of(&history);
+        let txns = TransactionHistory::from_history(&history);
         let first: Vec<MicroOpKind> = txns.steps(0).map(|step| step.did).collect();
-        assert_eq!(first, [MicroOpKind::Appended, MicroOpKind::Asked]);
+        assert_eq!(first, [MicroOpKind::Appended, MicroOpKind::UnknownRead]);
         assert_eq!(
-            (txns.ended(0), txns.interval(0)),
+            (txns.outcome(0), txns.event_interval(0)),
             (TransactionOutcome::Unknown, (0, OPEN))
         );
-        let happened: Vec<bool> = (0..3).map(|at| txns.happened(at)).collect();
+        let happened: Vec<bool> = (0..3).map(|at| txns.took_effect(at)).collect();
         assert_eq!(happened, [true, false, true]);
-        assert_eq!(txns.micro(3), Some(read(seen)));
+        assert_eq!(txns.to_micro_op(3), Some(read(seen)));
     }
 
     #[test]
@@ -603,7 +587,7 @@ mod tests {
             (cas(1, 2), Outcome::Ok(Answer::Done)),
             (cas(1, 3), refused),
         ]);
-        let txns = TransactionHistory::of(&history);
+        let txns = TransactionHistory::from_history(&history);
         let steps = |txn| {
             txns.steps(txn)
                 .map(|step| step.did)
@@ -612,11 +596,11 @@ mod tests {
         assert_eq!(steps(0), [MicroOpKind::Wrote]);
         assert_eq!(steps(1), [MicroOpKind::Saw, MicroOpKind::Wrote]);
         assert_eq!(steps(2), [MicroOpKind::Wrote]);
-        let of = |step| {
+        let origin = |step| {
             txns.step(step)
-                .map(|step| txns.origin(9, step.key, Some(step.value)))
+                .map(|step| txns.read_origin(9, step.key, Some(step.value)))
         };
-        assert_eq!(of(1), Some(ReadOrigin::Final(0)));
-        assert_eq!(of(3), Some(ReadOrigin::Failed(2)));
+        assert_eq!(origin(1), Some(ReadOrigin::Final(0)));
+        assert_eq!(origin(3), Some(ReadOrigin::Failed(2)));
     }
 }

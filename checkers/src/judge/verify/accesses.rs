@@ -1,19 +1,19 @@
-//! What calls did to objects, as their answers say.
+//! Lists the reads and writes that a call performed, based on its operation and its answer.
 
 use tribunal_results::{Answer, Call, MicroOp, Operation, Outcome, ReadObservation, Scalar};
 
-/// What a step of a call did to an object.
+/// One read or write of an object.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Access<'a> {
-    /// It wrote a register, or put one more into a list, a set, a queue or a stack.
+    /// A write to a register, or an insertion into a list, set, queue or stack.
     Wrote(&'a Scalar, &'a Scalar),
     Read(&'a Scalar, Option<&'a Scalar>),
-    /// All that was there.
+    /// A read that returned several elements.
     ReadList(&'a Scalar, &'a [Scalar]),
 }
 
-/// What a call did to objects, in its order, without reads whose result nobody knows.
-pub(crate) fn accesses(call: &Call) -> Vec<Access<'_>> {
+/// The accesses of a call in order, without reads whose result is unknown.
+pub(crate) fn list_accesses(call: &Call) -> Vec<Access<'_>> {
     let read = |key| match &call.outcome {
         Outcome::Ok(Answer::Value(seen)) => vec![Access::Read(key, seen.as_ref())],
         Outcome::Ok(Answer::Values(seen)) => vec![Access::ReadList(key, seen)],
@@ -21,12 +21,13 @@ pub(crate) fn accesses(call: &Call) -> Vec<Access<'_>> {
     };
     match (&call.operation, &call.outcome) {
         (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => {
-            micros.iter().map(access).collect()
+            micros.iter().map(to_access).collect()
         }
         (Operation::Txn { micros }, _) => {
             let is_write = |micro: &&MicroOp| !matches!(micro, MicroOp::Read { .. });
-            micros.iter().filter(is_write).map(access).collect()
+            micros.iter().filter(is_write).map(to_access).collect()
         }
+        // Only a successful compare-and-set proves that the register held `from`.
         (Operation::Cas { key, from, to }, Outcome::Ok(_)) => {
             vec![Access::Read(key, Some(from)), Access::Wrote(key, to)]
         }
@@ -53,7 +54,7 @@ pub(crate) fn accesses(call: &Call) -> Vec<Access<'_>> {
     }
 }
 
-fn access(micro: &MicroOp) -> Access<'_> {
+fn to_access(micro: &MicroOp) -> Access<'_> {
     match micro {
         MicroOp::Write { key, value } | MicroOp::Append { key, value } => Access::Wrote(key, value),
         MicroOp::Read { key, seen } => match seen {
@@ -64,7 +65,7 @@ fn access(micro: &MicroOp) -> Access<'_> {
     }
 }
 
-/// Whether each value that the call returns is handed out once, so that no later call returns it.
+/// Whether the call consumes the values that it returns, so that no later call may return them.
 pub(super) const fn is_consuming(call: &Call) -> bool {
     matches!(
         call.operation,
@@ -75,43 +76,44 @@ pub(super) const fn is_consuming(call: &Call) -> bool {
     )
 }
 
-/// Whether the last value that the call returns of an object is the newest one.
-pub(super) const fn shows_newest(call: &Call) -> bool {
+/// Whether the call returns the values of an object from oldest to newest, so that the last one is
+/// the latest write.
+pub(super) const fn returns_newest_last(call: &Call) -> bool {
     !is_consuming(call) && !matches!(call.operation, Operation::Members { .. })
 }
 
-pub(super) fn is_of_lists(call: &Call) -> bool {
+pub(super) fn uses_lists(call: &Call) -> bool {
     let is_append = match &call.operation {
         Operation::Append { .. } => true,
         Operation::Txn { micros } => micros.iter().any(|m| matches!(m, MicroOp::Append { .. })),
         _ => false,
     };
     let is_list = |access: &Access<'_>| matches!(access, Access::ReadList(..));
-    is_append || accesses(call).iter().any(is_list)
+    is_append || list_accesses(call).iter().any(is_list)
 }
 
-/// What a call wrote, and what it found that others had written.
+/// The writes of a call, and its reads of other calls' writes.
 pub(crate) struct CallAccesses<'a> {
     pub(crate) wrote: Vec<(&'a Scalar, &'a Scalar)>,
     pub(crate) reads: Vec<ExternalRead<'a>>,
 }
 
-/// A read that returned what others had written.
+/// A read that may have returned other calls' writes.
 #[derive(Clone, Copy)]
 pub(crate) struct ExternalRead<'a> {
     pub(crate) key: &'a Scalar,
-    /// All elements of a list; of a register at most one value.
-    pub(crate) whole: &'a [Scalar],
-    /// The same without those that the call itself had appended.
+    /// All elements of a list, or at most one value of a register.
+    pub(crate) returned: &'a [Scalar],
+    /// Like `returned`, but without the elements that the call itself had appended.
     pub(crate) seen: &'a [Scalar],
     pub(crate) is_list: bool,
 }
 
 impl<'a> CallAccesses<'a> {
-    pub(crate) fn of(call: &'a Call) -> Self {
+    pub(crate) fn new(call: &'a Call) -> Self {
         let (mut wrote, mut reads) = (Vec::new(), Vec::new());
-        for access in accesses(call) {
-            let (key, whole, is_list) = match access {
+        for access in list_accesses(call) {
+            let (key, returned, is_list) = match access {
                 Access::Wrote(key, value) => {
                     wrote.push((key, value));
                     continue;
@@ -119,13 +121,19 @@ impl<'a> CallAccesses<'a> {
                 Access::Read(key, seen) => (key, seen.map_or(&[][..], std::slice::from_ref), false),
                 Access::ReadList(key, list) => (key, list, true),
             };
-            let own = wrote.iter().filter(|(of, _)| *of == key).count();
+            let own = wrote
+                .iter()
+                .filter(|(other_key, _)| *other_key == key)
+                .count();
+            // A register read after the call's own write says nothing about other calls.
             if is_list || own == 0 {
-                let others = whole.len().checked_sub(own);
+                let others = returned.len().checked_sub(own);
                 reads.push(ExternalRead {
                     key,
-                    whole,
-                    seen: others.and_then(|len| whole.get(..len)).unwrap_or(whole),
+                    returned,
+                    seen: others
+                        .and_then(|len| returned.get(..len))
+                        .unwrap_or(returned),
                     is_list,
                 });
             }
@@ -133,13 +141,17 @@ impl<'a> CallAccesses<'a> {
         Self { wrote, reads }
     }
 
-    /// What it wrote last to an object.
-    pub(crate) fn wrote(&self, key: &Scalar) -> Option<&'a Scalar> {
-        let last = self.wrote.iter().rev().find(|(of, _)| *of == key);
+    /// The call's last write to an object.
+    pub(crate) fn last_write(&self, key: &Scalar) -> Option<&'a Scalar> {
+        let last = self
+            .wrote
+            .iter()
+            .rev()
+            .find(|(other_key, _)| *other_key == key);
         last.map(|(_, value)| *value)
     }
 
-    pub(crate) fn reads<'s>(
+    pub(crate) fn reads_of_key<'s>(
         &'s self,
         key: &'s Scalar,
     ) -> impl Iterator<Item = &'s ExternalRead<'a>> + 's {

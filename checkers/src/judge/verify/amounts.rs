@@ -1,68 +1,79 @@
-//! Counters and semaphores without order: amounts are added up again over the whole history.
+//! Verifies anomalies of counters and semaphores by summing amounts over the whole history, without
+//! a search.
 //!
-//! Such calls contradict each other because of how many others there were, which are looked up, not
-//! named.
+//! Such an anomaly also depends on calls that it does not list, such as all other increments of the
+//! counter. The verifier looks those up in its index of the calls on each object.
 
 use std::collections::BTreeMap;
 
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof, Quantity};
 use tribunal_results::{Answer, Call, Operation, OperationKind, Outcome};
 
+use super::answers::{counter_value, increment_amount};
 use super::facts::FactCheck;
 use super::index::IndexedObject;
-use super::quantities::{count, increment};
-use super::{AnomalyClaim, VerificationError, end};
+use super::{AnomalyClaim, VerificationError, effect_deadline};
 
-/// If a contradiction names this many calls, it may need others that it does not name.
-const NAMED_MAX: usize = 40;
+/// If an anomaly lists at least this many calls, the checker may have truncated the list, so the
+/// listed calls alone need not show the violation.
+const TRUNCATED_CALL_COUNT: usize = 40;
 
-/// Derives a contradiction between calls on one counter or semaphore; `None` of others.
-pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Result<Proof, VerificationError>> {
-    let object = claim.only_object().ok()?;
+/// Proves that a counter or semaphore exceeded its bounds; `None` for calls on other objects.
+pub(super) fn prove_amount_violation(
+    claim: &AnomalyClaim<'_>,
+) -> Option<Result<Proof, VerificationError>> {
+    let object = claim.single_object().ok()?;
     match claim.calls.first()?.operation.kind() {
-        OperationKind::Increment | OperationKind::Count => Some(counted(claim, object)),
-        OperationKind::AcquirePermits | OperationKind::ReleasePermits => Some(held(claim, object)),
+        OperationKind::Increment | OperationKind::Count => {
+            Some(prove_count_out_of_bounds(claim, object))
+        }
+        OperationKind::AcquirePermits | OperationKind::ReleasePermits => {
+            Some(prove_permit_excess(claim, object))
+        }
         _ => None,
     }
 }
 
-/// How much was added (or taken, if negative) between two events.
+/// An amount that was added (or subtracted, if negative) between two events.
 #[derive(Clone, Copy)]
 struct Amount {
-    called: u64,
-    ended: u64,
+    invoked: u64,
+    completed: u64,
     by: i128,
 }
 
 impl Amount {
-    fn of(call: &Call, by: i128) -> Self {
+    fn new(call: &Call, by: i128) -> Self {
         Self {
-            called: call.invoked.index,
-            ended: end(call),
+            invoked: call.invoked.index,
+            completed: effect_deadline(call),
             by,
         }
     }
 }
 
-/// The amounts of all calls on an object. Those that lie between the same events of the named
-/// calls count as one, since they are compared with no others.
-fn amounts(
+/// Returns the amounts that `calls` add or subtract, according to `amount_of`. To keep the list
+/// short, amounts of the same sign are summed if their calls have the same real-time order relative
+/// to every call of the anomaly.
+fn merged_call_amounts(
     claim: &AnomalyClaim<'_>,
-    all: &[&Call],
-    by: impl Fn(&Call) -> Option<i128>,
+    calls: &[&Call],
+    amount_of: impl Fn(&Call) -> Option<i128>,
 ) -> Vec<Amount> {
     let events = claim.calls.iter();
-    let mut events: Vec<u64> = events.flat_map(|c| [c.invoked.index, end(c)]).collect();
+    let mut events: Vec<u64> = events
+        .flat_map(|c| [c.invoked.index, effect_deadline(c)])
+        .collect();
     events.sort_unstable();
     let place = |event: u64| {
         let at = events.partition_point(|named| *named < event);
         (at, events.get(at) == Some(&event))
     };
     let mut merged: BTreeMap<_, Amount> = BTreeMap::new();
-    for call in all {
-        if let Some(by) = by(call) {
-            let amount = Amount::of(call, by);
-            let places = (place(amount.called), place(amount.ended), by > 0);
+    for call in calls {
+        if let Some(by) = amount_of(call) {
+            let amount = Amount::new(call, by);
+            let places = (place(amount.invoked), place(amount.completed), by > 0);
             let same = merged.entry(places).or_insert(Amount { by: 0, ..amount });
             same.by += by;
         }
@@ -70,39 +81,43 @@ fn amounts(
     merged.into_values().collect()
 }
 
-/// A count that is higher than was possible, or lower than was certain.
-fn counted(
+/// Proves that one of the anomaly's counter reads returned more than the sum of all increments that
+/// may have taken effect, or less than the sum of those that definitely did.
+fn prove_count_out_of_bounds(
     claim: &AnomalyClaim<'_>,
     object: &IndexedObject<'_>,
 ) -> Result<Proof, VerificationError> {
-    let all = amounts(claim, &object.calls, increment);
+    let all = merged_call_amounts(claim, &object.calls, increment_amount);
     if all.iter().any(|amount| amount.by < 0) {
         return Err(VerificationError::unable(
-            "a counter that falls is not counted again",
+            "the verifier does not support counters with decrements",
         ));
     }
-    let added = |call: &&Call| Some(Amount::of(call, increment(call)?));
-    let named = claim.calls.iter().chain(object.initial());
-    let named: Vec<Amount> = named.filter_map(added).collect();
+    let to_amount = |call: &&Call| Some(Amount::new(call, increment_amount(call)?));
+    let named = claim.calls.iter().chain(object.initial_calls());
+    let named: Vec<Amount> = named.filter_map(to_amount).collect();
     let counts = || {
         claim
             .calls
             .iter()
-            .filter_map(|c| Some((*c, i128::from(count(c)?))))
+            .filter_map(|c| Some((*c, i128::from(counter_value(c)?))))
     };
-    let sum = |of: &[Amount], within: &dyn Fn(&Amount) -> bool| -> i128 {
-        let within = of.iter().filter(|amount| within(amount));
+    let sum = |amounts: &[Amount], within: &dyn Fn(&Amount) -> bool| -> i128 {
+        let within = amounts.iter().filter(|amount| within(amount));
         within.map(|amount| amount.by).sum()
     };
     let wrong = counts().find_map(|(read, seen)| {
-        let possible = |it: &Amount| it.called < end(read);
-        let certain = |it: &Amount| it.ended < read.invoked.index;
+        // The upper bound must count all increments in the history. The lower bound counts only
+        // those that the anomaly lists, so that the anomaly has to contain its own evidence.
+        let possible = |it: &Amount| it.invoked < effect_deadline(read);
+        let certain = |it: &Amount| it.completed < read.invoked.index;
         let from_start = (sum(&named, &certain), sum(&all, &possible));
-        // What another read returned limits this one, too.
+        // Each other read of the anomaly gives further bounds: its value, adjusted by the
+        // increments between the two reads.
         let since_others = counts().map(|(other, base)| {
-            let since = |it: &Amount| possible(it) && it.ended > other.invoked.index;
-            let after = |it: &Amount| certain(it) && it.called > end(other);
-            let is_earlier = end(other) < read.invoked.index;
+            let since = |it: &Amount| possible(it) && it.completed > other.invoked.index;
+            let after = |it: &Amount| certain(it) && it.invoked > effect_deadline(other);
+            let is_earlier = effect_deadline(other) < read.invoked.index;
             let least = if is_earlier {
                 base + sum(&named, &after)
             } else {
@@ -117,11 +132,14 @@ fn counted(
         };
         limits.filter_map(beyond).next().map(Proof::impossible)
     });
-    wrong.ok_or_else(|| VerificationError::refuted("every named count was possible"))
+    wrong.ok_or_else(|| {
+        VerificationError::refuted("every counter read in the anomaly is within its bounds")
+    })
 }
 
-/// How many permits a call takes, or gives back if negative; `None` if it has a lease.
-fn permits(call: &Call) -> Option<i128> {
+/// Returns the number of permits that a call acquires, as a negative number if it releases them.
+/// Returns `None` if the call failed, or if the permits have a lease.
+fn unleased_permit_delta(call: &Call) -> Option<i128> {
     match (&call.operation, &call.outcome) {
         (_, Outcome::Fail(_) | Outcome::Ok(Answer::Grant(_))) => None,
         (Operation::AcquirePermits { permits, .. }, _) => Some(i128::from(*permits)),
@@ -130,73 +148,93 @@ fn permits(call: &Call) -> Option<i128> {
     }
 }
 
-/// A span in which more permits were taken, or given back, than was possible. It begins with a
-/// named call or with the history, and ends with the last named call of that kind.
-fn held(claim: &AnomalyClaim<'_>, object: &IndexedObject<'_>) -> Result<Proof, VerificationError> {
+/// Proves that within some time span, more permits were acquired (or released) than the semaphore
+/// allows. The spans that are tried start at one of the anomaly's calls or at the start of the
+/// history, and end with the anomaly's last acquire (or release).
+fn prove_permit_excess(
+    claim: &AnomalyClaim<'_>,
+    object: &IndexedObject<'_>,
+) -> Result<Proof, VerificationError> {
     if claim.assume().owned {
-        return held_by_owners(claim, object);
+        return prove_owned_permit_excess(claim, object);
     }
     let leased = |call: &&Call| matches!(call.outcome, Outcome::Ok(Answer::Grant(_)));
     if object.calls.iter().any(leased) {
         return Err(VerificationError::unable(
-            "permits with leases are not counted again",
+            "the verifier does not support permits with leases",
         ));
     }
-    let all = amounts(claim, &object.calls, permits);
-    let moved = |call: &&Call| Some(Amount::of(call, permits(call)?));
-    let named: Vec<Amount> = claim.calls.iter().filter_map(moved).collect();
-    let most = i128::from(claim.assume().permits);
-    let of_kind = |takes: bool| {
+    let all = merged_call_amounts(claim, &object.calls, unleased_permit_delta);
+    let to_amount = |call: &&Call| Some(Amount::new(call, unleased_permit_delta(call)?));
+    let named: Vec<Amount> = claim.calls.iter().filter_map(to_amount).collect();
+    let capacity = i128::from(claim.assume().permits);
+    let of_kind = |acquires: bool| {
         let certain = claim.calls.iter().filter(|call| call.is_ok());
-        let certain = certain.filter_map(moved);
-        certain.filter(move |amount| (amount.by > 0) == takes)
+        let certain = certain.filter_map(to_amount);
+        certain.filter(move |amount| (amount.by > 0) == acquires)
     };
-    let excessive = |of: &[Amount], takes: bool, until: u64| {
+    let excessive = |amounts: &[Amount], acquires: bool, until: u64| {
         let mut starts = claim.calls.iter().map(|call| call.invoked.index);
-        let from_start = if takes { most } else { 0 };
-        surplus(of, takes, &[(0, until)]) > from_start
-            || starts.any(|since| surplus(of, takes, &[(since, until)]) > most)
+        let from_start = if acquires { capacity } else { 0 };
+        net_permits_in_spans(amounts, acquires, &[(0, until)]) > from_start
+            || starts
+                .any(|since| net_permits_in_spans(amounts, acquires, &[(since, until)]) > capacity)
     };
-    let in_one = |takes: bool| {
-        // A few calls must be too many by themselves; of many, only some are named.
-        of_kind(takes)
-            .map(|it| it.ended)
+    let in_one_span = |acquires: bool| {
+        // Unless the anomaly's list of calls may be truncated, the listed calls must exceed the
+        // limit by themselves.
+        of_kind(acquires)
+            .map(|it| it.completed)
             .max()
             .is_some_and(|until| {
-                excessive(&all, takes, until)
-                    && (claim.calls.len() >= NAMED_MAX || excessive(&named, takes, until))
+                excessive(&all, acquires, until)
+                    && (claim.calls.len() >= TRUNCATED_CALL_COUNT
+                        || excessive(&named, acquires, until))
             })
     };
-    let in_several = |takes: bool| {
-        let spans = spans(of_kind(takes), &all, takes, most);
-        // Nobody holds a permit at the beginning.
-        let ends = spans.len().saturating_sub(usize::from(!takes));
-        let at_ends = most * i128::try_from(ends).unwrap_or(i128::MAX);
-        surplus(&all, takes, &spans) > at_ends && surplus(&named, takes, &spans) > at_ends
+    let in_several_spans = |acquires: bool| {
+        let spans = covered_spans(of_kind(acquires), &all, acquires, capacity);
+        // Each span may have a net change of up to `capacity` permits. When counting releases, the
+        // first span gets no such allowance, because no permits are held when the history begins.
+        let ends = spans.len().saturating_sub(usize::from(!acquires));
+        let at_ends = capacity * i128::try_from(ends).unwrap_or(i128::MAX);
+        net_permits_in_spans(&all, acquires, &spans) > at_ends
+            && net_permits_in_spans(&named, acquires, &spans) > at_ends
     };
     let is_wrong = [true, false]
         .into_iter()
-        .any(|t| in_one(t) || in_several(t));
-    let last = claim.calls.iter().max_by_key(|call| end(call));
+        .any(|t| in_one_span(t) || in_several_spans(t));
+    let last = claim.calls.iter().max_by_key(|call| effect_deadline(call));
     if let Some(last) = last.filter(|_| is_wrong) {
-        let excess = Fact::beyond(last, Quantity::Permits, most + 1, (None, Some(most)));
-        return excess
-            .map(Proof::impossible)
-            .ok_or_else(|| VerificationError::unable("the excess cannot be stated"));
+        let excess = Fact::beyond(
+            last,
+            Quantity::Permits,
+            capacity + 1,
+            (None, Some(capacity)),
+        );
+        return excess.map(Proof::impossible).ok_or_else(|| {
+            VerificationError::unable("the excess permits cannot be expressed as a proof")
+        });
     }
+    // Only some spans were tried, so finding no excess refutes nothing.
     Err(VerificationError::unable(
-        "no named span has too many permits",
+        "the verifier found no time span in which too many permits were acquired or released",
     ))
 }
 
-/// Permits that clients held together, or that one gave back without holding them.
-fn held_by_owners(
+/// Proves that clients held too many permits together, or that one released permits that it did not
+/// hold.
+fn prove_owned_permit_excess(
     claim: &AnomalyClaim<'_>,
     object: &IndexedObject<'_>,
 ) -> Result<Proof, VerificationError> {
     let check = FactCheck::new(claim.record, claim.index);
-    let last = claim.calls.iter().copied().max_by_key(|call| end(call));
-    let last = last.ok_or_else(|| VerificationError::unable("no call is named"))?;
+    let last = claim
+        .calls
+        .iter()
+        .copied()
+        .max_by_key(|call| effect_deadline(call));
+    let last = last.ok_or_else(|| VerificationError::unable("the anomaly lists no calls"))?;
     let (quantity, others) = match last.operation.kind() {
         OperationKind::ReleasePermits => (Quantity::Releases, Vec::new()),
         _ => {
@@ -205,56 +243,62 @@ fn held_by_owners(
             (Quantity::Permits, others.collect())
         }
     };
-    let asked = Fact {
+    let excess = Fact {
         quantity: Some(quantity),
         ..Fact::new(FactKind::TooMuch, [last])
     };
     let (amount, limits) = check
-        .amount_held(&asked, object, last, &others)
-        .ok_or_else(|| VerificationError::unable("the permits cannot be counted"))?;
+        .permit_amount_and_limit(&excess, object, last, &others)
+        .ok_or_else(|| VerificationError::unable("cannot count the permits that were held"))?;
     let proof = Proof::beyond(last, quantity, amount, limits).map(|proof| proof.with(others));
-    proof.ok_or_else(|| VerificationError::refuted("no permit is too many"))
+    proof.ok_or_else(|| VerificationError::refuted("the number of permits is within the limit"))
 }
 
-/// How many more permits were certainly taken (or given back) within one of these spans than were
-/// possibly given back (or taken) during any of them.
-fn surplus(amounts: &[Amount], takes: bool, spans: &[(u64, u64)]) -> i128 {
-    let sign = if takes { 1 } else { -1 };
+/// Returns a lower bound on the net number of permits acquired in `spans`: those definitely
+/// acquired within the spans, minus those possibly released during them. If `acquires` is false,
+/// returns the same bound for the net number of permits released.
+fn net_permits_in_spans(amounts: &[Amount], acquires: bool, spans: &[(u64, u64)]) -> i128 {
+    let sign = if acquires { 1 } else { -1 };
     let counts = |it: &&Amount| {
         let mut spans = spans.iter();
         if it.by * sign > 0 {
-            spans.any(|(from, until)| it.called >= *from && it.ended <= *until)
+            spans.any(|(from, until)| it.invoked >= *from && it.completed <= *until)
         } else {
-            spans.any(|(from, until)| it.called < *until && it.ended > *from)
+            spans.any(|(from, until)| it.invoked < *until && it.completed > *from)
         }
     };
     let counted = amounts.iter().filter(counts);
     counted.map(|amount| amount.by * sign).sum()
 }
 
-/// The spans that the named calls of a kind certainly fill. Two of them are joined if fewer
-/// permits moved the other way in between than may be held at the end of a span.
-fn spans(
+/// Returns the ranges of event indices that the anomaly's acquires cover, or its releases if
+/// `acquires` is false.
+///
+/// The caller allows a net change of `capacity` permits per span, so fewer spans give a tighter
+/// bound. Two spans are therefore joined if the opposite operations between them (releases between
+/// acquires, or vice versa) total fewer than `capacity` permits.
+fn covered_spans(
     certain: impl Iterator<Item = Amount>,
     all: &[Amount],
-    takes: bool,
-    most: i128,
+    acquires: bool,
+    capacity: i128,
 ) -> Vec<(u64, u64)> {
-    let mut spans: Vec<(u64, u64)> = certain.map(|it| (it.called, it.ended)).collect();
+    let mut spans: Vec<(u64, u64)> = certain.map(|it| (it.invoked, it.completed)).collect();
     spans.sort_unstable();
     let against = |from: u64, until: u64| -> i128 {
-        let against = all.iter().filter(|it| (it.by > 0) != takes);
-        let inside = against.filter(|it| it.called >= from && it.ended <= until);
+        let against = all.iter().filter(|it| (it.by > 0) != acquires);
+        let inside = against.filter(|it| it.invoked >= from && it.completed <= until);
         inside.map(|amount| amount.by.abs()).sum()
     };
     let mut joined: Vec<(u64, u64)> = Vec::new();
-    // Nobody holds a permit at the beginning, so none can be given back.
-    if !takes {
+    // Start with an empty span at the beginning of the history, where no permits are held and so
+    // none can be released.
+    if !acquires {
         joined.push((0, 0));
     }
     for (from, until) in spans {
         match joined.last_mut() {
-            Some(last) if from <= last.1 || against(last.1, from) < most => {
+            Some(last) if from <= last.1 || against(last.1, from) < capacity => {
                 last.1 = last.1.max(until);
             }
             _ => joined.push((from, until)),

@@ -1,13 +1,13 @@
-//! Clocks: the events that an anomaly names, and their past, walked backwards.
+//! Verifies clock anomalies by walking backwards from the events that they mention.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::message::{MessageAction, MessageEvent};
+use tribunal_results::history::message::{MessageAction, MessageEvent};
 use tribunal_results::verdict::proof::{Fact, FactKind, Proof};
 use tribunal_results::{Anomaly, MessageJournal, RunRecord, Scalar};
 
-use super::{VerificationError, ensure};
+use super::{VerificationError, refute_unless};
 
-/// What the message journal shows.
+/// The anomalies that are based on the message journal.
 pub(super) const ANOMALIES: [&str; 10] = [
     "lamport-clock-not-rising",
     "lamport-clock-not-after-send",
@@ -21,8 +21,8 @@ pub(super) const ANOMALIES: [&str; 10] = [
     "delivered-before-cause",
 ];
 
-/// Derives the contradiction from the events that the facts name, such as `n1#4`.
-pub(super) fn contradiction(
+/// Proves the anomaly from the events that its facts mention, such as `n1#4`.
+pub(super) fn prove_clock_anomaly(
     record: &RunRecord,
     journal: &MessagesByNode<'_>,
     anomaly: &Anomaly,
@@ -32,7 +32,7 @@ pub(super) fn contradiction(
     let facts = anomaly.facts.iter();
     for word in facts.flat_map(|fact| fact.split_whitespace()) {
         let word = word.trim_end_matches([',', '.', ':']);
-        if let Some(event) = journal.named(word)
+        if let Some(event) = journal.find_event(word)
             && !events.contains(&event)
         {
             names.push(word.to_owned());
@@ -43,33 +43,33 @@ pub(super) fn contradiction(
     let holds = match events.as_slice() {
         [first, second] if name.ends_with("-not-rising") => {
             let same = first.node == second.node && first.step < second.step;
-            same && journal.falls(name, first, second)
+            same && journal.fails_to_increase(name, first, second)
         }
         [first, second] if name.ends_with("-not-after-send") => {
-            journal.causes(second).any(|cause| cause == *first)
-                && sends(first).is_some()
-                && journal.falls(name, first, second)
+            journal.direct_causes(second).any(|cause| cause == *first)
+                && sent_message(first).is_some()
+                && journal.fails_to_increase(name, first, second)
         }
-        [.., event] if name == "lamport-clock-not-exact" => journal.inexact(event),
-        [event] if name.starts_with("hybrid-clock") => drifts(record, name, event),
-        [event] => journal.miscounts(name, event),
-        [first, second] => journal.misjudges(name, first, second),
+        [.., event] if name == "lamport-clock-not-exact" => journal.is_lamport_time_inexact(event),
+        [event] if name.starts_with("hybrid-clock") => violates_drift_bounds(record, name, event),
+        [event] => journal.miscounts_causal_past(name, event),
+        [first, second] => journal.clocks_misorder_events(name, first, second),
         [cause, effect, early, late] if name == "delivered-before-cause" => {
             let delivers = |event: &MessageEvent, sent: &MessageEvent| {
                 matches!((event.act, sent.act), (MessageAction::Deliver { message: a },
                     MessageAction::Send { message: b, .. }) if a == b)
             };
             let order = early.node == late.node && early.step < late.step;
-            let caused = journal.precedes(cause, effect);
+            let caused = journal.happens_before(cause, effect);
             order && delivers(early, effect) && delivers(late, cause) && caused
         }
         _ => {
             return Err(VerificationError::unable(
-                "the facts do not name the events",
+                "cannot tell from the anomaly's description which message events it is about",
             ));
         }
     };
-    ensure(holds, "the events do not contradict each other")?;
+    refute_unless(holds, "the events do not contradict each other")?;
     let names: Vec<Scalar> = names.into_iter().map(Scalar::from).collect();
     Ok(Proof::impossible(
         Fact::new(FactKind::Clocks, []).values(&names),
@@ -77,14 +77,14 @@ pub(super) fn contradiction(
 }
 
 /// The number of the message that an event sends.
-const fn sends(event: &MessageEvent) -> Option<u64> {
+const fn sent_message(event: &MessageEvent) -> Option<u64> {
     match event.act {
         MessageAction::Send { message, .. } => Some(message),
         _ => None,
     }
 }
 
-fn drifts(record: &RunRecord, name: &str, event: &MessageEvent) -> bool {
+fn violates_drift_bounds(record: &RunRecord, anomaly_name: &str, event: &MessageEvent) -> bool {
     let (Some(hybrid), Some(physical)) = (event.clocks.hybrid, event.clocks.physical) else {
         return false;
     };
@@ -92,13 +92,13 @@ fn drifts(record: &RunRecord, name: &str, event: &MessageEvent) -> bool {
         .assume
         .hybrid_drift_ms
         .map(|ms| ms.saturating_mul(1_000_000));
-    match name {
+    match anomaly_name {
         "hybrid-clock-behind" => hybrid.wall < physical,
         _ => allowed.is_some_and(|allowed| hybrid.wall.saturating_sub(physical) > allowed),
     }
 }
 
-/// The message journal, with the events of each node in its order.
+/// The message journal, with each node's events in order.
 pub(super) struct MessagesByNode<'a> {
     messages: &'a MessageJournal,
     nodes: Vec<Vec<&'a MessageEvent>>,
@@ -113,7 +113,7 @@ impl<'a> MessagesByNode<'a> {
             if let Some(events) = nodes.get_mut(event.node as usize) {
                 events.push(event);
             }
-            if let Some(message) = sends(event) {
+            if let Some(message) = sent_message(event) {
                 sent.insert(message, event);
             }
         }
@@ -127,12 +127,12 @@ impl<'a> MessagesByNode<'a> {
         }
     }
 
-    fn of_node(&self, node: u32) -> &[&'a MessageEvent] {
+    fn node_events(&self, node: u32) -> &[&'a MessageEvent] {
         self.nodes.get(node as usize).map_or(&[], Vec::as_slice)
     }
 
-    /// The event that people call `n1#4`.
-    fn named(&self, name: &str) -> Option<&'a MessageEvent> {
+    /// Looks up an event by a name such as `n1#4`.
+    fn find_event(&self, name: &str) -> Option<&'a MessageEvent> {
         let (node, step) = name.rsplit_once('#')?;
         let mut nodes = self.messages.nodes.iter();
         let node = nodes.position(|name| **name == *node)?;
@@ -143,20 +143,20 @@ impl<'a> MessagesByNode<'a> {
         events.get(at).copied()
     }
 
-    /// How many events of its node come before an event.
-    fn rank(&self, event: &MessageEvent) -> usize {
-        let events = self.of_node(event.node);
+    /// The number of earlier events at the same node.
+    fn position_at_node(&self, event: &MessageEvent) -> usize {
+        let events = self.node_events(event.node);
         events.partition_point(|other| other.step < event.step)
     }
 
-    /// The event before it at its node.
-    fn previous(&self, event: &MessageEvent) -> Option<&'a MessageEvent> {
-        let at = self.rank(event).checked_sub(1)?;
-        self.of_node(event.node).get(at).copied()
+    /// The previous event at the same node.
+    fn previous_event(&self, event: &MessageEvent) -> Option<&'a MessageEvent> {
+        let at = self.position_at_node(event).checked_sub(1)?;
+        self.node_events(event.node).get(at).copied()
     }
 
-    /// The sending of the message that an event receives or delivers.
-    fn sending(&self, event: &MessageEvent) -> Option<&'a MessageEvent> {
+    /// The send event of the message that an event receives or delivers.
+    fn send_event(&self, event: &MessageEvent) -> Option<&'a MessageEvent> {
         match event.act {
             MessageAction::Receive { message } | MessageAction::Deliver { message } => {
                 self.sent.get(&message).copied()
@@ -165,37 +165,45 @@ impl<'a> MessagesByNode<'a> {
         }
     }
 
-    /// The event before it at its node, and the sending of its message.
-    fn causes(&self, event: &MessageEvent) -> impl Iterator<Item = &'a MessageEvent> {
-        let both = [self.previous(event), self.sending(event)];
-        both.into_iter().flatten()
+    /// The direct causes of an event: its predecessor at the node, and the send of its message.
+    fn direct_causes(&self, event: &MessageEvent) -> impl Iterator<Item = &'a MessageEvent> {
+        let causes = [self.previous_event(event), self.send_event(event)];
+        causes.into_iter().flatten()
     }
 
-    /// How many events of each node happened before an event, with the event itself.
-    fn past(&self, event: &MessageEvent) -> Vec<usize> {
+    /// For each node, the number of its events in the causal past of `event`, including that event.
+    fn causal_past(&self, event: &MessageEvent) -> Vec<usize> {
         let mut counts = vec![0; self.nodes.len()];
         let mut open = vec![event];
         while let Some(event) = open.pop() {
-            let until = self.rank(event) + 1;
+            let until = self.position_at_node(event) + 1;
             if let Some(known) = counts.get_mut(event.node as usize).filter(|n| **n < until) {
-                let new = self.of_node(event.node).get(*known..until);
+                // At each node, the causal past is a prefix of that node's events. When the prefix
+                // grows, only the receipts among the newly added events still have to be followed
+                // to their sends.
+                let new = self.node_events(event.node).get(*known..until);
                 *known = until;
                 let new = new.unwrap_or_default().iter();
-                open.extend(new.filter_map(|event| self.sending(event)));
+                open.extend(new.filter_map(|event| self.send_event(event)));
             }
         }
         counts
     }
 
-    fn precedes(&self, first: &MessageEvent, second: &MessageEvent) -> bool {
-        let past = self.past(second);
+    fn happens_before(&self, first: &MessageEvent, second: &MessageEvent) -> bool {
+        let past = self.causal_past(second);
         let count = past.get(first.node as usize);
-        count.is_some_and(|count| self.rank(first) < *count)
+        count.is_some_and(|count| self.position_at_node(first) < *count)
     }
 
-    fn falls(&self, name: &str, first: &MessageEvent, second: &MessageEvent) -> bool {
+    fn fails_to_increase(
+        &self,
+        anomaly_name: &str,
+        first: &MessageEvent,
+        second: &MessageEvent,
+    ) -> bool {
         let (first, second) = (&first.clocks, &second.clocks);
-        if name.starts_with("lamport") {
+        if anomaly_name.starts_with("lamport") {
             let pair = first.lamport.zip(second.lamport);
             return pair.is_some_and(|(a, b)| a >= b);
         }
@@ -203,17 +211,19 @@ impl<'a> MessagesByNode<'a> {
         pair.is_some_and(|(a, b)| a >= b)
     }
 
-    fn inexact(&self, event: &MessageEvent) -> bool {
-        let times = self.causes(event).map(|event| event.clocks.lamport);
+    fn is_lamport_time_inexact(&self, event: &MessageEvent) -> bool {
+        let times = self.direct_causes(event).map(|event| event.clocks.lamport);
         let largest: Option<Vec<u64>> = times.collect();
-        let due = largest.map(|times| times.into_iter().max().unwrap_or(0) + 1);
-        due.zip(event.clocks.lamport)
-            .is_some_and(|(due, is)| due != is)
+        let expected = largest.map(|times| times.into_iter().max().unwrap_or(0) + 1);
+        expected
+            .zip(event.clocks.lamport)
+            .is_some_and(|(expected, actual)| expected != actual)
     }
 
-    /// Whether an exact clock counts fewer or more events of some node than happened.
-    fn miscounts(&self, name: &str, event: &MessageEvent) -> bool {
-        let counts = self.past(event);
+    /// Whether the vector clock of an event counts fewer events of some node than are in its causal
+    /// past (for `missed-causality`), or more (for `false-causality`).
+    fn miscounts_causal_past(&self, anomaly_name: &str, event: &MessageEvent) -> bool {
+        let counts = self.causal_past(event);
         let Some(clock) = event.clocks.vector.as_deref() else {
             return false;
         };
@@ -221,15 +231,20 @@ impl<'a> MessagesByNode<'a> {
             .iter()
             .copied()
             .zip(counts.iter().map(|count| *count as u64));
-        match name {
-            "missed-causality" => pairs.any(|(is, due)| is < due),
-            "false-causality" => pairs.any(|(is, due)| is > due),
+        match anomaly_name {
+            "missed-causality" => pairs.any(|(actual, expected)| actual < expected),
+            "false-causality" => pairs.any(|(actual, expected)| actual > expected),
             _ => false,
         }
     }
 
-    /// Whether the clocks of two events say something else of their order than messages do.
-    fn misjudges(&self, name: &str, first: &MessageEvent, second: &MessageEvent) -> bool {
+    /// Whether the vector clocks of two events disagree with their true causal order.
+    fn clocks_misorder_events(
+        &self,
+        anomaly_name: &str,
+        first: &MessageEvent,
+        second: &MessageEvent,
+    ) -> bool {
         let vectors = first
             .clocks
             .vector
@@ -238,21 +253,25 @@ impl<'a> MessagesByNode<'a> {
         let Some((before, after)) = vectors else {
             return false;
         };
-        let said = before.iter().zip(after).all(|(a, b)| a <= b);
-        let happened = self.precedes(first, second);
-        match name {
-            "missed-causality" => happened && !said,
-            "false-causality" => said && !happened && self.ticked(first),
+        let clocks_ordered = before.iter().zip(after).all(|(a, b)| a <= b);
+        let happened_before = self.happens_before(first, second);
+        match anomaly_name {
+            "missed-causality" => happened_before && !clocks_ordered,
+            "false-causality" => {
+                clocks_ordered && !happened_before && self.increments_own_entry(first)
+            }
             _ => false,
         }
     }
 
-    fn ticked(&self, event: &MessageEvent) -> bool {
+    fn increments_own_entry(&self, event: &MessageEvent) -> bool {
         let own = |event: &MessageEvent| {
             let vector = event.clocks.vector.as_deref()?;
             vector.get(event.node as usize).copied()
         };
-        let was = self.previous(event).map_or(Some(0), own);
-        was.zip(own(event)).is_some_and(|(was, is)| is > was)
+        let previous = self.previous_event(event).map_or(Some(0), own);
+        previous
+            .zip(own(event))
+            .is_some_and(|(previous, actual)| actual > previous)
     }
 }

@@ -1,4 +1,4 @@
-//! Answers that cannot be true together, or that contradict themselves.
+//! Verifies `Differ` facts: results that contradict each other or themselves.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -7,58 +7,60 @@ use tribunal_results::{
     Answer, Call, FaultPhase, Operation, OperationKind, Outcome, Scalar, TableRow,
 };
 
-use super::accesses::{Access, CallAccesses, accesses};
+use super::accesses::{Access, CallAccesses, list_accesses};
 use super::facts::FactCheck;
 use super::index::IndexedObject;
-use super::{logs, quantities};
+use super::{answers, logs};
 
 impl FactCheck<'_> {
-    pub(super) fn differ(&self, fact: &Fact, calls: &[&Call]) -> bool {
+    pub(super) fn are_results_contradictory(&self, fact: &Fact, calls: &[&Call]) -> bool {
         let Some(last) = calls.last() else {
             return false;
         };
         if matches!(last.operation, Operation::Custom { .. }) {
-            return logs::differ(self.record, fact.key.as_ref(), calls);
+            return logs::are_results_contradictory(self.record, fact.key.as_ref(), calls);
         }
-        if let Some(rows) = quantities::rows(last) {
-            return differ_in_rows(rows, calls);
+        if let Some(rows) = answers::returned_rows(last) {
+            return are_rows_inconsistent(rows, calls);
         }
         let Some(key) = fact.key.as_ref() else {
             return false;
         };
-        let Some(object) = self.object(fact, calls) else {
+        let Some(object) = self.fact_object(fact, calls) else {
             return false;
         };
         let accounts = |call: &Call| -> Option<BTreeSet<Scalar>> {
-            let accounts = quantities::balances(call)?.iter();
+            let accounts = answers::returned_balances(call)?.iter();
             Some(accounts.map(|(account, _)| account.clone()).collect())
         };
         match (calls, &last.operation) {
             ([read], Operation::Balances { .. }) => {
-                let balances = quantities::balances(read).unwrap_or_default();
+                let balances = answers::returned_balances(read).unwrap_or_default();
                 let is_missing = balances.iter().any(|(_, balance)| balance.is_none());
                 is_missing || accounts(read).is_some_and(|all| all.len() < balances.len())
             }
-            ([one, other], Operation::Balances { .. }) => accounts(one) != accounts(other),
-            ([read], Operation::Count { .. }) => is_no_sum(object, read),
+            ([first, second], Operation::Balances { .. }) => accounts(first) != accounts(second),
+            ([read], Operation::Count { .. }) => is_impossible_counter_value(object, read),
             ([txn], Operation::Txn { .. }) => self.contradicts_itself(txn, key),
-            ([one, other], Operation::Txn { .. }) => differ_in_order(self, one, other, key),
-            ([one, other], _) if are_of_two_replicas(one, other) => {
-                self.differ_on_replicas(object, one, other)
+            ([first, second], Operation::Txn { .. }) => {
+                have_conflicting_orders(self, first, second, key)
             }
-            ([one, other], Operation::Elements { .. } | Operation::Append { .. }) => {
-                differ_in_order(self, one, other, key)
+            ([first, second], _) if are_from_different_replicas(first, second) => {
+                self.have_diverged(object, first, second)
+            }
+            ([first, second], Operation::Elements { .. } | Operation::Append { .. }) => {
+                have_conflicting_orders(self, first, second, key)
             }
             ([add, remove, read], Operation::Members { .. }) => {
                 is_resurrected(object, (add, remove), read, key)
             }
-            _ => self.differ_on_lock(calls),
+            _ => self.are_lock_answers_contradictory(calls),
         }
     }
 
-    /// Whether a read is of replicas that had time to settle: all updates had ended, and all faults were
-    /// healed, `settle_ms` before.
-    pub(super) fn is_settled(&self, read: &Call) -> bool {
+    /// Whether a read counts as final. It does if it was invoked at least `settle_ms` after all
+    /// updates had completed and all faults were healed.
+    pub(super) fn is_final_read(&self, read: &Call) -> bool {
         let settle = self.record.assume.settle_ms.saturating_mul(1_000_000);
         let key = read.operation.key();
         let Some(object) = key.and_then(|key| self.index.object(key)) else {
@@ -78,48 +80,51 @@ impl FactCheck<'_> {
                 healed.insert(event.id);
             }
         }
-        updates(object, read).all(|call| is_done(&call)) && injected == healed
+        possible_updates(object, read).all(|call| is_done(&call)) && injected == healed
     }
 
-    /// Whether two nodes show something different that no update of unknown end can have changed.
-    fn differ_on_replicas(&self, object: &IndexedObject<'_>, one: &Call, other: &Call) -> bool {
+    /// Whether two replicas differ in a part that no indeterminate update can have changed.
+    fn have_diverged(&self, object: &IndexedObject<'_>, first: &Call, second: &Call) -> bool {
         let is_touched = |value: &Scalar| {
-            updates(object, one).any(|call| call.is_info() && is_about(call, value))
+            possible_updates(object, first).any(|call| call.is_info() && changes_value(call, value))
         };
         let certain = |call: &Call| -> Vec<Scalar> {
-            let reads = CallAccesses::of(call).reads;
-            let seen = reads.iter().flat_map(|read| read.whole);
+            let reads = CallAccesses::new(call).reads;
+            let seen = reads.iter().flat_map(|read| read.returned);
             seen.filter(|value| !is_touched(value)).cloned().collect()
         };
-        let whole = |call: &Call| {
-            let reads = CallAccesses::of(call).reads;
+        let is_untouched = |call: &Call| {
+            let reads = CallAccesses::new(call).reads;
             reads
                 .iter()
-                .flat_map(|read| read.whole)
+                .flat_map(|read| read.returned)
                 .all(|value| !is_touched(value))
         };
-        let (left, right) = (certain(one), certain(other));
-        match one.operation.kind() {
-            kind if kind != other.operation.kind() => false,
-            OperationKind::Read => whole(one) && whole(other) && left != right,
+        let (left, right) = (certain(first), certain(second));
+        match first.operation.kind() {
+            kind if kind != second.operation.kind() => false,
+            OperationKind::Read => is_untouched(first) && is_untouched(second) && left != right,
             OperationKind::Members => {
                 let set = |values: Vec<Scalar>| values.into_iter().collect::<BTreeSet<_>>();
                 set(left) != set(right)
             }
             OperationKind::Elements => left != right,
             OperationKind::Count => {
-                let counts = (quantities::count(one), quantities::count(other));
-                updates(object, one).all(Call::is_ok) && counts.0 != counts.1
+                let counts = (
+                    answers::counter_value(first),
+                    answers::counter_value(second),
+                );
+                possible_updates(object, first).all(Call::is_ok) && counts.0 != counts.1
             }
             _ => false,
         }
     }
 
-    /// Whether a transaction's read contradicts its own steps before or after.
+    /// Whether a transaction's read contradicts its own earlier or later steps.
     fn contradicts_itself(&self, txn: &Call, key: &Scalar) -> bool {
-        let steps: Vec<Access<'_>> = accesses(txn)
+        let steps: Vec<Access<'_>> = list_accesses(txn)
             .into_iter()
-            .filter(|step| is_of_object(step, key))
+            .filter(|step| accesses_key(step, key))
             .collect();
         (0..steps.len()).any(|at| {
             let (before, after) = steps.split_at(at);
@@ -134,6 +139,7 @@ impl FactCheck<'_> {
                 before.iter().any(writes)
             };
             let has_written = before.iter().any(|step| matches!(step, Access::Wrote(..)));
+            // A future read: the value is one that the transaction only writes later.
             let is_early = |step: &Access<'_>| match step {
                 Access::Wrote(_, value) => {
                     let is_own = has_written && !is_list || self.is_only_writer(txn, key, value);
@@ -141,31 +147,41 @@ impl FactCheck<'_> {
                 }
                 _ => false,
             };
-            // What the steps before left there, if all of it is known.
-            let (mut own, mut is_whole): (Vec<&Scalar>, bool) = (Vec::new(), false);
+            // Replay the transaction's steps. `own` holds the content of the object that the steps
+            // so far imply. If the transaction has only appended and not yet read, `own` is just a
+            // suffix of that content, and `is_complete` is false.
+            let (mut own, mut is_complete): (Vec<&Scalar>, bool) = (Vec::new(), false);
             for step in before {
                 match *step {
                     Access::Wrote(_, value) if is_list => own.push(value),
-                    Access::Wrote(_, value) => (own, is_whole) = (vec![value], true),
-                    Access::Read(_, seen) => (own, is_whole) = (seen.into_iter().collect(), true),
-                    Access::ReadList(_, list) => (own, is_whole) = (list.iter().collect(), true),
+                    Access::Wrote(_, value) => (own, is_complete) = (vec![value], true),
+                    Access::Read(_, seen) => {
+                        (own, is_complete) = (seen.into_iter().collect(), true)
+                    }
+                    Access::ReadList(_, list) => (own, is_complete) = (list.iter().collect(), true),
                 }
             }
             let mut both = seen.iter().rev().zip(own.iter().rev());
-            let agrees = both.all(|(one, other)| one == *other) && seen.len() >= own.len();
-            after.iter().any(is_early) || !agrees || (is_whole && seen.len() != own.len())
+            let agrees = both.all(|(first, second)| first == *second) && seen.len() >= own.len();
+            after.iter().any(is_early) || !agrees || (is_complete && seen.len() != own.len())
         })
     }
 }
 
-fn is_of_object(step: &Access<'_>, key: &Scalar) -> bool {
+fn accesses_key(step: &Access<'_>, key: &Scalar) -> bool {
     match step {
-        Access::Wrote(of, _) | Access::Read(of, _) | Access::ReadList(of, _) => *of == key,
+        Access::Wrote(other_key, _)
+        | Access::Read(other_key, _)
+        | Access::ReadList(other_key, _) => *other_key == key,
     }
 }
 
-/// The updates of a replicated object that may have taken effect, of the kind that the read shows.
-fn updates<'a>(object: &'a IndexedObject<'a>, read: &Call) -> impl Iterator<Item = &'a Call> + 'a {
+/// The updates of a replicated object that may have taken effect and that can influence the result
+/// of `read`.
+fn possible_updates<'a>(
+    object: &'a IndexedObject<'a>,
+    read: &Call,
+) -> impl Iterator<Item = &'a Call> + 'a {
     let kinds: &[OperationKind] = match read.operation.kind() {
         OperationKind::Read => &[OperationKind::Write, OperationKind::Cas],
         OperationKind::Members => &[OperationKind::Add, OperationKind::Remove],
@@ -177,51 +193,63 @@ fn updates<'a>(object: &'a IndexedObject<'a>, read: &Call) -> impl Iterator<Item
     calls.filter(move |call| kinds.contains(&call.operation.kind()) && !call.is_fail())
 }
 
-/// Whether an update puts a value there, or takes it away.
-fn is_about(call: &Call, value: &Scalar) -> bool {
-    let is_put = accesses(call)
+/// Whether an update adds or removes this value.
+fn changes_value(call: &Call, value: &Scalar) -> bool {
+    let is_put = list_accesses(call)
         .iter()
         .any(|it| matches!(it, Access::Wrote(_, put) if *put == value));
-    is_put || matches!(&call.operation, Operation::Remove { value: taken, .. } if taken == value)
+    is_put
+        || matches!(&call.operation, Operation::Remove { value: removed, .. } if removed == value)
 }
 
-/// Whether two nodes answered. Without names of nodes, two reads of different clients count as such.
-fn are_of_two_replicas(one: &Call, other: &Call) -> bool {
-    let are_reads = !one.operation.kind().mutates() && !other.operation.kind().mutates();
-    match &one.node {
-        Some(_) => one.node != other.node,
-        None => are_reads && one.process != other.process,
+/// Whether two calls were answered by different replicas. If node names were not recorded, each
+/// client is assumed to use a replica of its own.
+fn are_from_different_replicas(first: &Call, second: &Call) -> bool {
+    let are_reads = !first.operation.kind().mutates() && !second.operation.kind().mutates();
+    match &first.node {
+        Some(_) => first.node != second.node,
+        None => are_reads && first.process != second.process,
     }
 }
 
-/// Whether two transactions show the elements of a list in different orders, or one shows those of the
-/// other in another order than it appended them.
-fn differ_in_order(check: &FactCheck<'_>, one: &Call, other: &Call, key: &Scalar) -> bool {
-    let (left, right) = (CallAccesses::of(one), CallAccesses::of(other));
+/// Whether two transactions disagree on the order of a list's elements. Either they read the list
+/// in incompatible orders, or one reads the other's elements in a different order than the other
+/// appended them.
+fn have_conflicting_orders(
+    check: &FactCheck<'_>,
+    first: &Call,
+    second: &Call,
+    key: &Scalar,
+) -> bool {
+    let (left, right) = (CallAccesses::new(first), CallAccesses::new(second));
     let is_wrong = |seen: &CallAccesses<'_>, by: &CallAccesses<'_>, writer: &Call| {
-        // An element with several sources has no definite place.
+        // An element that was written more than once may occur at several positions, so it says
+        // nothing about the order.
         let is_unique = |value: &Scalar| check.is_only_writer(writer, key, value);
         let appended = by
             .wrote
             .iter()
-            .filter(|(of, value)| *of == key && is_unique(value));
-        seen.reads(key).any(|read| {
-            let place = |value: &Scalar| read.whole.iter().rposition(|seen| seen == value);
+            .filter(|(other_key, value)| *other_key == key && is_unique(value));
+        seen.reads_of_key(key).any(|read| {
+            let place = |value: &Scalar| read.returned.iter().rposition(|seen| seen == value);
             let places = appended.clone().filter_map(|(_, value)| place(value));
             !places.is_sorted() && !writer.is_fail()
         })
     };
     let mut pairs = left
-        .reads(key)
-        .flat_map(|one| right.reads(key).map(move |other| (one, other)));
-    let forks = pairs.any(|(one, other)| {
-        let are_lists = one.is_list && other.is_list;
-        are_lists && !one.whole.starts_with(other.whole) && !other.whole.starts_with(one.whole)
+        .reads_of_key(key)
+        .flat_map(|first| right.reads_of_key(key).map(move |second| (first, second)));
+    // Two reads of an append-only list must be prefixes of one another.
+    let forks = pairs.any(|(first, second)| {
+        let are_lists = first.is_list && second.is_list;
+        are_lists
+            && !first.returned.starts_with(second.returned)
+            && !second.returned.starts_with(first.returned)
     });
-    forks || is_wrong(&left, &right, other) || is_wrong(&right, &left, one)
+    forks || is_wrong(&left, &right, second) || is_wrong(&right, &left, first)
 }
 
-/// Whether a set has an element that was added once, and then found and removed.
+/// Whether a set contains an element that was added once and then successfully removed.
 fn is_resurrected(
     object: &IndexedObject<'_>,
     (add, remove): (&Call, &Call),
@@ -232,25 +260,28 @@ fn is_resurrected(
         return false;
     };
     let mut adds = object
-        .changes(value)
+        .calls_changing(value)
         .iter()
-        .filter(|call| !call.is_fail() && accesses(call).contains(&Access::Wrote(key, value)));
+        .filter(|call| !call.is_fail() && list_accesses(call).contains(&Access::Wrote(key, value)));
     remove.outcome == Outcome::Ok(Answer::Flag(true))
-        && CallAccesses::of(read)
-            .reads(key)
-            .any(|read| read.whole.contains(value))
+        && CallAccesses::new(read)
+            .reads_of_key(key)
+            .any(|read| read.returned.contains(value))
         && adds.next().is_some_and(|only| std::ptr::eq(*only, add))
         && adds.next().is_none()
 }
 
-/// Whether a counter shows no number, or one that no increments of unknown end can have led to.
-fn is_no_sum(object: &IndexedObject<'_>, read: &Call) -> bool {
-    let Some(count) = quantities::count(read) else {
+/// Whether a counter read returned a non-number, or a value that no subset of the indeterminate
+/// increments explains.
+fn is_impossible_counter_value(object: &IndexedObject<'_>, read: &Call) -> bool {
+    let Some(count) = answers::counter_value(read) else {
         return read.is_ok();
     };
+    // Enumerate all values that the counter can have. An acknowledged increment is added to every
+    // sum so far. An indeterminate one keeps each sum both with and without it.
     let mut sums = BTreeSet::from([0_i128]);
-    for call in updates(object, read) {
-        let by = quantities::increment(call).unwrap_or_default();
+    for call in possible_updates(object, read) {
+        let by = answers::increment_amount(call).unwrap_or_default();
         let raised = sums.iter().map(|sum| sum + by).collect();
         match call.is_ok() {
             true => sums = raised,
@@ -260,19 +291,20 @@ fn is_no_sum(object: &IndexedObject<'_>, read: &Call) -> bool {
     !sums.contains(&count.into())
 }
 
-/// Whether rows are not in the order of their timestamps, or their values leave a gap or fall while
-/// timestamps rise. If two inserts are named, it must be theirs that do.
-fn differ_in_rows(rows: &[TableRow], calls: &[&Call]) -> bool {
+/// Whether the rows that a read returned violate monotonicity: they are not sorted by timestamp,
+/// their values have a gap, or their values decrease as timestamps increase. If `calls` contains
+/// two inserts, only the rows of these inserts are compared.
+fn are_rows_inconsistent(rows: &[TableRow], calls: &[&Call]) -> bool {
     let inserted: Vec<i64> = calls
         .iter()
-        .filter_map(|call| Some(quantities::inserted(call)?.value))
+        .filter_map(|call| Some(answers::inserted_row(call)?.value))
         .collect();
     let is_named = |row: &TableRow| inserted.len() < 2 || inserted.contains(&row.value);
     let mut named: Vec<TableRow> = rows.iter().copied().filter(is_named).collect();
     named.sort_by_key(|row| (row.timestamp, row.value));
-    let falls = named.windows(2).any(|pair| pair[0].value > pair[1].value);
+    let has_decrease = named.windows(2).any(|pair| pair[0].value > pair[1].value);
     named.sort_by_key(|row| row.value);
     let is_gap = |pair: &[TableRow]| i128::from(pair[1].value) - i128::from(pair[0].value) > 1;
-    let is_odd = named.windows(2).any(is_gap) || !rows.is_sorted_by_key(|row| row.timestamp);
-    falls || (inserted.is_empty() && is_odd)
+    let is_irregular = named.windows(2).any(is_gap) || !rows.is_sorted_by_key(|row| row.timestamp);
+    has_decrease || (inserted.is_empty() && is_irregular)
 }

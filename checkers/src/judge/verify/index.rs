@@ -1,4 +1,4 @@
-//! What was done to the objects of some anomalies, found in one pass over the history.
+//! An index of the calls on the objects that anomalies refer to, built in one pass over the history.
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -6,21 +6,21 @@ use tribunal_results::{Answer, Call, History, MicroOp, Operation, Outcome, Scala
 
 #[derive(Default)]
 pub(super) struct IndexedObject<'a> {
-    /// Every call on it, in the order of invocation.
+    /// Every call on the object, in order of invocation.
     pub(super) calls: Vec<&'a Call>,
     pub(super) in_transactions: bool,
     changes: FxHashMap<&'a Scalar, ValueCalls<'a>>,
 }
 
-/// Calls that change one value: nearly always one.
+/// The calls that change one value. There is nearly always only one, which needs no allocation.
 enum ValueCalls<'a> {
     One(&'a Call),
     More(Vec<&'a Call>),
 }
 
 impl<'a> IndexedObject<'a> {
-    /// The calls that were to put the value there or to take it away, and those that took it.
-    pub(super) fn changes(&self, value: &Scalar) -> &[&'a Call] {
+    /// The calls that tried to add or remove the value, and those that dequeued or popped it.
+    pub(super) fn calls_changing(&self, value: &Scalar) -> &[&'a Call] {
         match self.changes.get(value) {
             None => &[],
             Some(ValueCalls::One(call)) => std::slice::from_ref(call),
@@ -28,24 +28,24 @@ impl<'a> IndexedObject<'a> {
         }
     }
 
-    /// The calls that create its initial content.
-    pub(super) fn initial(&self) -> &[&'a Call] {
+    /// The synthetic calls that give the object its initial value. They are not in the history.
+    pub(super) fn initial_calls(&self) -> &[&'a Call] {
         let at = self.calls.partition_point(|call| !call.is_recorded());
         self.calls.get(..at).unwrap_or_default()
     }
 
-    /// The calls that were invoked by that event or a later one.
-    pub(super) fn since(&self, event: u64) -> &[&'a Call] {
+    /// The calls that were invoked at or after `event`.
+    pub(super) fn calls_since(&self, event: u64) -> &[&'a Call] {
         let at = self.calls.partition_point(|c| c.invoked.index < event);
         self.calls.get(at..).unwrap_or_default()
     }
 
-    pub(super) fn before(&self, event: u64) -> &[&'a Call] {
+    pub(super) fn calls_before(&self, event: u64) -> &[&'a Call] {
         let at = self.calls.partition_point(|c| c.invoked.index < event);
         self.calls.get(..at).unwrap_or_default()
     }
 
-    fn add(&mut self, call: &'a Call) {
+    fn add_call(&mut self, call: &'a Call) {
         self.calls.push(call);
         match (&call.operation, &call.outcome) {
             (
@@ -57,21 +57,21 @@ impl<'a> IndexedObject<'a> {
                 | Operation::Enqueue { value, .. }
                 | Operation::Push { value, .. },
                 _,
-            ) => self.change(value, call),
+            ) => self.add_change(value, call),
             (
                 Operation::Dequeue { .. } | Operation::Pop { .. },
                 Outcome::Ok(Answer::Value(Some(value))),
-            ) => self.change(value, call),
+            ) => self.add_change(value, call),
             (Operation::Drain { .. }, Outcome::Ok(Answer::Values(values))) => {
                 for value in values {
-                    self.change(value, call);
+                    self.add_change(value, call);
                 }
             }
             _ => {}
         }
     }
 
-    fn add_step(&mut self, call: &'a Call, step: &'a MicroOp) {
+    fn add_transaction_step(&mut self, call: &'a Call, step: &'a MicroOp) {
         self.in_transactions = true;
         if self
             .calls
@@ -81,11 +81,11 @@ impl<'a> IndexedObject<'a> {
             self.calls.push(call);
         }
         if let MicroOp::Write { value, .. } | MicroOp::Append { value, .. } = step {
-            self.change(value, call);
+            self.add_change(value, call);
         }
     }
 
-    fn change(&mut self, value: &'a Scalar, call: &'a Call) {
+    fn add_change(&mut self, value: &'a Scalar, call: &'a Call) {
         let changes = self.changes.entry(value).or_insert(ValueCalls::One(call));
         match changes {
             ValueCalls::One(first) if std::ptr::eq(*first, call) => {}
@@ -102,9 +102,9 @@ pub(super) struct ObjectIndex<'a> {
 }
 
 impl<'a> ObjectIndex<'a> {
-    /// Finds all that was done to the objects of these calls.
-    pub(super) fn new(history: &'a History, named: impl Iterator<Item = &'a Call>) -> Self {
-        let keys = named.flat_map(touched);
+    /// Indexes the objects that `anomaly_calls` touch.
+    pub(super) fn new(history: &'a History, anomaly_calls: impl Iterator<Item = &'a Call>) -> Self {
+        let keys = anomaly_calls.flat_map(touched_keys);
         let mut objects: FxHashMap<&Scalar, IndexedObject<'a>> =
             keys.map(|key| (key, IndexedObject::default())).collect();
         if !objects.is_empty() {
@@ -112,26 +112,27 @@ impl<'a> ObjectIndex<'a> {
                 if let Operation::Txn { micros } = &call.operation {
                     for step in micros {
                         if let Some(object) = objects.get_mut(step.key()) {
-                            object.add_step(call, step);
+                            object.add_transaction_step(call, step);
                         }
                     }
                 } else if let Some(object) = call.operation.key().and_then(|k| objects.get_mut(k)) {
-                    object.add(call);
+                    object.add_call(call);
                 }
             }
         }
         Self { objects }
     }
 
-    /// The object of that key, which a named call must touch.
+    /// The indexed calls on the object with this key. Only objects that a call of some anomaly
+    /// touches are indexed, so `key` must be one of those.
     pub(super) fn object(&self, key: &Scalar) -> Option<&IndexedObject<'a>> {
         let object = self.objects.get(key);
-        debug_assert!(object.is_some(), "no named call touches {key}");
+        debug_assert!(object.is_some(), "no call of an anomaly touches {key}");
         object
     }
 }
 
-pub(super) fn touched(call: &Call) -> SmallVec<[&Scalar; 2]> {
+pub(super) fn touched_keys(call: &Call) -> SmallVec<[&Scalar; 2]> {
     match &call.operation {
         Operation::Txn { micros } => micros.iter().map(MicroOp::key).collect(),
         operation => operation.key().into_iter().collect(),

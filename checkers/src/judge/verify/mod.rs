@@ -1,17 +1,22 @@
-//! A second opinion on anomalies, by code that shares nothing with the checkers.
+//! Verifies anomalies independently, with code that shares nothing with the checkers.
 //!
-//! Most checkers hand on the facts of a contradiction. Each fact is checked against the record, and
-//! then whether they contradict each other (`facts.rs`). An anomaly without facts is derived from the
-//! few calls that it names (`witness`). What other calls may have done to the same objects is looked
-//! up in an index, which one pass over the history builds for all anomalies of a verdict. An order
-//! that is said to explain all answers is replayed by one of the functions `*_order`. All of this is
-//! short and plain on purpose.
+//! Most checkers attach a proof to each anomaly: a list of facts that contradict each other. The
+//! verifier checks each fact against the record, and then checks the contradiction (`facts.rs`). If
+//! an anomaly has no proof, the verifier derives one from the few calls that the anomaly lists
+//! (`verify_without_proof`). It looks up other calls on the same objects in an index, which is
+//! built once for all anomalies of a verdict.
 //!
-//! Initial values are calls that the record does not have ([`Call::is_recorded`]). No anomaly can
-//! name them, so the verifier looks them up, and treats them as done before all other calls.
+//! The functions named `*_order` check the opposite claim: that a given order of the calls explains
+//! all answers.
+//!
+//! This code is deliberately short and simple, so that it can be trusted.
+//!
+//! Initial values are calls that are not in the record ([`Call::is_recorded`]). No anomaly can list
+//! them, so the verifier looks them up, and orders them before all other calls.
 
 mod accesses;
 mod amounts;
+mod answers;
 mod clocks;
 mod cycles;
 mod differ;
@@ -28,34 +33,34 @@ mod tables;
 
 use std::fmt;
 
-pub(crate) use accesses::{Access, CallAccesses, accesses};
-pub use objects::order as object_order;
-pub use register::order as register_order;
+pub(crate) use accesses::{Access, CallAccesses, list_accesses};
+pub use objects::object_order;
+pub use register::register_order;
 pub use serial::{PreservedOrder, serial_order, snapshot_order};
 use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof};
 use tribunal_results::{
     Anomaly, Assumptions, Call, History, Operation, OperationKind, RunRecord, Scalar, Verdict,
 };
 
-use accesses::is_of_lists;
+use accesses::uses_lists;
 use clocks::MessagesByNode;
 use facts::FactCheck;
 use index::{IndexedObject, ObjectIndex};
 
 earlier_names!(judge::verify);
 
-/// Why an anomaly was not derived again.
+/// Why an anomaly was not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VerificationError {
-    /// The calls do not contradict each other as the anomaly says.
+    /// The calls do not contradict each other as the anomaly claims.
     Refuted(String),
-    /// There are too many orders to try, or nothing is known of such an anomaly.
+    /// There are too many orders to try, or the verifier has no rule for the anomaly.
     Unable(String),
 }
 
 impl VerificationError {
-    /// A refutation suppresses the anomaly. There is no `From` for this on purpose: a stray `?` must
-    /// not hide a violation.
+    /// Creates a `Refuted` error, which removes the anomaly from the verdict. There is deliberately
+    /// no `From` conversion to this error, so that an accidental `?` cannot hide a real violation.
     fn refuted(reason: impl Into<String>) -> Self {
         Self::Refuted(reason.into())
     }
@@ -67,26 +72,27 @@ impl VerificationError {
 
 impl fmt::Display for VerificationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Refuted(why) | Self::Unable(why)) = self;
-        f.write_str(why)
+        let (Self::Refuted(reason) | Self::Unable(reason)) = self;
+        f.write_str(reason)
     }
 }
 
-/// What replicas may only show until they had time to settle.
-const OF_SETTLED: [&str; 4] = [
+/// The anomalies that are violations only if their reads were invoked after the replicas had settled.
+const SETTLED_ANOMALIES: [&str; 4] = [
     "diverged",
     "lost-update-after-settling",
     "unexplained-value",
     "resurrected",
 ];
 
-/// The proof of each anomaly: that of its checker, if it holds, or one derived from its calls.
+/// Returns a proof for each anomaly: the checker's own after verifying it, or one derived from the
+/// calls.
 pub fn confirmed_proofs(
     record: &RunRecord,
     verdict: &Verdict,
 ) -> Vec<Result<Proof, VerificationError>> {
     let given = verdict.proofs.iter().map(Option::as_ref);
-    confirm(
+    verify_anomalies(
         record,
         &verdict.anomalies,
         given.chain(std::iter::repeat(None)),
@@ -96,64 +102,71 @@ pub fn confirmed_proofs(
 /// Checks a proof of an anomaly.
 ///
 /// # Errors
-/// Why it does not hold.
+/// If the proof is wrong, or cannot be checked.
 pub fn check(
     record: &RunRecord,
     anomaly: &Anomaly,
     proof: Option<&Proof>,
 ) -> Result<(), VerificationError> {
-    let mut one = confirm(record, std::slice::from_ref(anomaly), [proof].into_iter());
-    one.pop().map_or(Ok(()), |proof| proof.map(|_| ()))
+    let mut results = verify_anomalies(record, std::slice::from_ref(anomaly), [proof].into_iter());
+    results.pop().map_or(Ok(()), |proof| proof.map(|_| ()))
 }
 
-/// Derives an anomaly again from its calls. All else that it rests on (assumptions, messages,
-/// faults) is the record's.
+/// Verifies an anomaly that has no proof, by deriving the contradiction from the calls that it
+/// lists. Assumptions, messages and faults are taken from the record.
 ///
 /// # Errors
-/// Why the calls do not contradict each other, or why that cannot be decided.
-pub(crate) fn witness(record: &RunRecord, anomaly: &Anomaly) -> Result<(), VerificationError> {
-    let mut one = witnesses(record, std::slice::from_ref(anomaly));
-    one.pop().unwrap_or(Ok(()))
+/// If the calls do not contradict each other, or that cannot be decided.
+pub(crate) fn verify_without_proof(
+    record: &RunRecord,
+    anomaly: &Anomaly,
+) -> Result<(), VerificationError> {
+    let mut results = witnesses(record, std::slice::from_ref(anomaly));
+    results.pop().unwrap_or(Ok(()))
 }
 
-/// Derives several anomalies: see `witness`. The history is read once for all of them.
+/// Verifies several anomalies without using the checkers' proofs, by deriving each contradiction
+/// from the calls that the anomaly lists. Needs only one pass over the history.
 pub fn witnesses(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<(), VerificationError>> {
     let proofs = proofs(record, anomalies).into_iter();
     proofs.map(|proof| proof.map(|_| ())).collect()
 }
 
-/// Why the calls of each anomaly contradict each other: see `witness`.
+/// Like [`witnesses`], but returns the proofs.
 pub fn proofs(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<Proof, VerificationError>> {
-    confirm(record, anomalies, std::iter::repeat(None))
+    verify_anomalies(record, anomalies, std::iter::repeat(None))
 }
 
-/// Whether an anomaly is a direct observation, such as a crash: it rests on no calls or messages, so
-/// there is nothing to derive.
-pub(crate) fn is_observation(anomaly: &Anomaly) -> bool {
+/// Whether an anomaly was observed directly, such as a crash, instead of being inferred from calls
+/// or messages. The verifier has nothing to check for such an anomaly.
+pub(crate) fn is_direct_observation(anomaly: &Anomaly) -> bool {
     anomaly.calls.is_empty() && !clocks::ANOMALIES.contains(&anomaly.name.as_str())
 }
 
-fn confirm<'p>(
+/// Returns a verified proof for each anomaly. Checks the proof in `given` if there is one, and
+/// derives a proof otherwise.
+fn verify_anomalies<'p>(
     record: &RunRecord,
     anomalies: &[Anomaly],
     given: impl Iterator<Item = Option<&'p Proof>>,
 ) -> Vec<Result<Proof, VerificationError>> {
     let indexes = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
     let named = indexes.filter_map(|index| record.history.call_at(*index));
+    // Index only the objects that anomalies refer to, to keep memory small.
     let index = ObjectIndex::new(&record.history, named);
-    let of_clocks = |anomaly: &Anomaly| clocks::ANOMALIES.contains(&anomaly.name.as_str());
-    let journal = anomalies.iter().any(of_clocks);
+    let is_clock_anomaly = |anomaly: &Anomaly| clocks::ANOMALIES.contains(&anomaly.name.as_str());
+    let journal = anomalies.iter().any(is_clock_anomaly);
     let journal = journal.then(|| MessagesByNode::new(&record.messages));
     let prove = |(anomaly, given): (&Anomaly, Option<&Proof>)| {
-        if let Some(journal) = journal.as_ref().filter(|_| of_clocks(anomaly)) {
-            return clocks::contradiction(record, journal, anomaly);
+        if let Some(journal) = journal.as_ref().filter(|_| is_clock_anomaly(anomaly)) {
+            return clocks::prove_clock_anomaly(record, journal, anomaly);
         }
-        if is_observation(anomaly) {
-            return Err(VerificationError::unable("the anomaly names no calls"));
+        if is_direct_observation(anomaly) {
+            return Err(VerificationError::unable("the anomaly lists no calls"));
         }
         let find = |event: &u64| {
             let missing =
-                || VerificationError::refuted(format!("no call was invoked by event {event}"));
+                || VerificationError::refuted(format!("no call was invoked at event {event}"));
             record.history.call_at(*event).ok_or_else(missing)
         };
         let claim = AnomalyClaim {
@@ -163,15 +176,17 @@ fn confirm<'p>(
             index: &index,
         };
         let proof = match given {
-            Some(proof) => claim.check(proof).map(|()| proof.clone()),
-            None => claim.prove(),
+            Some(proof) => claim.check_given_proof(proof).map(|()| proof.clone()),
+            None => claim.derive_proof(),
         };
+        // A checker's proof cannot refer to the initial state. So before rejecting the anomaly,
+        // check whether one of its reads lacks initial content, which also confirms it.
         proof.or_else(|error| claim.prove_initial_content_missing().ok_or(error))
     };
     anomalies.iter().zip(given).map(prove).collect()
 }
 
-/// An anomaly with the calls that it names, and the rest of the record.
+/// An anomaly under verification, with its calls (the *named* calls) and the rest of the record.
 struct AnomalyClaim<'a> {
     anomaly: &'a Anomaly,
     calls: Vec<&'a Call>,
@@ -192,41 +207,44 @@ impl<'a> AnomalyClaim<'a> {
         &self.record.assume
     }
 
-    /// Refuses a claim with more calls than can be tried in every order.
-    fn at_most(&self, calls: usize) -> Result<(), VerificationError> {
+    /// Fails with `Unable` if the anomaly has more than `max_calls` calls, the limit of an
+    /// exhaustive search.
+    fn ensure_call_limit(&self, max_calls: usize) -> Result<(), VerificationError> {
         match self.calls.len() {
-            few if few <= calls => Ok(()),
+            few if few <= max_calls => Ok(()),
             many => Err(VerificationError::unable(format!(
-                "{many} calls are too many to try"
+                "the anomaly lists {many} calls, which is too many for an exhaustive search"
             ))),
         }
     }
 
-    /// What was done to an object that a named call touches.
+    /// The indexed calls on an object. One of the anomaly's calls must touch it.
     fn object(&self, key: &Scalar) -> Result<&'a IndexedObject<'a>, VerificationError> {
-        let unknown = || VerificationError::unable(format!("no named call touches {key}"));
+        let unknown = || VerificationError::unable(format!("no call of the anomaly touches {key}"));
         self.index.object(key).ok_or_else(unknown)
     }
 
-    fn only_object(&self) -> Result<&'a IndexedObject<'a>, VerificationError> {
+    fn single_object(&self) -> Result<&'a IndexedObject<'a>, VerificationError> {
         let mut keys = self.calls.iter().map(|call| call.operation.key());
         match keys.next().flatten() {
             Some(first) if keys.all(|key| key == Some(first)) => self.object(first),
-            _ => Err(VerificationError::unable("the calls are not on one object")),
+            _ => Err(VerificationError::unable(
+                "the anomaly's calls are not all on the same object",
+            )),
         }
     }
 
-    /// The calls that create the initial content of the objects that named calls touch.
+    /// The calls that create the initial content of the anomaly's objects.
     fn initial_calls(&self) -> Vec<&'a Call> {
-        let keys = self.calls.iter().flat_map(|call| index::touched(call));
+        let keys = self.calls.iter().flat_map(|call| index::touched_keys(call));
         let objects = keys.filter_map(|key| self.index.object(key));
-        let mut calls: Vec<&'a Call> = objects.flat_map(|it| it.initial()).copied().collect();
+        let mut calls: Vec<&'a Call> = objects.flat_map(|it| it.initial_calls()).copied().collect();
         calls.sort_unstable_by_key(|call| call.invoked.index);
         calls.dedup_by_key(|call| call.invoked.index);
         calls
     }
 
-    /// Proves that a named read lacks initial content that no call can have removed.
+    /// Proves that one of the anomaly's reads lacks initial content that no call can have removed.
     fn prove_initial_content_missing(&self) -> Option<Proof> {
         let check = FactCheck::new(self.record, self.index);
         let mut calls = self.calls.iter();
@@ -234,91 +252,105 @@ impl<'a> AnomalyClaim<'a> {
         is_missing.then(|| exhaustive_proof(FactKind::NoOrder, PreservedOrder::Nothing))
     }
 
-    /// Whether the named calls read or write a value that has several possible sources.
+    /// Whether the anomaly's calls read or write a value that has several possible sources.
     fn has_ambiguous_values(&self) -> bool {
         let check = FactCheck::new(self.record, self.index);
         self.calls.iter().any(|call| {
-            let CallAccesses { mut wrote, reads } = CallAccesses::of(call);
+            let CallAccesses { mut wrote, reads } = CallAccesses::new(call);
             for read in reads {
                 wrote.extend(read.seen.iter().map(|value| (read.key, value)));
             }
             let mut values = wrote.into_iter();
-            values.any(|(key, value)| check.sources(key, value).len() > 1)
+            values.any(|(key, value)| check.possible_sources(key, value).len() > 1)
         })
     }
 
-    fn names(&self, call: &Call) -> bool {
+    fn contains_call(&self, call: &Call) -> bool {
         self.calls.iter().any(|named| std::ptr::eq(*named, call))
     }
 
-    /// Checks a proof that is about the named calls.
-    fn check(&self, proof: &Proof) -> Result<(), VerificationError> {
+    /// Checks a checker's proof, which may only refer to the anomaly's calls.
+    fn check_given_proof(&self, proof: &Proof) -> Result<(), VerificationError> {
         let mut events = proof.facts.iter().flat_map(|fact| &fact.calls);
         let is_named = events.all(|event| self.anomaly.calls.contains(event));
-        ensure(is_named, "a fact is about a call that is not named")?;
+        refute_unless(
+            is_named,
+            "a fact refers to a call that the anomaly does not list",
+        )?;
         let check = FactCheck::new(self.record, self.index);
-        if OF_SETTLED.contains(&self.name()) {
+        if SETTLED_ANOMALIES.contains(&self.name()) {
             let reads = self
                 .calls
                 .iter()
                 .filter(|call| !call.operation.kind().mutates());
-            let are_final = reads.clone().all(|read| check.is_settled(read));
-            ensure(are_final, "a read is not final")?;
+            let are_final = reads.clone().all(|read| check.is_final_read(read));
+            refute_unless(
+                are_final,
+                "a read was invoked before the replicas had settled",
+            )?;
         }
         let mut check = check;
-        check.check(proof)
+        check.check_proof(proof)
     }
 
-    fn prove(&self) -> Result<Proof, VerificationError> {
+    fn derive_proof(&self) -> Result<Proof, VerificationError> {
         let name = self.name();
         let mut kinds = self.calls.iter().map(|call| call.operation.kind());
         if kinds.any(|kind| kind == OperationKind::Custom) {
             return Err(VerificationError::unable(
-                "the meaning of custom operations is unknown",
+                "the verifier has no model for custom operations",
             ));
         }
-        let (kind, order) = without_order(name);
-        if self.calls.iter().any(|call| tables::is_of_tables(call)) {
-            return tables::contradiction(self, kind, order);
+        let (kind, order) = split_order_suffix(name);
+        if self
+            .calls
+            .iter()
+            .any(|call| tables::is_table_transaction(call))
+        {
+            return tables::prove_no_table_order(self, kind, order);
         }
-        if let Some(proof) = reads::contradiction(self) {
+        // Cheapest first: single reads, then cycles of facts, then a search of all orders.
+        if let Some(proof) = reads::prove_invalid_read(self) {
             return Ok(proof);
         }
-        let is_of_lists = self.calls.iter().any(|call| is_of_lists(call));
-        let rule = cycles::rule(kind, order, self.has_transactions());
+        let has_lists = self.calls.iter().any(|call| uses_lists(call));
+        let rule = cycles::cycle_rule(kind, order, self.has_transactions());
         if let Some(rule) = &rule
-            && let Some(proof) = cycles::find(self, rule)?
+            && let Some(proof) = cycles::find_cycle(self, rule)?
         {
             return Ok(proof);
         }
         match kind {
-            "not-sequential" => objects::contradiction(self, PreservedOrder::Sessions),
-            // The anomaly cannot name initial elements, nor tell equal ones apart.
+            "not-sequential" => objects::prove_no_object_order(self, PreservedOrder::Sessions),
+            // A failed verification does not refute a lost element if the object had initial
+            // elements and equal values occur. The anomaly cannot list the calls that created the
+            // initial elements, so it cannot say which of the equal elements was lost.
             "lost-element" if !self.initial_calls().is_empty() && self.has_ambiguous_values() => {
-                let unable = |_| VerificationError::unable("a value was written more than once");
-                self.unordered().map_err(unable)
+                let unable = |_| VerificationError::unable("a value has several possible writers");
+                self.prove_not_linearizable().map_err(unable)
             }
             "not-linearizable" | "stale-read" | "out-of-order" | "wrongly-empty"
-            | "lost-element" | "duplicate-element" => self.unordered(),
-            "phantom-read" | "aborted-read" if !self.has_transactions() => self.unordered(),
-            "G0" | "G1c" | "G-single" | "G-nonadjacent" | "not-snapshot-isolated"
-                if !is_of_lists =>
-            {
-                serial::contradiction(self, order, false)
+            | "lost-element" | "duplicate-element" => self.prove_not_linearizable(),
+            "phantom-read" | "aborted-read" if !self.has_transactions() => {
+                self.prove_not_linearizable()
             }
-            "G2-item" | "not-serializable" if !is_of_lists => {
-                serial::contradiction(self, order, true)
+            "G0" | "G1c" | "G-single" | "G-nonadjacent" | "not-snapshot-isolated" if !has_lists => {
+                serial::prove_isolation_violation(self, order, false)
             }
-            // The facts of a cycle need a single source for each value. Without one, finding no
-            // cycle does not show that there is none.
+            "G2-item" | "not-serializable" if !has_lists => {
+                serial::prove_isolation_violation(self, order, true)
+            }
+            // No cycle was found, but that does not refute the anomaly if a value has several
+            // possible writers, because edges can only be inferred from values with a single
+            // writer.
             _ if rule.is_some() && self.has_ambiguous_values() => Err(VerificationError::unable(
-                "a value was written more than once",
+                "a value has several possible writers",
             )),
             _ if rule.is_some() || reads::ANOMALIES.contains(&kind) => Err(
-                VerificationError::refuted(format!("these calls show no {name}")),
+                VerificationError::refuted(format!("cannot derive {name} from the listed calls")),
             ),
             _ => Err(VerificationError::unable(format!(
-                "there is no rule for {name}"
+                "the verifier has no rule for {name}"
             ))),
         }
     }
@@ -328,25 +360,28 @@ impl<'a> AnomalyClaim<'a> {
         calls.any(|call| matches!(call.operation, Operation::Txn { .. }))
     }
 
-    /// Whether a transaction touches one of the objects.
-    fn in_transactions(&self) -> bool {
-        let keys = self.calls.iter().flat_map(|call| index::touched(call));
+    /// Whether any transaction in the history touches one of the anomaly's objects.
+    fn objects_used_in_txns(&self) -> bool {
+        let keys = self.calls.iter().flat_map(|call| index::touched_keys(call));
         let mut objects = keys.filter_map(|key| self.index.object(key));
         objects.any(|object| object.in_transactions)
     }
 
-    /// Derives that calls on any objects have no order that explains them.
-    fn unordered(&self) -> Result<Proof, VerificationError> {
-        let tried = objects::contradiction(self, PreservedOrder::RealTime);
-        tried.or_else(|error| match amounts::contradiction(self) {
-            // Sums within their bounds refute nothing if the search of all orders gave up.
+    /// Proves that no order of the anomaly's calls that respects real time explains their results.
+    fn prove_not_linearizable(&self) -> Result<Proof, VerificationError> {
+        let searched = objects::prove_no_object_order(self, PreservedOrder::RealTime);
+        searched.or_else(|error| match amounts::prove_amount_violation(self) {
+            // The search of all orders did not confirm the anomaly, so try to prove it by summing
+            // amounts. If the sums are within their bounds, that refutes nothing, so keep the error
+            // of the search.
             None | Some(Err(VerificationError::Refuted(_))) => Err(error),
             Some(counted) => counted,
         })
     }
 }
 
-/// The proof that no order of an anomaly's calls explains their answers.
+/// Builds the proof for an anomaly that was confirmed by exhaustive search. It states that no order
+/// of the anomaly's calls explains their results.
 fn exhaustive_proof(kind: FactKind, preserved: PreservedOrder) -> Proof {
     let mut fact = Fact::new(kind, []);
     fact.keeps = Some(match preserved {
@@ -357,8 +392,9 @@ fn exhaustive_proof(kind: FactKind, preserved: PreservedOrder) -> Proof {
     Proof::impossible(fact)
 }
 
-/// The anomaly without the order that it needs (`-process`, `-realtime`), and that order.
-fn without_order(name: &str) -> (&str, PreservedOrder) {
+/// Splits an anomaly name into its base and the order that its suffix (`-process`, `-realtime`)
+/// specifies.
+fn split_order_suffix(name: &str) -> (&str, PreservedOrder) {
     match name.rsplit_once('-') {
         Some((kind, "process")) => (kind, PreservedOrder::Sessions),
         Some((kind, "realtime")) => (kind, PreservedOrder::RealTime),
@@ -366,15 +402,16 @@ fn without_order(name: &str) -> (&str, PreservedOrder) {
     }
 }
 
-/// Accepts a contradiction that holds, and says what speaks against another.
-fn ensure(holds: bool, otherwise: impl Into<String>) -> Result<(), VerificationError> {
+/// Returns `Refuted` with `reason` unless `holds` is true.
+fn refute_unless(holds: bool, reason: impl Into<String>) -> Result<(), VerificationError> {
     if holds {
         return Ok(());
     }
-    Err(VerificationError::refuted(otherwise))
+    Err(VerificationError::refuted(reason))
 }
 
-/// The event by which a call took effect, if it did; the end of time if it may do so later.
-fn end(call: &Call) -> u64 {
+/// Returns the index of the call's completion event, before which it must have taken effect.
+/// Returns `u64::MAX` for a call with an unknown outcome, which may take effect at any later time.
+fn effect_deadline(call: &Call) -> u64 {
     call.returned().unwrap_or(u64::MAX)
 }

@@ -1,4 +1,5 @@
-//! Objects of every type: one order of many calls, and all orders of a few.
+//! Verifies orders of calls on objects of any data type. It either checks one given order of many
+//! calls, or searches all orders of the few calls of an anomaly.
 
 mod effect;
 mod orders;
@@ -7,181 +8,215 @@ use std::collections::BTreeSet;
 
 use tribunal_results::{Assumptions, Call, Operation, Outcome, Scalar};
 
-use super::index::touched;
-use super::{AnomalyClaim, PreservedOrder, VerificationError, ensure, exhaustive_proof};
-use effect::{ReplayState, effects, lapse, named};
+use super::index::touched_keys;
+use super::{AnomalyClaim, PreservedOrder, VerificationError, exhaustive_proof, refute_unless};
+use effect::{ReplayState, call_effects, lease_expiry, mentioned_values};
 use tribunal_results::verdict::proof::{FactKind, Proof};
 
-/// The most calls of one contradiction that are tried in every order.
+/// The maximum number of an anomaly's calls in an exhaustive search.
 const CALLS_MAX: usize = 64;
-/// The most other calls that may have had an effect meanwhile.
+/// The maximum number of calls outside the anomaly whose possible effects the exhaustive search
+/// considers.
 const OTHERS_MAX: usize = 512;
-/// How far from the call before the next one of an order is looked for first.
-const NEAR: usize = 8;
+/// When looking up a call, this many positions on each side of the previously found call are
+/// scanned before falling back to a binary search.
+const SCAN_RADIUS: usize = 8;
 
-/// The end of a call that took effect for certain, or told something for certain.
-fn end(call: &Call) -> Option<u64> {
+/// The completion event of a call with a definite outcome.
+fn definite_return_index(call: &Call) -> Option<u64> {
     match (&call.outcome, call.completed) {
         (Outcome::Ok(_) | Outcome::Fail(_), Some(stamp)) => Some(stamp.index),
         _ => None,
     }
 }
 
-/// Whether an order explains all answers of an object's calls: each that returned is in it, none
-/// after one that was only invoked when it had returned, and each finds what the ones before
-/// left. Calls are named by the index of their invocation. A drain is named once for each element
-/// that it took and once more when it found nothing; one of unknown end for each element; a grant
-/// once more when its lease ran out.
+/// Checks that an order is a linearization of an object's calls: it contains every completed call,
+/// respects real time, and explains every answer.
+///
+/// `order` lists calls by their invocation index. A drain occurs once per element, and once more
+/// for finding the queue empty unless it is indeterminate. A grant occurs once more when its lease
+/// expires.
 ///
 /// # Errors
-/// The first call that does not fit, and why.
-pub fn order<'a>(
+/// The first call that does not fit, with the reason.
+pub fn object_order<'a>(
     calls: impl Iterator<Item = &'a Call>,
     order: &[u64],
     assume: &Assumptions,
 ) -> Result<(), String> {
-    let mut all: Vec<&Call> = calls.collect();
-    all.sort_unstable_by_key(|call| call.invoked.index);
-    // A call with several effects may come several times.
-    all.dedup_by_key(|call| call.invoked.index);
-    // How many effects of each call there were; of how many, once it was met.
-    let mut done: Vec<(usize, Option<usize>)> = vec![(0, None); all.len()];
+    let mut sorted: Vec<&Call> = calls.collect();
+    sorted.sort_unstable_by_key(|call| call.invoked.index);
+    // Remove duplicates, since `calls` may yield a call once for each of its effects.
+    sorted.dedup_by_key(|call| call.invoked.index);
+    // For each call: how many of its effects have been replayed, and how many it has in total. The
+    // total is `None` until the call first occurs in `order`.
+    let mut done: Vec<(usize, Option<usize>)> = vec![(0, None); sorted.len()];
     let (mut state, mut latest, mut at) = (ReplayState::default(), 0, 0);
     for index in order {
-        let refuse = |why: &str| Err(format!("the call at event {index} {why}"));
-        at = position(&all, *index, at);
-        let found = all.get(at).filter(|call| call.invoked.index == *index);
-        let (Some(call), Some((part, times))) = (found, done.get_mut(at)) else {
-            return refuse("is unknown");
+        let refuse = |reason: &str| Err(format!("the call at event {index} {reason}"));
+        at = find_call_position(&sorted, *index, at);
+        let candidate = sorted.get(at).filter(|call| call.invoked.index == *index);
+        let (Some(call), Some((part, times))) = (candidate, done.get_mut(at)) else {
+            return refuse("is not in the history");
         };
-        let parts = effects(call, assume);
+        let parts = call_effects(call, assume);
         *times = Some(parts.len());
-        let lapsed = || lapse(call, &all, assume).filter(|_| *part == 1);
+        let expired = || lease_expiry(call, &sorted, assume).filter(|_| *part == 1);
         let (effect, from) = match parts
             .get(*part)
-            .map_or_else(lapsed, |effect| Some((call.invoked.index, effect.clone())))
+            .map_or_else(expired, |effect| Some((call.invoked.index, effect.clone())))
         {
             Some((from, effect)) => (effect, from),
-            // One of unknown end may take any number of elements.
+            // An indeterminate drain may remove any number of elements.
             None => match parts.last() {
                 Some(last)
-                    if matches!(call.operation, Operation::Drain { .. }) && end(call).is_none() =>
+                    if matches!(call.operation, Operation::Drain { .. })
+                        && definite_return_index(call).is_none() =>
                 {
                     (last.clone(), call.invoked.index)
                 }
-                _ => return refuse("had no such effect, or not so often"),
+                _ => return refuse("occurs in the order more often than it can take effect"),
             },
         };
-        let lapsed = *part >= parts.len();
+        let expired = *part >= parts.len();
         *part += 1;
-        if !lapsed && end(call).is_some_and(|end| end < latest) {
-            return refuse("had returned before another was invoked that comes before it");
+        // Real time is respected if no call completed before the latest invocation ordered so far.
+        if !expired && definite_return_index(call).is_some_and(|definite_end| definite_end < latest)
+        {
+            return refuse("is ordered after a call that was invoked after it had returned");
         }
-        if !state.takes(&effect, assume) {
-            return refuse("does not fit what was there");
+        if !state.apply(&effect, assume) {
+            return refuse("contradicts the state of the object");
         }
         latest = latest.max(from);
     }
     let unfinished = |(call, (part, times)): &(&&Call, &(usize, Option<usize>))| {
-        end(call).is_some() && *part < times.unwrap_or_else(|| effects(call, assume).len())
+        definite_return_index(call).is_some()
+            && *part < times.unwrap_or_else(|| call_effects(call, assume).len())
     };
-    match all.iter().zip(&done).find(unfinished) {
+    match sorted.iter().zip(&done).find(unfinished) {
         Some((call, _)) => Err(format!(
-            "the call at event {} is missing, or a part of it",
+            "the call at event {} is missing from the order, in whole or in part",
             call.invoked.index
         )),
         None => Ok(()),
     }
 }
 
-/// Where the call that was invoked at an event stands, if it is there; most stand near the one before.
-fn position(calls: &[&Call], index: u64, before: usize) -> usize {
-    let first = before.saturating_sub(NEAR);
-    let near = calls.iter().skip(first).take(2 * NEAR);
-    let found = near.map(|call| call.invoked.index).position(|i| i == index);
-    found.map_or_else(
+/// The position in `calls` of the call that was invoked at event `index`, or its insertion point if
+/// there is no such call. The search starts around `previous_position`, since the call is usually
+/// close to it.
+fn find_call_position(calls: &[&Call], index: u64, previous_position: usize) -> usize {
+    let first = previous_position.saturating_sub(SCAN_RADIUS);
+    let near = calls.iter().skip(first).take(2 * SCAN_RADIUS);
+    let candidate = near.map(|call| call.invoked.index).position(|i| i == index);
+    candidate.map_or_else(
         || calls.partition_point(|call| call.invoked.index < index),
         |place| first + place,
     )
 }
 
-/// Derives that no order of the calls explains their answers, whenever other calls on the same
-/// objects took effect, if at all. If only the order of each client is kept, time does not matter.
+/// Proves that no order of the anomaly's calls explains their results, no matter whether or when
+/// other calls on the same objects took effect. Real time is ignored unless `preserved` requires
+/// it.
 ///
 /// # Errors
-/// An order exists, or there are too many to try.
-pub(super) fn contradiction(
+/// If an order exists, or there are too many to try.
+pub(super) fn prove_no_object_order(
     claim: &AnomalyClaim<'_>,
-    kept: PreservedOrder,
+    preserved: PreservedOrder,
 ) -> Result<Proof, VerificationError> {
-    claim.at_most(CALLS_MAX)?;
+    claim.ensure_call_limit(CALLS_MAX)?;
     let assume = claim.assume();
-    let is_timed = kept == PreservedOrder::RealTime;
-    let last = claim.calls.iter().filter_map(|call| end(call)).max();
+    let is_timed = preserved == PreservedOrder::RealTime;
+    // If real time is preserved, a call that was invoked after all of the anomaly's calls had
+    // completed cannot explain any of their answers.
+    let last = claim
+        .calls
+        .iter()
+        .copied()
+        .filter_map(definite_return_index)
+        .max();
     let last = if is_timed {
         last.unwrap_or(0)
     } else {
         u64::MAX
     };
     let required = claim.calls.iter().copied().chain(claim.initial_calls());
-    let values: BTreeSet<&Scalar> = required.flat_map(named).collect();
-    let all = if claim.in_transactions() || !is_timed {
-        joined(claim)
+    let values: BTreeSet<&Scalar> = required.flat_map(mentioned_values).collect();
+    let candidates = if claim.objects_used_in_txns() || !is_timed {
+        connected_calls(claim)
     } else {
-        related(claim, values.iter().copied().collect())?
+        related_calls(claim, values.iter().copied().collect())?
     };
     let mut orders = orders::ObjectOrderSearch::new(assume);
     let mut others = Vec::new();
-    for &call in all.iter().filter(|call| call.invoked.index < last) {
+    for &call in candidates.iter().filter(|call| call.invoked.index < last) {
         if !call.is_recorded() {
-            orders.initialize(&effects(call, assume));
+            orders.apply_initial_effects(&call_effects(call, assume));
             continue;
         }
-        if let Some((from, effect)) = lapse(call, &all, assume) {
-            orders.optional((from, u64::MAX), effect);
+        if let Some((from, effect)) = lease_expiry(call, &candidates, assume) {
+            orders.add_optional_effect((from, u64::MAX), effect);
         }
-        let is_named = claim.names(call);
+        // The order must explain the calls that the anomaly lists. All other calls are optional.
+        // That can only make an order easier to find, so a failed search is a sound proof.
+        let is_named = claim.contains_call(call);
         if is_named {
-            let due = end(call);
-            match is_timed {
-                true => orders.call(call.invoked.index, due, effects(call, assume), None),
-                false => {
-                    let due = due.map(|_| u64::MAX);
-                    orders.call(0, due, effects(call, assume), Some(call.process));
-                }
-            }
+            require_call(&mut orders, call, assume, is_timed);
         }
-        // A drain of unknown outcome may have taken more than once.
-        let again = matches!(call.operation, Operation::Drain { .. }) && call.is_info();
-        if again || !(call.is_fail() || is_named) {
+        // An indeterminate drain may have removed more than one element.
+        let can_repeat = matches!(call.operation, Operation::Drain { .. }) && call.is_info();
+        if can_repeat || !(call.is_fail() || is_named) {
             others.push(call);
         }
     }
-    for (lasted, effect) in effect::possible(&others, values, assume) {
-        orders.optional(if is_timed { lasted } else { (0, u64::MAX) }, effect);
+    for (interval, effect) in effect::optional_effects(&others, values, assume) {
+        orders.add_optional_effect(if is_timed { interval } else { (0, u64::MAX) }, effect);
     }
-    if orders.options() > OTHERS_MAX {
+    if orders.optional_count() > OTHERS_MAX {
         return Err(VerificationError::unable(
-            "too many other calls may have had an effect",
+            "too many calls outside the anomaly may affect its objects",
         ));
     }
-    ensure(!orders.exists()?, "an order explains these calls")?;
-    Ok(exhaustive_proof(FactKind::NoOrder, kept))
+    refute_unless(
+        !orders.has_valid_order()?,
+        "there is an order of the listed calls that explains all their results",
+    )?;
+    Ok(exhaustive_proof(FactKind::NoOrder, preserved))
 }
 
-/// The calls, and all others on their object that may matter to these values.
-fn related<'a>(
+/// Adds one of the anomaly's calls to the search. If `respects_real_time` is set, the call must
+/// take effect between its invocation and its completion. Otherwise it only has to follow the
+/// earlier calls of its client.
+fn require_call<'a>(
+    search: &mut orders::ObjectOrderSearch<'a>,
+    call: &'a Call,
+    assume: &Assumptions,
+    respects_real_time: bool,
+) {
+    let due = definite_return_index(call);
+    let effects = call_effects(call, assume);
+    if respects_real_time {
+        search.add_required_call(call.invoked.index, due, effects, None);
+    } else {
+        search.add_required_call(0, due.map(|_| u64::MAX), effects, Some(call.process));
+    }
+}
+
+/// The anomaly's calls, and all other calls on their object that may affect these values.
+fn related_calls<'a>(
     claim: &AnomalyClaim<'a>,
     mut values: Vec<&'a Scalar>,
 ) -> Result<Vec<&'a Call>, VerificationError> {
-    let object = claim.only_object()?;
+    let object = claim.single_object()?;
     let mut known: BTreeSet<&Scalar> = values.iter().copied().collect();
     let mut related = claim.calls.clone();
-    related.extend(object.initial());
+    related.extend(object.initial_calls());
     while let Some(value) = values.pop() {
-        for &call in object.changes(value) {
+        for &call in object.calls_changing(value) {
             related.push(call);
-            // What it sets depends on what it must find.
+            // Whether a compare-and-set can write depends on the writers of its expected value.
             if let Operation::Cas { from, .. } = &call.operation
                 && known.insert(from)
             {
@@ -189,7 +224,9 @@ fn related<'a>(
             }
         }
     }
-    let is_blind = |call: &&&Call| match call.operation {
+    // Increments, permit operations and indeterminate removals are not indexed by any value, but
+    // they may still affect the results of the anomaly's calls.
+    let has_unknown_value = |call: &&&Call| match call.operation {
         Operation::Increment { .. } => !call.is_fail(),
         Operation::AcquirePermits { .. } | Operation::ReleasePermits { .. } => true,
         Operation::Dequeue { .. } | Operation::Pop { .. } | Operation::Drain { .. } => {
@@ -197,26 +234,27 @@ fn related<'a>(
         }
         _ => false,
     };
-    let blind = object.calls.iter().filter(is_blind);
-    related.extend(blind.take(2 * OTHERS_MAX));
+    let unknown = object.calls.iter().filter(has_unknown_value);
+    related.extend(unknown.take(2 * OTHERS_MAX));
     related.sort_unstable_by_key(|call| call.invoked.index);
     related.dedup_by_key(|call| call.invoked.index);
     if related.len() > OTHERS_MAX + CALLS_MAX {
         return Err(VerificationError::unable(
-            "too many other calls may have had an effect",
+            "too many calls outside the anomaly may affect its objects",
         ));
     }
     Ok(related)
 }
 
-/// All calls on the objects of these, and on those that transactions touch together with them.
-fn joined<'a>(claim: &AnomalyClaim<'a>) -> Vec<&'a Call> {
+/// All calls on the anomaly's objects, and on objects that transactions connect to them.
+fn connected_calls<'a>(claim: &AnomalyClaim<'a>) -> Vec<&'a Call> {
     let history = claim.history().calls();
-    let mut keys: BTreeSet<&Scalar> = claim.calls.iter().flat_map(|c| touched(c)).collect();
+    // Grow the set of keys until no transaction links it to another key.
+    let mut keys: BTreeSet<&Scalar> = claim.calls.iter().flat_map(|c| touched_keys(c)).collect();
     loop {
         let before = keys.len();
         for call in history {
-            let own = touched(call);
+            let own = touched_keys(call);
             if own.len() > 1 && own.iter().any(|key| keys.contains(key)) {
                 keys.extend(own);
             }
@@ -225,6 +263,6 @@ fn joined<'a>(claim: &AnomalyClaim<'a>) -> Vec<&'a Call> {
             break;
         }
     }
-    let near = |call: &&Call| touched(call).iter().any(|key| keys.contains(key));
+    let near = |call: &&Call| touched_keys(call).iter().any(|key| keys.contains(key));
     history.iter().filter(near).collect()
 }

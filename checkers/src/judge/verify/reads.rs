@@ -1,13 +1,14 @@
-//! Reads that are wrong by themselves: of nothing written or committed, or against own steps.
+//! Verifies anomalies that consist of a single wrong read: one that returned an unwritten or
+//! uncommitted value, or that contradicts the other steps of its own transaction.
 
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{Call, Scalar};
 
 use super::AnomalyClaim;
-use super::accesses::{Access, accesses};
+use super::accesses::{Access, list_accesses};
 use super::facts::FactCheck;
 
-/// What such reads are called.
+/// The anomalies that this module proves.
 pub(super) const ANOMALIES: [&str; 14] = [
     "internal",
     "future-read",
@@ -25,11 +26,14 @@ pub(super) const ANOMALIES: [&str; 14] = [
     "phantom-read",
 ];
 
-/// Derives that a named transaction read what the anomaly's name says; `None` if it did not.
-pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
+/// Proves that one of the anomaly's transactions made the invalid read that the anomaly claims;
+/// `None` if none did.
+pub(super) fn prove_invalid_read(claim: &AnomalyClaim<'_>) -> Option<Proof> {
+    // Build a candidate proof for every read without checking it. `FactCheck` then picks a
+    // candidate that the record confirms.
     let mut candidates: Vec<(&Scalar, Proof)> = Vec::new();
     for call in claim.calls.iter().copied().filter(|call| call.is_ok()) {
-        for access in accesses(call) {
+        for access in list_accesses(call) {
             let (key, seen) = match access {
                 Access::Wrote(..) => continue,
                 Access::Read(key, seen) => (key, seen.map_or(&[][..], std::slice::from_ref)),
@@ -45,8 +49,8 @@ pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
                     candidates.extend(proofs.map(|proof| (key, proof)));
                 }
                 "G1a" | "aborted-read" | "dirty-update" => {
-                    let proofs =
-                        values().filter_map(|value| aborted_read(claim, call, key, seen, value));
+                    let proofs = values()
+                        .filter_map(|value| aborted_read_proof(claim, call, key, seen, value));
                     candidates.extend(proofs.map(|proof| (key, proof)));
                 }
                 "duplicate-elements" => {
@@ -65,7 +69,7 @@ pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
             }
         }
     }
-    let about = |(key, mut proof): (&Scalar, Proof)| {
+    let with_key = |(key, mut proof): (&Scalar, Proof)| {
         proof
             .facts
             .iter_mut()
@@ -74,30 +78,35 @@ pub(super) fn contradiction(claim: &AnomalyClaim<'_>) -> Option<Proof> {
     };
     let holds = |proof: &Proof| {
         FactCheck::new(claim.record, claim.index)
-            .check(proof)
+            .check_proof(proof)
             .is_ok()
     };
-    candidates.into_iter().map(about).find(holds)
+    candidates.into_iter().map(with_key).find(holds)
 }
 
-/// A candidate proof that `value`, which `reader` saw among `seen`, is from a failed transaction.
-fn aborted_read(
+/// Builds a proof, still to be checked, that `reader` read a value that a failed transaction wrote.
+/// `seen` holds all values that the read returned for `key`, including `value`.
+fn aborted_read_proof(
     claim: &AnomalyClaim<'_>,
     reader: &Call,
     key: &Scalar,
     seen: &[Scalar],
     value: &Scalar,
 ) -> Option<Proof> {
-    let wrote = |call: &Call, value: &Scalar| accesses(call).contains(&Access::Wrote(key, value));
+    let wrote =
+        |call: &Call, value: &Scalar| list_accesses(call).contains(&Access::Wrote(key, value));
     let calls = || claim.calls.iter().copied();
     let failed = calls().find(|call| call.is_fail() && wrote(call, value))?;
-    // A later element shows that the version was built upon.
+    // For the anomaly `dirty-update`, the list must also contain a later element that was appended
+    // by a transaction that did not fail.
     let mut later = seen.iter().skip_while(|other| *other != value);
-    let is_alive = later.any(|later| calls().any(|call| !call.is_fail() && wrote(call, later)));
-    if claim.name() == "dirty-update" && !is_alive {
+    let is_built_upon =
+        later.any(|later| calls().any(|call| !call.is_fail() && wrote(call, later)));
+    if claim.name() == "dirty-update" && !is_built_upon {
         return None;
     }
-    // If the value was also written successfully, the failed write shows as one copy too many.
+    // If another transaction wrote the same value successfully, the evidence for the aborted read
+    // is that the value occurs more often than it was successfully written.
     Some(match seen.iter().filter(|other| *other == value).count() {
         1 => Proof::unwritten(reader, value, Some(failed)),
         _ => Proof::repeated([reader], value),

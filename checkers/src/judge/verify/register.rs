@@ -1,12 +1,12 @@
-//! Registers: one order of many calls.
+//! Checks that a given order of the calls on a register is a valid linearization.
 
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
 
 type RegisterContent<'a> = Option<&'a Scalar>;
 
-/// What a call found there and what it left there; `None` where it does not matter. `Err` if the
-/// call does nothing with a register, or did nothing for certain.
-fn effect(call: &Call) -> Result<(Option<RegisterContent<'_>>, Option<&Scalar>), ()> {
+/// The content that a call observed and the value that it wrote, each `None` if it has none. `Err`
+/// if the call is not a register operation, or definitely failed.
+fn register_access(call: &Call) -> Result<(Option<RegisterContent<'_>>, Option<&Scalar>), ()> {
     match (&call.operation, &call.outcome) {
         (_, Outcome::Fail(_)) => Err(()),
         (Operation::Read { .. }, Outcome::Ok(Answer::Value(seen))) => {
@@ -18,16 +18,17 @@ fn effect(call: &Call) -> Result<(Option<RegisterContent<'_>>, Option<&Scalar>),
     }
 }
 
-/// The end of a call that took effect for certain.
-fn end(call: &Call) -> Option<u64> {
+/// The completion event of a successful call.
+fn ok_return_index(call: &Call) -> Option<u64> {
     match (&call.outcome, call.completed) {
         (Outcome::Ok(_), Some(stamp)) => Some(stamp.index),
         _ => None,
     }
 }
 
-/// What a compare-and-set did not find, if it was refused for that reason.
-fn missed(call: &Call) -> Option<&Scalar> {
+/// Returns the value that a compare-and-set expected, if it failed because the register held
+/// another value.
+fn mismatched_value(call: &Call) -> Option<&Scalar> {
     match (&call.operation, &call.outcome) {
         (Operation::Cas { from, .. }, Outcome::Fail(reason))
             if reason.code == "precondition-failed" =>
@@ -38,53 +39,57 @@ fn missed(call: &Call) -> Option<&Scalar> {
     }
 }
 
-/// The end of a call that took effect or told something for certain.
-fn told(call: &Call) -> Option<u64> {
+/// Returns the completion event of a call that every linearization must include, which is one that
+/// succeeded or a compare-and-set that failed because of a mismatch. `None` for other calls.
+fn definite_return_index(call: &Call) -> Option<u64> {
     let ended = || call.completed.map(|stamp| stamp.index);
-    end(call).or_else(|| missed(call).and_then(|_| ended()))
+    ok_return_index(call).or_else(|| mismatched_value(call).and_then(|_| ended()))
 }
 
-/// Whether an order explains all answers of a register's calls: each that succeeded or found
-/// something else than it expected is in it, none twice, no other that failed, none after one that
-/// was only invoked when it had returned, and each finds what the ones before left. Calls are
-/// named by the index of their invocation.
+/// Checks that an order is a linearization of a register's calls. It must contain each call that
+/// succeeded or reported a mismatch, no call twice, and no other failed call. It must respect real
+/// time and explain every answer. Calls are identified by their invocation index.
 ///
 /// # Errors
-/// The first call that does not fit, and why.
-pub fn order<'a>(calls: impl Iterator<Item = &'a Call>, order: &[u64]) -> Result<(), String> {
-    let mut left: Vec<(u64, Option<&Call>)> =
+/// The first call that does not fit, with the reason.
+pub fn register_order<'a>(
+    calls: impl Iterator<Item = &'a Call>,
+    order: &[u64],
+) -> Result<(), String> {
+    let mut remaining: Vec<(u64, Option<&Call>)> =
         calls.map(|call| (call.invoked.index, Some(call))).collect();
-    left.sort_by_key(|(index, _)| *index);
+    remaining.sort_by_key(|(index, _)| *index);
     let (mut content, mut latest): (RegisterContent<'_>, u64) = (None, 0);
     for index in order {
-        let refuse = |why: &str| Err(format!("the call at event {index} {why}"));
-        let at = left.binary_search_by_key(index, |(index, _)| *index);
-        let call = at.ok().and_then(|at| left.get_mut(at)?.1.take());
+        let refuse = |reason: &str| Err(format!("the call at event {index} {reason}"));
+        let at = remaining.binary_search_by_key(index, |(index, _)| *index);
+        let call = at.ok().and_then(|at| remaining.get_mut(at)?.1.take());
         let Some(call) = call else {
-            return refuse("is in the order twice, or unknown");
+            return refuse("is in the order twice, or not in the history");
         };
-        if told(call).is_some_and(|end| end < latest) {
-            return refuse("had returned before another was invoked that comes before it");
+        // Real time is respected if no call completed before the latest invocation ordered so far.
+        if definite_return_index(call).is_some_and(|end| end < latest) {
+            return refuse("is ordered after a call that was invoked after it had returned");
         }
         latest = latest.max(call.invoked.index);
-        if let Some(missed) = missed(call) {
-            if content == Some(missed) {
-                return refuse("did not find what was there");
+        if let Some(expected) = mismatched_value(call) {
+            if content == Some(expected) {
+                return refuse("reported a mismatch, but the register held its expected value");
             }
             continue;
         }
-        let Ok((found, leaves)) = effect(call) else {
-            return refuse("had no effect");
+        let Ok((observed, written)) = register_access(call) else {
+            return refuse("is in the order, but had no effect");
         };
-        if found.is_some_and(|found| found != content) {
-            return refuse("found something else than was there");
+        if observed.is_some_and(|observed| observed != content) {
+            return refuse("observed a value that the register did not hold");
         }
-        content = leaves.or(content);
+        content = written.or(content);
     }
-    let mut left = left.into_iter().filter_map(|(_, call)| call);
-    match left.find(|call| told(call).is_some()) {
+    let mut remaining = remaining.into_iter().filter_map(|(_, call)| call);
+    match remaining.find(|call| definite_return_index(call).is_some()) {
         Some(call) => Err(format!(
-            "the call at event {} is missing",
+            "the call at event {} is missing from the order",
             call.invoked.index
         )),
         None => Ok(()),

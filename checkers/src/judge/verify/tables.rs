@@ -1,4 +1,4 @@
-//! Transactions on tables: all orders of a few.
+//! Searches all orders of a few transactions on tables, by encoding rows as registers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,19 +7,19 @@ use tribunal_results::{
     Answer, Call, MicroOp, Operation, Outcome, ReadObservation, Scalar, TableStep,
 };
 
-use super::serial::{CALLS_MAX, RegisterValues, impossible};
-use super::{AnomalyClaim, PreservedOrder, VerificationError, ensure};
+use super::serial::{CALLS_MAX, RegisterValues, prove_no_order};
+use super::{AnomalyClaim, PreservedOrder, VerificationError, refute_unless};
 
-/// What serializable transactions show never, and snapshots may.
-const OF_SERIAL_ORDERS: [&str; 3] = ["G2-item", "G2", "not-serializable"];
+/// The anomalies that serializability forbids and snapshot isolation may allow.
+const SERIALIZABILITY_ANOMALIES: [&str; 3] = ["G2-item", "G2", "not-serializable"];
 
 type TableRow<'a> = (&'a Scalar, &'a Scalar);
 
-pub(super) fn is_of_tables(call: &Call) -> bool {
+pub(super) fn is_table_transaction(call: &Call) -> bool {
     matches!(call.operation, Operation::TableTxn { .. })
 }
 
-fn steps(call: &Call) -> &[TableStep] {
+fn table_steps(call: &Call) -> &[TableStep] {
     match (&call.operation, &call.outcome) {
         (_, Outcome::Fail(_)) => &[],
         (Operation::TableTxn { .. }, Outcome::Ok(Answer::TableTxn(steps)))
@@ -28,8 +28,8 @@ fn steps(call: &Call) -> &[TableStep] {
     }
 }
 
-/// The rows that a call was to change, and whether it was to leave them there.
-fn changed(call: &Call) -> BTreeMap<TableRow<'_>, bool> {
+/// The rows that a call tried to change, and whether each would be present afterwards.
+fn changed_rows(call: &Call) -> BTreeMap<TableRow<'_>, bool> {
     let steps = match &call.operation {
         Operation::TableTxn { steps } => steps.as_slice(),
         _ => &[],
@@ -42,9 +42,9 @@ fn changed(call: &Call) -> BTreeMap<TableRow<'_>, bool> {
     changed.collect()
 }
 
-/// The rows that a call found.
-fn found(call: &Call) -> impl Iterator<Item = TableRow<'_>> {
-    let selects = steps(call).iter().filter_map(|step| match step {
+/// The rows that a call's selects returned.
+fn selected_rows(call: &Call) -> impl Iterator<Item = TableRow<'_>> {
+    let selects = table_steps(call).iter().filter_map(|step| match step {
         TableStep::Select {
             class,
             rows: Some(rows),
@@ -54,71 +54,76 @@ fn found(call: &Call) -> impl Iterator<Item = TableRow<'_>> {
     selects.flat_map(|(class, rows)| rows.iter().map(move |row| (class, row)))
 }
 
-/// Derives that no order of the transactions explains what they found.
+/// Proves that no order of the transactions explains their selects.
 ///
 /// # Errors
-/// There is one, or there are too many to try.
-pub(super) fn contradiction(
+/// If there is such an order, or there are too many to try.
+pub(super) fn prove_no_table_order(
     claim: &AnomalyClaim<'_>,
     kind: &str,
-    kept: PreservedOrder,
+    preserved: PreservedOrder,
 ) -> Result<Proof, VerificationError> {
-    claim.at_most(CALLS_MAX)?;
+    claim.ensure_call_limit(CALLS_MAX)?;
     let has_writer = claim.calls.len() > 1 || !["G1a", "G1b"].contains(&kind);
-    ensure(has_writer, "who inserted the row is not named")?;
-    // What calls that are not named may have left.
+    refute_unless(
+        has_writer,
+        "the anomaly does not list the transaction that inserted the row",
+    )?;
+    // The row states that calls outside the anomaly may have produced.
     let others = claim.history().calls().iter();
-    let others = others.filter(|call| !call.is_fail() && !claim.names(call));
-    let others = others.flat_map(changed);
+    let others = others.filter(|call| !call.is_fail() && !claim.contains_call(call));
+    let others = others.flat_map(changed_rows);
     let others: BTreeSet<(TableRow<'_>, bool)> = others.collect();
     let calls = || claim.calls.iter().copied();
     let rows: BTreeSet<TableRow<'_>> = calls()
-        .flat_map(|call| changed(call).into_keys().chain(found(call)))
+        .flat_map(|call| changed_rows(call).into_keys().chain(selected_rows(call)))
         .collect();
     let txns = calls().filter(|call| !call.is_fail());
-    let txns = txns.map(|call| (call, as_registers(call, &rows, &others)));
-    let empty: RegisterValues = rows.iter().map(|row| (register(*row), 0.into())).collect();
-    let is_serial = OF_SERIAL_ORDERS.contains(&kind);
-    impossible(txns.collect(), empty, kept, is_serial)
+    let txns = txns.map(|call| (call, encode_as_register_ops(call, &rows, &others)));
+    let empty: RegisterValues = rows.iter().map(|row| (row_key(*row), 0.into())).collect();
+    let is_serial = SERIALIZABILITY_ANOMALIES.contains(&kind);
+    prove_no_order(txns.collect(), empty, preserved, is_serial)
 }
 
-/// The name of a register that is 1 while the row is there, and 0 otherwise.
-fn register((class, row): TableRow<'_>) -> Scalar {
+/// The key of a register that is 1 while the row is present, and 0 otherwise.
+fn row_key((class, row): TableRow<'_>) -> Scalar {
     format!("{class:?} {row:?}").into()
 }
 
-/// The steps of a call as reads and writes of rows, without reads of what others may have left. Of those
-/// it is known only that a call finds a row as it found or left it before.
-fn as_registers(
+/// Encodes the table steps of a call as reads and writes of one register per row in `rows`.
+/// `others` holds the row states (present or absent) that calls outside the anomaly may have
+/// produced. A read of such a state is omitted, unless it contradicts the call's own earlier steps.
+fn encode_as_register_ops(
     call: &Call,
     rows: &BTreeSet<TableRow<'_>>,
     others: &BTreeSet<(TableRow<'_>, bool)>,
 ) -> Vec<MicroOp> {
     let mut micros = Vec::new();
     let mut known: BTreeMap<TableRow<'_>, bool> = BTreeMap::new();
-    for step in steps(call) {
+    for step in table_steps(call) {
         let class = step.class();
         match step {
             TableStep::Insert { row, .. } | TableStep::Delete { row, .. } => {
-                let is_there = matches!(step, TableStep::Insert { .. });
-                known.insert((class, row), is_there);
+                let is_present = matches!(step, TableStep::Insert { .. });
+                known.insert((class, row), is_present);
                 micros.push(MicroOp::Write {
-                    key: register((class, row)),
-                    value: i64::from(is_there).into(),
+                    key: row_key((class, row)),
+                    value: i64::from(is_present).into(),
                 });
             }
             TableStep::Select { rows: None, .. } => {}
             TableStep::Select {
-                rows: Some(found), ..
+                rows: Some(selected),
+                ..
             } => {
                 for row in rows.iter().filter(|row| row.0 == class) {
-                    let is_there = found.contains(row.1);
-                    if *known.entry(*row).or_insert(is_there) != is_there {
+                    let is_present = selected.contains(row.1);
+                    if *known.entry(*row).or_insert(is_present) != is_present {
                         micros.push(impossible_read(*row));
-                    } else if !others.contains(&(*row, is_there)) {
+                    } else if !others.contains(&(*row, is_present)) {
                         micros.push(MicroOp::Read {
-                            key: register(*row),
-                            seen: ReadObservation::Value(i64::from(is_there).into()),
+                            key: row_key(*row),
+                            seen: ReadObservation::Value(i64::from(is_present).into()),
                         });
                     }
                 }
@@ -128,10 +133,11 @@ fn as_registers(
     micros
 }
 
-/// A read that no order explains: no register holds a list.
+/// Returns a read that no order can explain: it claims that the row's register held a list, which
+/// never happens. It is used to encode a transaction whose own steps contradict each other.
 fn impossible_read(row: TableRow<'_>) -> MicroOp {
     MicroOp::Read {
-        key: register(row),
+        key: row_key(row),
         seen: ReadObservation::List(Vec::new()),
     }
 }

@@ -1,4 +1,5 @@
-//! Breadth-first search: just-in-time linearization with all configurations at once.
+//! Breadth-first search for a linearization. It processes the events in order, and keeps every
+//! search state (*configuration*) that is possible after each event.
 
 use super::LinearizationProgress::{self, Decided, Ended, Until};
 use super::configuration::{Antichain, Configuration};
@@ -7,22 +8,26 @@ use super::transitions::TransitionCache;
 use super::{LinearizationSearchOutcome, LinearizationStrategy, Model, OperationEvent, TimedStep};
 use crate::checker::Budget;
 
-/// Comparisons that cost as much as one step.
+/// The number of comparisons between configurations that are charged as one step of the search
+/// budget.
 pub(super) const COMPARISONS_PER_STEP: u64 = 16;
 
-/// A narrowed search merges configurations only if there are more than this.
-const NARROW_MIN: usize = 32;
+/// The approximate (*narrowed*) search merges configurations only if there are more than this many.
+const MERGE_MIN: usize = 32;
 
+/// Whether the search is exact, or merges configurations (the *narrowed* search).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConfigurationPruning {
-    /// All of them: the answer is exact.
+    /// Keeps all configurations, so the result is exact.
     All,
-    /// One for each group of comparable ones, which dominates them all. Since it may be unreachable
-    /// itself, such a search can refute a history, but not confirm it.
+    /// Over-approximates: replaces each group of comparable configurations by a single one that
+    /// allows every continuation of the group. That configuration may be unreachable in a real
+    /// execution, so this search can prove that a history is not linearizable, but not that it is.
     Merged,
 }
 
-/// Just-in-time linearization of a whole history.
+/// A breadth-first search of a whole history, which linearizes each operation only when its return
+/// forces it (just-in-time linearization).
 pub(super) struct BreadthFirstStrategy<'o> {
     timeline: &'o [OperationEvent],
     next: usize,
@@ -32,24 +37,27 @@ pub(super) struct BreadthFirstStrategy<'o> {
     pruning: ConfigurationPruning,
     steps: u64,
     peak: u64,
-    /// All configurations before the next event.
+    /// All configurations that are possible before the next event.
     current: Vec<Configuration>,
-    /// The return at which the budget ran out, so that a larger budget continues there.
+    /// The partial work on the return event at which the budget ran out. It is resumed when the
+    /// search is given more steps.
     unfinished: UnfinishedReturn,
 }
 
-/// The search for all configurations in which a returning operation took effect.
+/// The working state for processing one return event, which finds all configurations in which the
+/// returning operation took effect.
 #[derive(Default)]
 struct UnfinishedReturn {
-    /// Configurations in which it took effect.
+    /// Configurations in which the returning operation took effect.
     next: Antichain,
-    /// All other configurations that were reached.
+    /// The configurations that were reached, but in which the returning operation has not taken
+    /// effect yet.
     seen: Antichain,
-    /// Members of `seen` that have no successors yet.
+    /// Members of `seen` that have not been expanded yet.
     work: ConfigurationQueue,
-    looked: u64,
-    /// Comparisons that were already counted as steps.
-    counted: u64,
+    comparisons: u64,
+    /// The number of search steps that have already been charged for `comparisons`.
+    charged_steps: u64,
 }
 
 impl<'o> BreadthFirstStrategy<'o> {
@@ -61,7 +69,7 @@ impl<'o> BreadthFirstStrategy<'o> {
         pruning: ConfigurationPruning,
     ) -> Self {
         let mut pending = PendingOperations::new(TransitionCache::new(model, ops));
-        let state = pending.transitions.initial();
+        let state = pending.transitions.initial_state();
         Self {
             timeline,
             next: 0,
@@ -76,142 +84,169 @@ impl<'o> BreadthFirstStrategy<'o> {
         }
     }
 
-    /// Adds a call. Returns false if too many operations are open.
-    fn call(&mut self, at: usize) -> bool {
-        let Some(bit) = self.bits.get_mut(at) else {
+    /// Makes the operation at `index` pending. Returns false if too many operations are pending.
+    fn process_call(&mut self, index: usize) -> bool {
+        let Some(bit) = self.bits.get_mut(index) else {
             return true;
         };
-        let Some(open) = self.pending.call(at) else {
+        let Some(operation) = self.pending.register_call(index) else {
             return false;
         };
-        *bit = open.bit;
-        if open.class.observes && open.bit != 0 {
+        *bit = operation.bit;
+        // A read-only operation leaves the state unchanged, so applying it immediately does not
+        // rule out any linearization.
+        if operation.class.observes && operation.bit != 0 {
             for config in &mut self.current {
-                self.pending.apply_observer(config, &open);
+                self.pending.apply_observer(config, &operation);
             }
         }
         true
     }
 
-    /// Adds a return: keeps the configurations in which the operation took effect, after others
-    /// took effect where necessary. All that is still open can wait for its own return.
+    /// Keeps only the configurations in which the returning operation at `index` took effect. Other
+    /// pending operations are applied before it if necessary; the rest wait for their own returns.
     ///
-    /// Returns false if the budget runs out. A second call with a larger budget continues.
-    fn linearize(&mut self, at: usize) -> bool {
-        let bit = self.bits.get(at).copied().unwrap_or_default();
+    /// Returns false if the budget runs out. Calling it again with a larger budget resumes.
+    fn process_return(&mut self, index: usize) -> bool {
+        let bit = self.bits.get(index).copied().unwrap_or_default();
+        // Fast path: there is one configuration, and the operation already took effect in it.
         if let [config] = self.current.as_mut_slice()
-            && config.has(bit)
+            && config.has_applied(bit)
         {
-            config.end(bit);
-        } else if !self.explore(bit) {
+            config.clear_bit(bit);
+        } else if !self.linearize_returning(bit) {
             return false;
         }
-        self.pending.close(bit);
+        self.pending.remove(bit);
+        // Free the recorded orders and model states that no surviving configuration refers to.
         let pasts = self.current.iter_mut().map(|c| &mut c.past);
-        self.pending.log.sweep(pasts);
+        self.pending.log.collect_garbage(pasts);
         let states = self.current.iter_mut().map(|c| &mut c.state);
-        self.pending.transitions.sweep(states);
+        self.pending.transitions.collect_garbage(states);
         self.peak = self.peak.max(self.current.len() as u64);
         self.steps += self.current.len() as u64;
         true
     }
 
-    /// Lets the operation with this bit take effect in all configurations; false without budget.
-    fn explore(&mut self, bit: u128) -> bool {
+    /// Replaces the current configurations by their successors in which the operation with this bit
+    /// took effect. Returns false if the budget runs out.
+    fn linearize_returning(&mut self, bit: u128) -> bool {
+        // When resuming after the budget ran out, `current` is empty, and `unfinished` holds the
+        // remaining work.
         let mut search = std::mem::take(&mut self.unfinished);
         for config in self.current.drain(..) {
-            if config.has(bit) {
-                search.next.insert(config.without(bit));
+            if config.has_applied(bit) {
+                search.next.insert(config.without_bit(bit));
             } else if search.seen.insert(config.clone()) {
                 search.work.push(config);
             }
         }
-        let is_complete = self.expand(&mut search, bit);
+        let is_complete = self.expand_configurations(&mut search, bit);
         if is_complete {
             self.current.extend(search.next.drain());
             drop(search.seen.drain());
-            (search.looked, search.counted) = (0, 0);
+            (search.comparisons, search.charged_steps) = (0, 0);
             self.merge_configurations();
         }
         self.unfinished = search;
         is_complete
     }
 
-    /// Creates successors until the operation took effect in all; false without budget.
-    fn expand(&mut self, search: &mut UnfinishedReturn, bit: u128) -> bool {
-        let mut reached = Vec::new();
+    /// Expands queued configurations until the operation with this bit has taken effect on every
+    /// branch. Returns false if the budget runs out.
+    fn expand_configurations(&mut self, search: &mut UnfinishedReturn, bit: u128) -> bool {
+        let mut successors = Vec::new();
         while let Some(config) = search.work.pop() {
-            if !search.seen.has(&config) {
+            // Skip a configuration that was removed from `seen` while it was queued, because a
+            // newer configuration allows all of its continuations.
+            if !search.seen.contains(&config) {
                 continue;
             }
-            self.pending.successors(&config, &mut reached);
-            // Upper bound: each may be tried itself, and as a replacement for each successor.
-            search.looked += (self.pending.choices() * (1 + reached.len())) as u64;
-            for reached in reached.drain(..) {
+            self.pending.collect_successors(&config, &mut successors);
+            // Charge an upper bound on the work of finding the successors. Each pending
+            // state-changing operation is tried once, and then once per successor to see whether it
+            // makes that successor redundant.
+            search.comparisons += (self.pending.mutator_count() * (1 + successors.len())) as u64;
+            for successor in successors.drain(..) {
                 self.steps += 1;
-                if reached.has(bit) {
-                    // An indeterminate operation that only enables a later one can be applied later.
-                    if !reached.awaits_mutator {
-                        search.next.insert(reached.without(bit));
+                if successor.has_applied(bit) {
+                    // The returning operation took effect, so this branch is complete. Keep the
+                    // successor, unless its last step was an indeterminate operation that only
+                    // prepares for a later state change. That operation can just as well be applied
+                    // after this return.
+                    if !successor.awaits_mutator {
+                        search.next.insert(successor.without_bit(bit));
                     }
-                } else if search.seen.insert(reached.clone()) {
-                    search.work.push(reached);
+                } else if search.seen.insert(successor.clone()) {
+                    search.work.push(successor);
                 }
             }
-            self.count_comparisons(search);
-            let bytes = 2 * (search.seen.bytes() + search.next.bytes()) + self.pending.bytes();
+            self.charge_comparisons(search);
+            // Double the estimate, because growing vectors and maps allocate more than they use.
+            let bytes = 2 * (search.seen.memory_bytes() + search.next.memory_bytes())
+                + self.pending.memory_bytes();
             if self.steps > self.budget.steps || bytes > self.budget.bytes {
                 return false;
             }
         }
-        self.count_comparisons(search);
+        self.charge_comparisons(search);
         true
     }
 
-    /// Adds to the steps what comparisons cost since the last call.
-    fn count_comparisons(&mut self, search: &mut UnfinishedReturn) {
-        let compared = search.looked + search.seen.compared() + search.next.compared();
+    /// Converts the comparisons made since the last call into search steps, and adds them to the
+    /// total.
+    fn charge_comparisons(&mut self, search: &mut UnfinishedReturn) {
+        let compared = search.comparisons + search.seen.comparisons() + search.next.comparisons();
         let compared = compared / COMPARISONS_PER_STEP;
-        self.steps += compared - std::mem::replace(&mut search.counted, compared);
+        self.steps += compared - std::mem::replace(&mut search.charged_steps, compared);
         self.peak = self
             .peak
             .max((search.seen.len() + search.next.len()) as u64);
     }
 
-    /// Merges comparable configurations, if the search is narrowed and there are many.
+    /// Merges comparable configurations into one, if this is the over-approximating search and
+    /// there are more than [`MERGE_MIN`] configurations.
     fn merge_configurations(&mut self) {
-        if self.pruning == ConfigurationPruning::All || self.current.len() <= NARROW_MIN {
+        if self.pruning == ConfigurationPruning::All || self.current.len() <= MERGE_MIN {
             return;
         }
-        self.current.sort_by_key(Configuration::group);
-        let groups = self.current.chunk_by(|a, b| a.group() == b.group());
-        let merged = groups.filter_map(|alike| alike.iter().cloned().reduce(Configuration::meet));
+        // Merging over-approximates: the result allows every continuation of its group. So if no
+        // configuration survives a later return, the exact search would have none either.
+        self.current.sort_by_key(Configuration::group_key);
+        let groups = self.current.chunk_by(|a, b| a.group_key() == b.group_key());
+        let merged = groups.filter_map(|group| {
+            group
+                .iter()
+                .cloned()
+                .reduce(Configuration::merge_optimistically)
+        });
         self.current = merged.collect();
     }
 }
 
-/// Configurations without successors. Those that used the fewest indeterminate operations come first.
+/// Configurations to expand. Those that used the fewest indeterminate operations come first, since
+/// they tend to dominate the others.
 #[derive(Default)]
 struct ConfigurationQueue {
-    by_use: Vec<Vec<Configuration>>,
+    by_indeterminate_count: Vec<Vec<Configuration>>,
     lowest: usize,
 }
 
 impl ConfigurationQueue {
     fn push(&mut self, config: Configuration) {
         let total = config.used.total();
-        if self.by_use.len() <= total {
-            self.by_use.resize_with(total + 1, Vec::new);
+        if self.by_indeterminate_count.len() <= total {
+            self.by_indeterminate_count.resize_with(total + 1, Vec::new);
         }
         self.lowest = self.lowest.min(total);
-        if let Some(level) = self.by_use.get_mut(total) {
+        if let Some(level) = self.by_indeterminate_count.get_mut(total) {
             level.push(config);
         }
     }
 
     fn pop(&mut self) -> Option<Configuration> {
         loop {
-            let level = self.by_use.get_mut(self.lowest)?;
+            let level = self.by_indeterminate_count.get_mut(self.lowest)?;
             match level.pop() {
                 Some(config) => return Some(config),
                 None => self.lowest += 1,
@@ -224,18 +259,21 @@ impl LinearizationStrategy for BreadthFirstStrategy<'_> {
     fn run(&mut self, steps: u64) -> LinearizationProgress {
         self.budget.steps = steps;
         let is_exact = self.pruning == ConfigurationPruning::All;
-        while let Some(&(event, returns, at)) = self.timeline.get(self.next) {
-            // A narrowed search confirms nothing about the events before.
+        while let Some(&(event, is_return, index)) = self.timeline.get(self.next) {
+            // Only the exact search can report that a prefix of the history is linearizable. The
+            // search that merges configurations also accepts some prefixes that are not.
             let until = if is_exact { event } else { 0 };
-            match returns {
-                false if self.call(at) => {}
+            match is_return {
+                false if self.process_call(index) => {}
                 false if is_exact => return Decided(LinearizationSearchOutcome::TooWide(event)),
                 false => return Ended(until),
-                true if self.linearize(at) => {
+                true if self.process_return(index) => {
+                    // No configuration survived, so no order explains the history up to this return.
                     if self.current.is_empty() {
-                        return Decided(LinearizationSearchOutcome::Stuck(at));
+                        return Decided(LinearizationSearchOutcome::Stuck(index));
                     }
                 }
+                // A search that ran out of steps can resume; one that ran out of memory cannot.
                 true if self.steps > steps => return Until(until),
                 true => return Ended(until),
             }
@@ -256,30 +294,36 @@ impl LinearizationStrategy for BreadthFirstStrategy<'_> {
     }
 
     fn order(&self) -> Option<Vec<usize>> {
-        self.pending.log.order(self.current.first()?.past)
+        self.pending
+            .log
+            .linearization_at(self.current.first()?.past)
     }
 }
 
-/// Steps of the exact search before the narrowed one begins: a base, and more for each operation.
+/// The base number of steps that the exact search may take before the over-approximating search is
+/// tried. The limit also grows with the number of operations.
 const QUICK_STEPS: u64 = 500_000;
 const QUICK_STEPS_PER_OPERATION: u64 = 40;
 
-/// An exact search, interrupted by a narrowed one that is much faster, but can only refute.
+/// Runs the exact breadth-first search, and interrupts it once to try the *narrowed* search, which
+/// merges configurations. The narrowed search is much faster, but it can only prove that a history
+/// is not linearizable.
 pub(super) struct NarrowingStrategy<'o> {
-    all: BreadthFirstStrategy<'o>,
+    exact: BreadthFirstStrategy<'o>,
     merged: BreadthFirstStrategy<'o>,
-    turn: NarrowingPhase,
-    /// Step limit of the exact search before the narrowed one begins.
-    quick: u64,
-    /// The exact search found all events before this one linearizable.
+    phase: NarrowingPhase,
+    /// The number of steps after which the exact search is interrupted for the over-approximating
+    /// search.
+    exact_steps_max: u64,
+    /// The exact search proved the history linearizable up to this event.
     until: u64,
 }
 
 #[derive(Clone, Copy)]
 enum NarrowingPhase {
-    All,
+    Exact,
     Merged,
-    AllAgain,
+    ExactAgain,
 }
 
 impl<'o> NarrowingStrategy<'o> {
@@ -289,12 +333,12 @@ impl<'o> NarrowingStrategy<'o> {
         timeline: &'o [OperationEvent],
         budget: Budget,
     ) -> Self {
-        let sweep = |breadth| BreadthFirstStrategy::new(model, ops, timeline, budget, breadth);
+        let new_search = |pruning| BreadthFirstStrategy::new(model, ops, timeline, budget, pruning);
         Self {
-            all: sweep(ConfigurationPruning::All),
-            merged: sweep(ConfigurationPruning::Merged),
-            turn: NarrowingPhase::All,
-            quick: QUICK_STEPS + QUICK_STEPS_PER_OPERATION * ops.len() as u64,
+            exact: new_search(ConfigurationPruning::All),
+            merged: new_search(ConfigurationPruning::Merged),
+            phase: NarrowingPhase::Exact,
+            exact_steps_max: QUICK_STEPS + QUICK_STEPS_PER_OPERATION * ops.len() as u64,
             until: 0,
         }
     }
@@ -303,38 +347,43 @@ impl<'o> NarrowingStrategy<'o> {
 impl LinearizationStrategy for NarrowingStrategy<'_> {
     fn run(&mut self, steps: u64) -> LinearizationProgress {
         loop {
-            let reached = match self.turn {
-                NarrowingPhase::All => self.all.run(steps.min(self.quick)),
-                NarrowingPhase::Merged => self.merged.run(steps.saturating_sub(self.all.steps())),
-                NarrowingPhase::AllAgain => self.all.run(steps.saturating_sub(self.merged.steps())),
+            // Both searches share one budget, so each gets what the other has not spent.
+            let progress = match self.phase {
+                NarrowingPhase::Exact => self.exact.run(steps.min(self.exact_steps_max)),
+                NarrowingPhase::Merged => self.merged.run(steps.saturating_sub(self.exact.steps())),
+                NarrowingPhase::ExactAgain => {
+                    self.exact.run(steps.saturating_sub(self.merged.steps()))
+                }
             };
-            if let (NarrowingPhase::All | NarrowingPhase::AllAgain, Until(event) | Ended(event)) =
-                (self.turn, reached)
+            if let (
+                NarrowingPhase::Exact | NarrowingPhase::ExactAgain,
+                Until(event) | Ended(event),
+            ) = (self.phase, progress)
             {
                 self.until = event;
             }
-            self.turn = match (self.turn, reached) {
-                (_, Decided(_)) | (NarrowingPhase::AllAgain, _) => {
-                    return reached;
+            self.phase = match (self.phase, progress) {
+                (_, Decided(_)) | (NarrowingPhase::ExactAgain, _) => {
+                    return progress;
                 }
                 (_, Until(_)) if self.steps() > steps => {
                     return Until(self.until);
                 }
-                (NarrowingPhase::All, _) => NarrowingPhase::Merged,
-                (NarrowingPhase::Merged, _) => NarrowingPhase::AllAgain,
+                (NarrowingPhase::Exact, _) => NarrowingPhase::Merged,
+                (NarrowingPhase::Merged, _) => NarrowingPhase::ExactAgain,
             };
         }
     }
 
     fn steps(&self) -> u64 {
-        self.all.steps() + self.merged.steps()
+        self.exact.steps() + self.merged.steps()
     }
 
     fn peak(&self) -> u64 {
-        self.all.peak().max(self.merged.peak())
+        self.exact.peak().max(self.merged.peak())
     }
 
     fn order(&self) -> Option<Vec<usize>> {
-        self.all.order()
+        self.exact.order()
     }
 }

@@ -1,29 +1,35 @@
-//! Configurations of a search, sets of them without dominated ones, and the orders that led there.
+//! The data structures of the linearizability search: its states ([`Configuration`]), sets of
+//! states without redundant members ([`Antichain`]), and the orders of operations that led to them
+//! ([`LinearizationTree`]).
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::transitions::StepClass;
 
-/// How often indeterminate operations of one class were used.
+/// Counts how many indeterminate operations with the same step (one *class*) have taken effect in a
+/// configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct StepClassUse {
-    key: (u32, u32),
+    sort_key: (u32, u32),
     count: u32,
 }
 
-/// Sorts classes by family, and the strongest class of each family first.
-const fn key(class: StepClass) -> (u32, u32) {
+/// Returns the sort key of a class of steps. The key keeps each *family* together, which consists
+/// of a step such as a write and the weaker steps that it can substitute for, such as
+/// compare-and-sets to the same value. The strongest step of a family sorts first.
+const fn sort_key(class: StepClass) -> (u32, u32) {
     match class.id == class.family {
         true => (class.family, STRONGEST),
         false => (class.family, class.id + 1),
     }
 }
 
-/// Replaces the id of the strongest class of a family.
+/// The second component of [`sort_key`] for the strongest class of a family, which sorts first.
 const STRONGEST: u32 = 0;
 
-/// How many indeterminate operations a configuration used, by class: without zeros, sorted by [`key`].
+/// How many indeterminate operations of each class a configuration used. Sorted by [`sort_key`],
+/// without zero counts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct IndeterminateUse {
     classes: SmallVec<[StepClassUse; 4]>,
@@ -41,28 +47,31 @@ impl Clone for IndeterminateUse {
 }
 
 impl IndeterminateUse {
-    fn place(&self, class: StepClass) -> Result<usize, usize> {
+    fn find_class(&self, class: StepClass) -> Result<usize, usize> {
         self.classes
-            .binary_search_by_key(&key(class), |used| used.key)
+            .binary_search_by_key(&sort_key(class), |used| used.sort_key)
     }
 
-    pub(super) fn of(&self, class: StepClass) -> u32 {
-        let used = self.place(class).ok().and_then(|at| self.classes.get(at));
+    pub(super) fn use_count(&self, class: StepClass) -> u32 {
+        let used = self
+            .find_class(class)
+            .ok()
+            .and_then(|index| self.classes.get(index));
         used.map_or(0, |used| used.count)
     }
 
-    pub(super) fn with(mut self, class: StepClass) -> Self {
+    pub(super) fn with_extra_use(mut self, class: StepClass) -> Self {
         self.total += 1;
-        match self.place(class) {
-            Ok(at) => self
+        match self.find_class(class) {
+            Ok(index) => self
                 .classes
                 .iter_mut()
-                .skip(at)
+                .skip(index)
                 .take(1)
                 .for_each(|used| used.count += 1),
-            Err(at) => {
-                let (key, count) = (key(class), 1);
-                self.classes.insert(at, StepClassUse { key, count });
+            Err(index) => {
+                let (sort_key, count) = (sort_key(class), 1);
+                self.classes.insert(index, StepClassUse { sort_key, count });
             }
         }
         self
@@ -72,47 +81,56 @@ impl IndeterminateUse {
         self.total as usize
     }
 
-    /// Whether at least as much is left as with `other`: no class was used more often, unless an
-    /// operation of the family's strongest class, which `other` used, is left in return.
+    /// Whether `self` has at least as many indeterminate operations left to use as `other`. An
+    /// unused write counts in place of a compare-and-set to the same value, and in general an
+    /// unused operation counts in place of any weaker one that it can substitute for.
     fn uses_no_more_than(&self, other: &Self) -> bool {
         if self.total > other.total {
             return false;
         }
+        // Walk through both sorted lists together. The strongest class of a family comes first, so
+        // the number of its unused operations is known before the weaker classes need substitutes.
         let mut others = other.classes.iter().peekable();
-        // Operations of this family's strongest class that `other` used and that are left here.
-        // Each makes up for one of a weaker class.
-        let (mut family, mut spared) = (None, 0);
+        // `substitutes` counts the operations of this family's strongest class that `other` used
+        // but `self` did not. Each can replace one operation of a weaker class.
+        let (mut family, mut substitutes) = (None, 0);
         self.classes.iter().all(|used| {
-            let (own, class) = used.key;
-            if family != Some(own) {
-                (family, spared) = (Some(own), 0);
+            let (own_family, class) = used.sort_key;
+            if family != Some(own_family) {
+                (family, substitutes) = (Some(own_family), 0);
             }
-            let mut theirs = 0;
-            while let Some(other) = others.next_if(|other| other.key <= used.key) {
-                if other.key == used.key {
-                    theirs = other.count;
-                } else if other.key == (own, STRONGEST) {
-                    spared = other.count;
+            let mut other_count = 0;
+            while let Some(other) = others.next_if(|other| other.sort_key <= used.sort_key) {
+                if other.sort_key == used.sort_key {
+                    other_count = other.count;
+                } else if other.sort_key == (own_family, STRONGEST) {
+                    substitutes = other.count;
                 }
             }
             if class == STRONGEST {
-                spared = theirs;
+                substitutes = other_count;
             }
-            let more = match class {
+            // No other class can substitute for the strongest one.
+            let needed = match class {
                 STRONGEST => used.count,
-                _ => used.count.saturating_sub(theirs),
+                _ => used.count.saturating_sub(other_count),
             };
-            let enough = more <= spared;
-            spared = spared.saturating_sub(more);
-            enough
+            let is_covered = needed <= substitutes;
+            substitutes = substitutes.saturating_sub(needed);
+            is_covered
         })
     }
 
-    /// Takes the smaller count of each class.
-    fn meet(mut self, other: &Self) -> Self {
+    /// Returns, for each class of steps, the smaller of its use counts in `self` and in `other`.
+    fn min_per_class(mut self, other: &Self) -> Self {
         for used in &mut self.classes {
-            let theirs = other.classes.iter().find(|it| it.key == used.key);
-            used.count = used.count.min(theirs.map_or(0, |it| it.count));
+            let other_count = other
+                .classes
+                .iter()
+                .find(|other_use| other_use.sort_key == used.sort_key);
+            used.count = used
+                .count
+                .min(other_count.map_or(0, |other_use| other_use.count));
         }
         self.classes.retain(|used| used.count > 0);
         self.total = self.classes.iter().map(|used| used.count).sum();
@@ -120,16 +138,17 @@ impl IndeterminateUse {
     }
 }
 
-/// A possible situation between two events.
+/// A search state between two events: the model's state, and the operations that took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Configuration {
-    /// The state's number in the [`TransitionCache`](super::pending::TransitionCache).
+    /// The id of the state in the [`TransitionCache`](super::transitions::TransitionCache).
     pub(super) state: u32,
-    /// Whether a mutator must come next, for which an indeterminate operation was just applied.
+    /// Whether the last step was an indeterminate operation that no read needed. Such a step is
+    /// only useful if the next step is a state-changing operation (a *mutator*) that depends on it.
     pub(super) awaits_mutator: bool,
-    /// Bits of the open mutators that took effect.
+    /// A bit set of the pending state-changing operations that have already taken effect.
     pub(super) mutated: u128,
-    /// Bits of the open observers that took effect.
+    /// A bit set of the pending read-only operations that have already taken effect.
     pub(super) observed: u128,
     /// The indeterminate operations that took effect.
     pub(super) used: IndeterminateUse,
@@ -149,57 +168,65 @@ impl Configuration {
         }
     }
 
-    pub(super) fn has(&self, bit: u128) -> bool {
+    pub(super) fn has_applied(&self, bit: u128) -> bool {
         (self.mutated | self.observed) & bit != 0
     }
 
-    pub(super) fn without(mut self, bit: u128) -> Self {
-        self.end(bit);
+    pub(super) fn without_bit(mut self, bit: u128) -> Self {
+        self.clear_bit(bit);
         self
     }
 
-    pub(super) const fn end(&mut self, bit: u128) {
+    pub(super) const fn clear_bit(&mut self, bit: u128) {
         self.mutated &= !bit;
         self.observed &= !bit;
     }
 
-    /// Only configurations of the same group can be compared.
-    pub(super) const fn group(&self) -> (u32, bool, u128) {
+    /// Returns the fields that must be equal for two configurations to be comparable by
+    /// [`Self::dominates`].
+    pub(super) const fn group_key(&self) -> (u32, bool, u128) {
         (self.state, self.awaits_mutator, self.mutated)
     }
 
-    /// Returns a configuration that dominates both, of one group. It may be unreachable.
-    pub(super) fn meet(mut self, other: Self) -> Self {
+    /// Returns a configuration that allows every continuation of `self` and of `other`, even though
+    /// no real execution may reach it. Both must have the same [`Self::group_key`].
+    pub(super) fn merge_optimistically(mut self, other: Self) -> Self {
         self.observed |= other.observed;
-        self.used = self.used.meet(&other.used);
+        self.used = self.used.min_per_class(&other.used);
         self
     }
 
-    /// Whether every continuation of `other` is possible here, too. Both must be of one group.
+    /// Whether every sequence of steps that is possible from `other` is also possible from `self`.
+    /// Both configurations must have the same group key.
     pub(super) fn dominates(&self, other: &Self) -> bool {
+        // It never hurts to have applied more read-only operations, since fewer results remain to
+        // be explained. Nor does it hurt to have used fewer indeterminate operations, since more of
+        // them remain available.
         self.observed & other.observed == other.observed && self.used.uses_no_more_than(&other.used)
     }
 }
 
-/// Up to this capacity, an emptied set keeps its map.
-const ROOM_KEPT: usize = 64;
+/// When an antichain is emptied, it keeps its hash map only if the map's capacity is at most this.
+const RETAINED_CAPACITY_MAX: usize = 64;
 
-/// Configurations of which none dominates another, in the order of insertion.
+/// A set of configurations, in insertion order, in which no member *dominates* another, that is,
+/// allows all of its continuations.
 #[derive(Debug, Default)]
 pub(super) struct Antichain {
     configs: Vec<Option<Configuration>>,
     groups: FxHashMap<(u32, bool, u128), SmallVec<[usize; 2]>>,
     live: usize,
-    compared: u64,
+    comparisons: u64,
 }
 
 impl Antichain {
-    /// Adds a configuration and removes those that it dominates. Returns false if it is dominated.
+    /// Adds a configuration and removes the members that it dominates. If an existing member
+    /// dominates the new configuration, adds nothing and returns false.
     pub(super) fn insert(&mut self, config: Configuration) -> bool {
         let configs = &mut self.configs;
-        let group = self.groups.entry(config.group()).or_default();
-        self.compared += group.len() as u64;
-        let member = |at: &usize| configs.get(*at).and_then(Option::as_ref);
+        let group = self.groups.entry(config.group_key()).or_default();
+        self.comparisons += group.len() as u64;
+        let member = |index: &usize| configs.get(*index).and_then(Option::as_ref);
         if group
             .iter()
             .filter_map(member)
@@ -207,16 +234,17 @@ impl Antichain {
         {
             return false;
         }
+        // Removed members leave holes, so that the indices in `groups` stay valid.
         let live = &mut self.live;
-        group.retain(|at| {
-            let Some(slot) = configs.get_mut(*at) else {
+        group.retain(|index| {
+            let Some(slot) = configs.get_mut(*index) else {
                 return false;
             };
-            let stays = slot.as_ref().is_some_and(|c| !config.dominates(c));
-            if !stays && slot.take().is_some() {
+            let is_kept = slot.as_ref().is_some_and(|c| !config.dominates(c));
+            if !is_kept && slot.take().is_some() {
                 *live -= 1;
             }
-            stays
+            is_kept
         });
         group.push(configs.len());
         configs.push(Some(config));
@@ -224,9 +252,9 @@ impl Antichain {
         true
     }
 
-    pub(super) fn has(&self, config: &Configuration) -> bool {
-        let group = self.groups.get(&config.group());
-        let member = |at: &usize| self.configs.get(*at).and_then(Option::as_ref);
+    pub(super) fn contains(&self, config: &Configuration) -> bool {
+        let group = self.groups.get(&config.group_key());
+        let member = |index: &usize| self.configs.get(*index).and_then(Option::as_ref);
         group.is_some_and(|group| {
             group
                 .iter()
@@ -239,43 +267,45 @@ impl Antichain {
         self.live
     }
 
-    /// Comparisons since the set was last emptied.
-    pub(super) const fn compared(&self) -> u64 {
-        self.compared
+    /// The number of comparisons since the set was last emptied.
+    pub(super) const fn comparisons(&self) -> u64 {
+        self.comparisons
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn memory_bytes(&self) -> u64 {
         let entry = size_of::<Option<Configuration>>()
             + size_of::<((u32, bool, u128), SmallVec<[usize; 2]>)>();
         (self.configs.len() * entry) as u64
     }
 
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Configuration> {
-        // Clearing a map takes time proportional to its capacity.
-        if self.groups.capacity() > ROOM_KEPT {
+        // Replace a large map instead of clearing it, because clearing takes time proportional to
+        // the capacity.
+        if self.groups.capacity() > RETAINED_CAPACITY_MAX {
             self.groups = FxHashMap::default();
         }
         self.groups.clear();
-        (self.live, self.compared) = (0, 0);
+        (self.live, self.comparisons) = (0, 0);
         self.configs.drain(..).flatten()
     }
 }
 
-/// With more nodes than this, orders are no longer recorded.
+/// If more nodes than this survive a garbage collection, the tree stops recording linearizations.
 const NODES_MAX: usize = 1 << 21;
-/// Below this number of nodes, unused ones are not removed.
+/// Garbage collection runs only if the tree has at least this many nodes.
 const SWEEP_MIN: usize = 1 << 14;
 
-/// A node of a [`LinearizationTree`]: the order from the root to here; 0 is the empty order.
+/// The id of a node in a [`LinearizationTree`]. A node stands for the sequence of operations on the
+/// path from the root to it. The root has id 0 and stands for the empty sequence.
 pub(super) type LinearizationNode = u32;
 
-/// The linearizations of all configurations, as a tree in which every node knows its parent.
+/// The linearizations of all configurations, as a tree of parent pointers that shares prefixes.
 #[derive(Debug)]
 pub(super) struct LinearizationTree {
-    /// Parent and operation of each node. The first is the root.
+    /// Stores the parent and the operation index of each node. The first entry is the root.
     nodes: Vec<(LinearizationNode, u32)>,
     sweep_at: usize,
-    full: bool,
+    overflowed: bool,
 }
 
 impl LinearizationTree {
@@ -283,78 +313,86 @@ impl LinearizationTree {
         Self {
             nodes: vec![(0, 0)],
             sweep_at: SWEEP_MIN,
-            full: false,
+            overflowed: false,
         }
     }
 
+    /// Returns a new node for the linearization `past` followed by the operation `op`.
     pub(super) fn append(&mut self, past: LinearizationNode, op: u32) -> LinearizationNode {
-        if self.full {
+        if self.overflowed {
             return 0;
         }
-        let at = self.nodes.len() as LinearizationNode;
+        let index = self.nodes.len() as LinearizationNode;
         self.nodes.push((past, op));
-        at
+        index
     }
 
-    /// Removes the nodes that no order in `pasts` needs, if there are many. Parents precede their
-    /// children, so one pass from the end marks what is needed, and one from the front moves it.
-    pub(super) fn sweep<'p>(&mut self, pasts: impl Iterator<Item = &'p mut LinearizationNode>) {
+    /// Collects garbage if the tree is large: keeps the paths to `leaves`, and renumbers them.
+    pub(super) fn collect_garbage<'p>(
+        &mut self,
+        leaves: impl Iterator<Item = &'p mut LinearizationNode>,
+    ) {
         if self.nodes.len() < self.sweep_at {
             return;
         }
-        let pasts: Vec<&mut LinearizationNode> = pasts.collect();
-        let mut places = vec![LinearizationNode::MAX; self.nodes.len()];
-        let mut keep = |at: LinearizationNode| {
-            if let Some(place) = places.get_mut(at as usize) {
-                *place = 0;
+        let leaves: Vec<&mut LinearizationNode> = leaves.collect();
+        // Mark: parents precede their children, so one backward pass reaches all ancestors.
+        let mut new_ids = vec![LinearizationNode::MAX; self.nodes.len()];
+        let mut mark = |index: LinearizationNode| {
+            if let Some(new_id) = new_ids.get_mut(index as usize) {
+                *new_id = 0;
             }
         };
-        keep(0);
-        pasts.iter().for_each(|past| keep(**past));
-        for at in (0..self.nodes.len()).rev() {
-            if places.get(at) == Some(&0)
-                && let Some(&(parent, _)) = self.nodes.get(at)
-                && let Some(place) = places.get_mut(parent as usize)
+        mark(0);
+        leaves.iter().for_each(|leaf| mark(**leaf));
+        for index in (0..self.nodes.len()).rev() {
+            if new_ids.get(index) == Some(&0)
+                && let Some(&(parent, _)) = self.nodes.get(index)
+                && let Some(new_id) = new_ids.get_mut(parent as usize)
             {
-                *place = 0;
+                *new_id = 0;
             }
         }
+        // Compact: a parent already has its new id when its child is moved.
         let mut kept = Vec::new();
-        for (at, &(parent, op)) in self.nodes.iter().enumerate() {
-            let parent = places.get(parent as usize).copied().unwrap_or(0);
-            if let Some(place) = places.get_mut(at).filter(|place| **place == 0) {
-                *place = kept.len() as LinearizationNode;
+        for (index, &(parent, op)) in self.nodes.iter().enumerate() {
+            let parent = new_ids.get(parent as usize).copied().unwrap_or(0);
+            if let Some(new_id) = new_ids.get_mut(index).filter(|new_id| **new_id == 0) {
+                *new_id = kept.len() as LinearizationNode;
                 kept.push((parent, op));
             }
         }
-        for past in pasts {
-            *past = places.get(*past as usize).copied().unwrap_or(0);
+        for leaf in leaves {
+            *leaf = new_ids.get(*leaf as usize).copied().unwrap_or(0);
         }
         self.nodes = kept;
+        // Doubling the threshold keeps the amortized cost per node constant.
         self.sweep_at = (2 * self.nodes.len()).max(SWEEP_MIN);
+        // The tree is too large, so stop recording linearizations. The search continues, since it
+        // can reach a decision without them.
         if self.nodes.len() > NODES_MAX {
-            self.full = true;
+            self.overflowed = true;
             self.nodes = vec![(0, 0)];
         }
     }
 
-    /// The operations of an order, first to last. `None` if there were too many to record.
-    pub(super) fn order(&self, past: LinearizationNode) -> Option<Vec<usize>> {
-        if self.full {
+    /// Returns the operations on the path from the root to `past`; `None` if the tree overflowed.
+    pub(super) fn linearization_at(&self, past: LinearizationNode) -> Option<Vec<usize>> {
+        if self.overflowed {
             return None;
         }
         let mut order = Vec::new();
-        let mut at = past;
-        while at != 0 {
-            let &(parent, op) = self.nodes.get(at as usize)?;
+        let mut index = past;
+        while index != 0 {
+            let &(parent, op) = self.nodes.get(index as usize)?;
             order.push(op as usize);
-            at = parent;
+            index = parent;
         }
         order.reverse();
         Some(order)
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn memory_bytes(&self) -> u64 {
         (self.nodes.len() * size_of::<(LinearizationNode, u32)>()) as u64
     }
 }
@@ -382,7 +420,9 @@ mod tests {
 
     fn used(classes: &[StepClass]) -> IndeterminateUse {
         let none = IndeterminateUse::default();
-        classes.iter().fold(none, |used, class| used.with(*class))
+        classes
+            .iter()
+            .fold(none, |used, class| used.with_extra_use(*class))
     }
 
     #[test]
@@ -398,12 +438,12 @@ mod tests {
         assert!(!set.insert(config(0b00, once.clone())), "observed less");
         assert!(set.insert(config(0b10, once.clone())), "incomparable");
         assert_eq!(set.len(), 2);
-        assert!(set.has(&config(0b10, once.clone())));
+        assert!(set.contains(&config(0b10, once.clone())));
         assert!(
             set.insert(config(0b11, IndeterminateUse::default())),
             "best of all"
         );
-        assert!(!set.has(&config(0b10, once)));
+        assert!(!set.contains(&config(0b10, once)));
         assert_eq!(set.drain().count(), 1);
         assert_eq!((set.len(), set.drain().count()), (0, 0));
     }
@@ -414,7 +454,7 @@ mod tests {
         assert!(!used(&[one]).uses_no_more_than(&used(&[two])));
         assert!(!used(&[two]).uses_no_more_than(&used(&[one])));
         assert!(used(&[one]).uses_no_more_than(&used(&[one, two])));
-        assert_eq!(used(&[two, two]).of(two), 2);
+        assert_eq!(used(&[two, two]).use_count(two), 2);
         assert_eq!(used(&[two, one, two]).total(), 3);
     }
 
@@ -442,12 +482,12 @@ mod tests {
             .collect();
         let mut left = log.append(branches[40], 8);
         let mut right = branches.split_off(9)[0];
-        let before = log.bytes();
-        log.sweep([&mut left, &mut right].into_iter());
-        assert!(log.bytes() < before / 100);
-        assert_eq!(log.order(left), Some(vec![7, 40, 8]));
-        assert_eq!(log.order(right), Some(vec![7, 9]));
+        let before = log.memory_bytes();
+        log.collect_garbage([&mut left, &mut right].into_iter());
+        assert!(log.memory_bytes() < before / 100);
+        assert_eq!(log.linearization_at(left), Some(vec![7, 40, 8]));
+        assert_eq!(log.linearization_at(right), Some(vec![7, 9]));
         let after = log.append(right, 3);
-        assert_eq!(log.order(after), Some(vec![7, 9, 3]));
+        assert_eq!(log.linearization_at(after), Some(vec![7, 9, 3]));
     }
 }

@@ -1,28 +1,28 @@
 //! Decides whether a history of one object is linearizable, for any sequential [`Model`].
 //!
-//! The basis is just-in-time linearization (Lowe, *Testing for linearizability*, 2017). It goes
+//! The basis is just-in-time linearization (Lowe, *Testing for linearizability*, 2017). It walks
 //! through the events with the set of all possible *configurations*: the model's state, and which
-//! open operations took effect already. An operation is linearized only when its return forces it.
-//! We depart from the paper to keep the set small:
+//! pending operations already took effect. An operation is linearized only when its return forces
+//! it. We add these rules to keep the set small:
 //!
-//! * An observer (read-only step) takes effect as soon as it can, and never branches.
+//! * A read-only operation (an *observer*) takes effect as soon as the state allows it, so the
+//!   search branches only on state-changing operations (*mutators*).
 //! * An indeterminate operation may stay unused forever. So it is applied only if the next step
-//!   needs the state that it leaves, and no open operation that must happen anyway does the same.
-//! * A configuration *dominates* another one with the same state and the same open mutators
-//!   applied, if it observed at least as much and used no more indeterminate operations. The other
-//!   one is dropped ([`configuration::Antichain`]). Of the indeterminate operations, a weaker one
-//!   counts as no more than a stronger one: a compare-and-set no more than a write of the same
-//!   value.
-//! * An open write whose value no completed operation needs takes effect just before another write,
-//!   which hides it.
-//! * Of open operations with the same effect, the first to return takes effect first.
+//!   needs the resulting state, and no pending operation that must happen anyway has that effect.
+//! * A configuration *dominates* another one with the same state and the same pending mutators
+//!   applied, if it applied at least the same observers and used no more indeterminate operations.
+//!   The dominated one is dropped ([`configuration::Antichain`]). In this comparison, an unused
+//!   indeterminate write counts in place of an unused compare-and-set to the same value.
+//! * A pending write whose value no completed operation needs takes effect just before another
+//!   write, which hides it.
+//! * Among pending operations with the same effect, the first to return takes effect first.
 //!
 //! No strategy is fast on all histories, so three share the work: breadth-first over all
 //! configurations, breadth-first over merged ones, which can only refute ([`breadth_first`]), and
 //! depth-first (Wing & Gong 1993, [`depth_first`]).
 //!
-//! Memory depends on how many operations overlap, not on the length of the history, except for the
-//! recorded order (eight bytes for each operation) and what the depth-first search remembers.
+//! Memory depends on the number of concurrent operations, not on the length of the history, except
+//! for the recorded order (eight bytes per operation) and the depth-first search's visited set.
 
 mod breadth_first;
 mod configuration;
@@ -40,22 +40,25 @@ use depth_first::DepthFirstStrategy;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinearizationSearchOutcome {
     Linearizable,
-    /// The operations invoked before this one (an index into the input) returned have no
-    /// linearization: the first of which this is true, but for the narrowed search.
+    /// The history has no linearization up to the return of the operation with this input index.
+    /// This is the earliest such return, unless the violation was found by the search that merges
+    /// configurations, which may notice it later.
     Stuck(usize),
     /// The budget ran out at the event of this index. The history before it is linearizable.
     Exhausted(u64),
-    /// More than [`WIDTH_MAX`] operations were open at this event. What was before is linearizable.
+    /// More than [`WIDTH_MAX`] operations were pending at this event. The history before it is
+    /// linearizable.
     TooWide(u64),
 }
 
-/// The most operations that may be open at once: a configuration has one bit for each.
+/// The maximum number of pending operations: a configuration has one bit for each.
 pub(crate) const WIDTH_MAX: u32 = u128::BITS;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinearizationSearchResult {
     pub(crate) finding: LinearizationSearchOutcome,
-    /// Configurations created, plus the cost of comparing them.
+    /// The cost of the search: the number of configurations created, plus a charge for comparing
+    /// them.
     pub(crate) steps: u64,
     pub(crate) peak: u64,
     /// If a search found a linearization: the operations that took effect, as indices into the
@@ -63,32 +66,37 @@ pub(crate) struct LinearizationSearchResult {
     pub(crate) order: Option<Vec<usize>>,
 }
 
-/// Steps of a strategy in one turn: a base, and more for each operation.
+/// The base number of steps that a strategy may take before the other strategy runs.
+/// [`TURN_STEPS_PER_OPERATION`] is added for each operation in the history.
 const TURN_STEPS: u64 = 1_000;
-const TURN_STEPS_EACH: u64 = 20;
+const TURN_STEPS_PER_OPERATION: u64 = 20;
 
-/// Steps of the breadth-first strategy in its first turn, if at most `OVERLAP_MAX` operations
-/// overlap: such a history is refuted quickly.
+/// The base number of steps in the first turn, if at most `OVERLAP_MAX` operations are concurrent.
+/// That turn is longer than later ones, because the breadth-first search runs first and quickly
+/// finds violations in such histories.
 const FIRST_STEPS: u64 = 10_000;
-const FIRST_STEPS_EACH: u64 = 200;
+const FIRST_STEPS_PER_OPERATION: u64 = 200;
 const FIRST_STEPS_MAX: u64 = 250_000;
 const OVERLAP_MAX: usize = 24;
 
-/// Cost of a depth-first step, in breadth-first steps.
+/// The relative cost of a depth-first step: it counts as this many breadth-first steps when the two
+/// searches take turns.
 const DEPTH_COST: u64 = 2;
 
-/// A [`quick_search`] ends if it reaches no later event within this number of steps. Its limit in
-/// all is a base and more for each operation.
+/// A [`quick_depth_first_search`] gives up if it reaches no later event within this many steps. Its
+/// total limit is this number plus [`QUICK_STEPS_PER_OPERATION`] for each operation.
 const QUICK_STEPS: u64 = 2_000;
-const QUICK_STEPS_EACH: u64 = 10;
+const QUICK_STEPS_PER_OPERATION: u64 = 10;
 
 /// A search that can be paused and continued.
 pub(super) trait LinearizationStrategy {
-    /// Continues until more than `steps` steps were made in all.
+    /// Resumes the search until it reaches a decision, or has taken more than `steps` steps in total.
     fn run(&mut self, steps: u64) -> LinearizationProgress;
 
+    /// The number of steps taken so far.
     fn steps(&self) -> u64;
 
+    /// The number of configurations stored, as a measure of peak memory use.
     fn peak(&self) -> u64;
 
     /// The linearization that was found, if it was recorded.
@@ -98,67 +106,74 @@ pub(super) trait LinearizationStrategy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinearizationProgress {
     Decided(LinearizationSearchOutcome),
-    /// It was paused. The history before the event of this index is linearizable.
+    /// The search was paused. The history before the event with this index is linearizable.
     Until(u64),
-    /// It gave up, and the history before this event is linearizable.
+    /// The search gave up. The history before the event with this index is linearizable.
     Ended(u64),
 }
 
-/// Searches for a linearization. Observers without a return are ignored.
+/// Searches for a linearization of `ops`. Read-only operations that never returned are ignored.
 ///
-/// Depth-first search is fast on linearizable histories, breadth-first search on others. So after a
-/// [`quick_search`] both take turns, and together need about twice as long as the better one.
-pub(crate) fn search<M: Model>(
+/// Depth-first search is fast on linearizable histories, and breadth-first search is fast on
+/// non-linearizable ones. So if a [`quick_depth_first_search`] does not decide, the two searches
+/// take turns. That costs about twice as much as running only the faster one.
+pub(crate) fn search_linearization<M: Model>(
     model: &M,
     ops: &[TimedStep<M::Step>],
     budget: Budget,
 ) -> LinearizationSearchResult {
-    let seen = quick_search(model, ops, budget);
-    if seen.steps >= budget.steps
-        || !matches!(seen.finding, LinearizationSearchOutcome::Exhausted(_))
+    let quick = quick_depth_first_search(model, ops, budget);
+    if quick.steps >= budget.steps
+        || !matches!(quick.finding, LinearizationSearchOutcome::Exhausted(_))
     {
-        return seen;
+        return quick;
     }
-    let steps = budget.steps - seen.steps;
-    let mut searched = search_in_turns(model, ops, Budget { steps, ..budget });
-    searched.steps += seen.steps;
-    searched
+    // The quick search counts against the same budget.
+    let steps = budget.steps - quick.steps;
+    let mut result = run_interleaved_searches(model, ops, Budget { steps, ..budget });
+    result.steps += quick.steps;
+    result
 }
 
-/// Searches with both strategies in turns: for histories that a [`quick_search`] did not decide.
-pub(crate) fn search_in_turns<M: Model>(
+/// Alternates between breadth-first and depth-first search until one decides, or the budget runs out.
+pub(crate) fn run_interleaved_searches<M: Model>(
     model: &M,
     ops: &[TimedStep<M::Step>],
     budget: Budget,
 ) -> LinearizationSearchResult {
-    let timeline = timeline(ops);
+    let timeline = sorted_events(ops);
     let (mut spent, mut peak, mut furthest) = (0, 0, 0);
-    let depth = DepthFirstStrategy::new(model, ops, &timeline, budget);
-    let wide = NarrowingStrategy::new(model, ops, &timeline, budget);
-    let mut ways: Vec<(Box<dyn LinearizationStrategy + '_>, u64)> =
-        vec![(Box::new(wide), 1), (Box::new(depth), DEPTH_COST)];
-    let steps = |base, each| base + each * ops.len() as u64;
-    let turn = steps(TURN_STEPS, TURN_STEPS_EACH);
-    let mut allowance = match overlap(ops, &timeline) {
-        0..=OVERLAP_MAX => steps(FIRST_STEPS, FIRST_STEPS_EACH).min(FIRST_STEPS_MAX),
+    let depth_first = DepthFirstStrategy::new(model, ops, &timeline, budget);
+    let breadth_first = NarrowingStrategy::new(model, ops, &timeline, budget);
+    let mut strategies: Vec<(Box<dyn LinearizationStrategy + '_>, u64)> = vec![
+        (Box::new(breadth_first), 1),
+        (Box::new(depth_first), DEPTH_COST),
+    ];
+    let steps = |base, per_operation| base + per_operation * ops.len() as u64;
+    let turn = steps(TURN_STEPS, TURN_STEPS_PER_OPERATION);
+    let mut allowance = match max_concurrency(ops, &timeline) {
+        0..=OVERLAP_MAX => steps(FIRST_STEPS, FIRST_STEPS_PER_OPERATION).min(FIRST_STEPS_MAX),
         _ => turn,
     }
     .max(turn);
     let mut decided = None;
-    while decided.is_none() && !ways.is_empty() && spent < budget.steps {
-        ways.retain_mut(|(way, cost)| {
+    while decided.is_none() && !strategies.is_empty() && spent < budget.steps {
+        // A strategy that gives up is removed, and leaves the rest of the budget to the other.
+        strategies.retain_mut(|(strategy, cost)| {
             if decided.is_some() || spent >= budget.steps {
                 return true;
             }
-            let before = way.steps();
-            let reached = way.run((allowance / *cost).min(before + budget.steps - spent));
-            spent += way.steps() - before;
-            peak = way.peak().max(peak);
-            match reached {
-                Decided(finding) => decided = Some((finding, way.order())),
+            let before = strategy.steps();
+            // `allowance` limits the strategy's total steps over all turns, which is what `run`
+            // expects.
+            let progress = strategy.run((allowance / *cost).min(before + budget.steps - spent));
+            spent += strategy.steps() - before;
+            peak = strategy.peak().max(peak);
+            match progress {
+                Decided(finding) => decided = Some((finding, strategy.order())),
                 Until(event) | Ended(event) => furthest = event.max(furthest),
             }
-            !matches!(reached, Ended(_))
+            !matches!(progress, Ended(_))
         });
         allowance += turn;
     }
@@ -172,45 +187,50 @@ pub(crate) fn search_in_turns<M: Model>(
     }
 }
 
-/// Depth-first search as long as it makes progress: enough for most valid histories.
-pub(crate) fn quick_search<M: Model>(
+/// Searches depth-first, and gives up as soon as progress stalls. This decides most valid histories.
+pub(crate) fn quick_depth_first_search<M: Model>(
     model: &M,
     ops: &[TimedStep<M::Step>],
     budget: Budget,
 ) -> LinearizationSearchResult {
-    let timeline = timeline(ops);
-    let mut depth = DepthFirstStrategy::new(model, ops, &timeline, budget);
-    let most = QUICK_STEPS + QUICK_STEPS_EACH * ops.len() as u64;
-    let most = most.min(budget.steps);
+    let timeline = sorted_events(ops);
+    let mut depth_first = DepthFirstStrategy::new(model, ops, &timeline, budget);
+    let steps_max = QUICK_STEPS + QUICK_STEPS_PER_OPERATION * ops.len() as u64;
+    let steps_max = steps_max.min(budget.steps);
     let mut furthest = 0;
     let finding = loop {
-        // The shorter the rest, the fewer steps a linearization of it takes.
-        let left = timeline.len() - timeline.partition_point(|(event, ..)| *event <= furthest);
-        let turn = QUICK_STEPS.min(100 + left as u64 / 2);
-        match depth.run((depth.steps() + turn).min(most)) {
+        // The fewer events remain, the fewer steps a linearizable history needs, so the limit
+        // shrinks near the end of the history.
+        let remaining_events =
+            timeline.len() - timeline.partition_point(|(event, ..)| *event <= furthest);
+        let turn = QUICK_STEPS.min(100 + remaining_events as u64 / 2);
+        match depth_first.run((depth_first.steps() + turn).min(steps_max)) {
             Decided(finding) => break finding,
-            Until(event) if event > furthest && depth.steps() < most => furthest = event,
+            // Continue as long as each turn reaches a later event and the total step limit is not
+            // hit.
+            Until(event) if event > furthest && depth_first.steps() < steps_max => furthest = event,
             Until(event) | Ended(event) => break LinearizationSearchOutcome::Exhausted(event),
         }
     };
     LinearizationSearchResult {
         finding,
-        steps: depth.steps(),
-        peak: depth.peak(),
-        order: depth.order(),
+        steps: depth_first.steps(),
+        peak: depth_first.peak(),
+        order: depth_first.order(),
     }
 }
 
-/// A call or a return: its index, whether it is a return, and the operation.
+/// A call or a return: its event index, whether it is a return, and the index of the operation.
 pub(crate) type OperationEvent = (u64, bool, usize);
 
-/// Calls and returns in order. Calls come first at the same index: intervals are closed.
-pub(crate) fn timeline<S>(ops: &[TimedStep<S>]) -> Vec<OperationEvent> {
-    let returns = ops
+/// Returns the call and return events of all operations, sorted by time. At equal times, calls come
+/// before returns, so that operations whose intervals touch count as concurrent.
+pub(crate) fn sorted_events<S>(ops: &[TimedStep<S>]) -> Vec<OperationEvent> {
+    let is_return = ops
         .iter()
         .enumerate()
         .filter_map(|(at, op)| op.ret.map(|ret| (ret, true, at)));
-    let mut events: Vec<_> = returns.collect();
+    let mut events: Vec<_> = is_return.collect();
     events.sort_unstable_by_key(|&(index, _, at)| (index, at));
     events.extend(ops.iter().enumerate().map(|(at, op)| (op.call, false, at)));
     // Calls are mostly sorted already: then the stable sort only merges two sorted runs.
@@ -218,18 +238,20 @@ pub(crate) fn timeline<S>(ops: &[TimedStep<S>]) -> Vec<OperationEvent> {
     events
 }
 
-/// The largest number of concurrent operations, without indeterminate ones.
-fn overlap<S>(ops: &[TimedStep<S>], timeline: &[OperationEvent]) -> usize {
-    let (mut open, mut most) = (0_usize, 0);
-    for &(_, returns, at) in timeline {
-        match returns {
-            // Operations that a user of the library passes may return before their call.
-            true => open = open.saturating_sub(1),
-            false => open += usize::from(ops.get(at).is_some_and(|op| op.ret.is_some())),
+/// The largest number of operations that are pending at the same time, not counting indeterminate
+/// operations.
+fn max_concurrency<S>(ops: &[TimedStep<S>], timeline: &[OperationEvent]) -> usize {
+    let (mut pending, mut peak) = (0_usize, 0);
+    for &(_, is_return, at) in timeline {
+        match is_return {
+            // Saturate, because a user of the library may pass an operation that returns before its
+            // call.
+            true => pending = pending.saturating_sub(1),
+            false => pending += usize::from(ops.get(at).is_some_and(|op| op.ret.is_some())),
         }
-        most = open.max(most);
+        peak = pending.max(peak);
     }
-    most
+    peak
 }
 
 #[cfg(test)]
@@ -237,46 +259,49 @@ mod tests {
     use super::breadth_first::{BreadthFirstStrategy, ConfigurationPruning};
     use super::*;
     use crate::linearizability::models::register::RegisterModel;
-    use crate::linearizability::models::register::sample::{crowded, unique};
+    use crate::linearizability::models::register::sample::{random_history, with_repeated_values};
     use crate::rounds::{part, rounds};
 
     /// Steps between two pauses.
     const STEPS_AT_ONCE: u64 = 25;
 
     /// Runs a strategy to its end, with many pauses.
-    fn alone(mut way: impl LinearizationStrategy) -> LinearizationProgress {
+    fn run_with_pauses(mut strategy: impl LinearizationStrategy) -> LinearizationProgress {
         loop {
-            let reached = way.run(way.steps() + STEPS_AT_ONCE);
-            if !matches!(reached, Until(_)) {
-                return reached;
+            let progress = strategy.run(strategy.steps() + STEPS_AT_ONCE);
+            if !matches!(progress, Until(_)) {
+                return progress;
             }
         }
     }
 
     #[test]
-    fn all_ways_come_to_the_same() {
+    fn all_strategies_agree() {
         let (mut valid, mut refuted) = (0, 0_u64);
         for seed in 0..rounds(600) {
-            let wrong = [0, 8, 25][seed as usize % 3];
-            let ops = crowded(unique(seed, 50, 30, wrong), 4 + (seed % 4) as u32);
-            let events = timeline(&ops);
+            let error_rate = [0, 8, 25][seed as usize % 3];
+            let ops = with_repeated_values(
+                random_history(seed, 50, 30, error_rate),
+                4 + (seed % 4) as u32,
+            );
+            let events = sorted_events(&ops);
             let budget = Budget::default();
-            let sweep =
-                |breadth| BreadthFirstStrategy::new(&RegisterModel, &ops, &events, budget, breadth);
-            let exact = sweep(ConfigurationPruning::All).run(u64::MAX);
+            let breadth_first =
+                |pruning| BreadthFirstStrategy::new(&RegisterModel, &ops, &events, budget, pruning);
+            let exact = breadth_first(ConfigurationPruning::All).run(u64::MAX);
             assert_eq!(
-                alone(sweep(ConfigurationPruning::All)),
+                run_with_pauses(breadth_first(ConfigurationPruning::All)),
                 exact,
                 "seed {seed}"
             );
-            let depth = || DepthFirstStrategy::new(&RegisterModel, &ops, &events, budget);
-            assert_eq!(depth().run(u64::MAX), exact, "seed {seed}");
-            assert_eq!(alone(depth()), exact, "seed {seed}");
+            let depth_first = || DepthFirstStrategy::new(&RegisterModel, &ops, &events, budget);
+            assert_eq!(depth_first().run(u64::MAX), exact, "seed {seed}");
+            assert_eq!(run_with_pauses(depth_first()), exact, "seed {seed}");
             let narrowing = NarrowingStrategy::new(&RegisterModel, &ops, &events, budget);
-            assert_eq!(alone(narrowing), exact, "seed {seed}");
+            assert_eq!(run_with_pauses(narrowing), exact, "seed {seed}");
             valid += u64::from(exact == Decided(LinearizationSearchOutcome::Linearizable));
             if let Decided(LinearizationSearchOutcome::Stuck(at)) =
-                alone(sweep(ConfigurationPruning::Merged))
+                run_with_pauses(breadth_first(ConfigurationPruning::Merged))
             {
                 let Decided(LinearizationSearchOutcome::Stuck(first)) = exact else {
                     panic!("seed {seed}: {exact:?}");
@@ -292,12 +317,12 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_returns_before_its_call_breaks_nothing() {
-        let mut ops = crowded(unique(1, 50, 30, 0), 4);
+    fn tolerates_a_return_before_its_call() {
+        let mut ops = with_repeated_values(random_history(1, 50, 30, 0), 4);
         ops[0].ret = ops[0].call.checked_sub(1).or(Some(0));
         ops[0].call += 1;
-        let timeline = timeline(&ops);
+        let timeline = sorted_events(&ops);
         assert!(timeline[0].1, "its return comes first");
-        assert!(overlap(&ops, &timeline) > 0);
+        assert!(max_concurrency(&ops, &timeline) > 0);
     }
 }

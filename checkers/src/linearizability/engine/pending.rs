@@ -1,11 +1,12 @@
-//! The operations that are open between two events, and the transitions that they allow.
+//! The operations that are pending between two events, and the transitions that they allow.
 
 use super::configuration::{Configuration, LinearizationTree};
 use super::transitions::{StepClass, TransitionCache};
 
 #[derive(Clone, Copy)]
 pub(super) struct PendingOperation {
-    /// The operation's bit in a [`Configuration`]; 0 if it never returns.
+    /// The bit that stands for this operation in the bit sets of a [`Configuration`]. It is 0 for
+    /// an indeterminate operation, which never returns.
     pub(super) bit: u128,
     pub(super) class: StepClass,
     ret: u64,
@@ -19,17 +20,18 @@ struct IndeterminateOperations {
     ops: Vec<u32>,
 }
 
-/// The operations that are open between two events, and the transitions that they allow.
+/// The operations that are pending between two events.
 pub(super) struct PendingOperations<'o> {
     pub(super) transitions: TransitionCache<'o>,
     pub(super) log: LinearizationTree,
-    /// Completed operations that change the state, sorted by their return.
+    /// Pending operations that change the state and will return, sorted by their return.
     mutators: Vec<PendingOperation>,
     observers: Vec<PendingOperation>,
-    free: u128,
-    /// Mutators that overwrite the state, and whose effect nobody needs: [`TimedStep::unobserved`].
+    free_bits: u128,
+    /// Pending operations that overwrite the state with a value that is never read: see
+    /// [`TimedStep::unobserved`].
     unobserved: Vec<PendingOperation>,
-    optional: Vec<IndeterminateOperations>,
+    indeterminate: Vec<IndeterminateOperations>,
 }
 
 impl<'o> PendingOperations<'o> {
@@ -39,130 +41,157 @@ impl<'o> PendingOperations<'o> {
             log: LinearizationTree::new(),
             mutators: Vec::new(),
             observers: Vec::new(),
-            free: u128::MAX,
+            free_bits: u128::MAX,
             unobserved: Vec::new(),
-            optional: Vec::new(),
+            indeterminate: Vec::new(),
         }
     }
 
-    pub(super) fn bytes(&self) -> u64 {
-        self.log.bytes() + self.transitions.bytes()
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.log.memory_bytes() + self.transitions.memory_bytes()
     }
 
-    /// How many mutators are tried on each configuration.
-    pub(super) const fn choices(&self) -> usize {
-        self.mutators.len() + self.optional.len()
+    /// Returns the number of state-changing operations that the search tries on each configuration.
+    pub(super) const fn mutator_count(&self) -> usize {
+        self.mutators.len() + self.indeterminate.len()
     }
 
-    /// Adds operation number `at`, which is called. `None` if too many are open.
-    pub(super) fn call(&mut self, at: usize) -> Option<PendingOperation> {
-        let op = self.transitions.operation(at)?;
+    /// Assigns a bit to the operation at `index`, and makes it pending. Returns `None` if no bit is
+    /// free.
+    pub(super) fn register_call(&mut self, index: usize) -> Option<PendingOperation> {
+        let op = self.transitions.classified_operation(index)?;
         let class = op.step;
         let bit = match op.ret {
+            // Give indeterminate operations no bit, because they stay pending forever and would use
+            // up all bits. Indeterminate operations with equal steps are interchangeable, so it is
+            // enough to count them.
             None => 0,
-            Some(_) if self.free == 0 => return None,
-            Some(_) => 1 << self.free.trailing_zeros(),
+            Some(_) if self.free_bits == 0 => return None,
+            Some(_) => 1 << self.free_bits.trailing_zeros(),
         };
-        let open = PendingOperation {
+        let operation = PendingOperation {
             bit,
             class,
             ret: op.ret.unwrap_or(u64::MAX),
-            op: at as u32,
+            op: index as u32,
             unobserved: op.unobserved && class.overwrites,
         };
-        self.open(open);
-        Some(open)
+        self.insert(operation);
+        Some(operation)
     }
 
-    pub(super) fn open(&mut self, open: PendingOperation) {
-        self.free &= !open.bit;
-        if open.class.observes {
-            // The answer of an observer that never returned is unknown.
-            if open.bit != 0 {
-                self.observers.push(open);
+    pub(super) fn insert(&mut self, operation: PendingOperation) {
+        self.free_bits &= !operation.bit;
+        if operation.class.observes {
+            // Ignore a read-only operation that never returns: it has no result, so it constrains
+            // nothing.
+            if operation.bit != 0 {
+                self.observers.push(operation);
             }
             return;
         }
-        if open.bit == 0 {
-            return self.add_indeterminate(open.class, open.op);
+        if operation.bit == 0 {
+            return self.add_indeterminate(operation.class, operation.op);
         }
-        if open.unobserved {
-            self.unobserved.push(open);
+        if operation.unobserved {
+            self.unobserved.push(operation);
         }
-        let place = self.mutators.partition_point(|m| m.ret < open.ret);
-        self.mutators.insert(place, open);
+        // Keep the mutators sorted by return time, because `is_redundant` relies on that order.
+        let position = self.mutators.partition_point(|m| m.ret < operation.ret);
+        self.mutators.insert(position, operation);
     }
 
-    fn add_indeterminate(&mut self, class: StepClass, at: u32) {
-        match self.optional.iter_mut().find(|o| o.class.id == class.id) {
-            Some(optional) => optional.ops.push(at),
-            None => self.optional.push(IndeterminateOperations {
+    fn add_indeterminate(&mut self, class: StepClass, index: u32) {
+        match self
+            .indeterminate
+            .iter_mut()
+            .find(|o| o.class.id == class.id)
+        {
+            Some(indeterminate) => indeterminate.ops.push(index),
+            None => self.indeterminate.push(IndeterminateOperations {
                 class,
-                ops: vec![at],
+                ops: vec![index],
             }),
         }
     }
 
-    /// Removes the operation that has this bit, since it returns.
-    pub(super) fn close(&mut self, bit: u128) {
+    /// Removes the returning operation that has this bit, and frees the bit.
+    pub(super) fn remove(&mut self, bit: u128) {
         for list in [
             &mut self.mutators,
             &mut self.observers,
             &mut self.unobserved,
         ] {
-            list.retain(|open| open.bit != bit);
+            list.retain(|operation| operation.bit != bit);
         }
-        self.free |= bit;
+        self.free_bits |= bit;
     }
 
-    pub(super) fn undo_call(&mut self, open: &PendingOperation) {
-        if open.bit != 0 {
-            self.close(open.bit);
-        } else if let Some(optional) = self
-            .optional
+    pub(super) fn undo_call(&mut self, operation: &PendingOperation) {
+        if operation.bit != 0 {
+            self.remove(operation.bit);
+        } else if let Some(indeterminate) = self
+            .indeterminate
             .iter_mut()
-            .find(|o| o.class.id == open.class.id)
+            .find(|o| o.class.id == operation.class.id)
         {
-            optional.ops.pop();
+            indeterminate.ops.pop();
         }
     }
 
-    /// Lets an observer that was just called take effect at once, if the state allows it.
-    pub(super) fn apply_observer(&mut self, config: &mut Configuration, open: &PendingOperation) {
+    /// Applies a newly called read-only operation immediately, if the configuration's state allows
+    /// it.
+    pub(super) fn apply_observer(
+        &mut self,
+        config: &mut Configuration,
+        operation: &PendingOperation,
+    ) {
         if self
             .transitions
-            .apply(config.state, open.class.id)
+            .apply(config.state, operation.class.id)
             .is_some()
         {
-            config.observed |= open.bit;
-            config.past = self.log.append(config.past, open.op);
+            config.observed |= operation.bit;
+            config.past = self.log.append(config.past, operation.op);
         }
     }
 
-    /// Adds to `reached` each configuration to which one more mutator leads.
-    pub(super) fn successors(&mut self, config: &Configuration, reached: &mut Vec<Configuration>) {
-        for at in 0..self.mutators.len() {
-            let Some(&open) = self.mutators.get(at) else {
+    /// Appends to `successors` every configuration that results from applying one more pending
+    /// state-changing operation to `config`.
+    pub(super) fn collect_successors(
+        &mut self,
+        config: &Configuration,
+        successors: &mut Vec<Configuration>,
+    ) {
+        for index in 0..self.mutators.len() {
+            let Some(&operation) = self.mutators.get(index) else {
                 continue;
             };
-            if config.mutated & open.bit != 0 || (config.awaits_mutator && open.class.overwrites) {
+            // Skip operations that already took effect. If the last step was an indeterminate
+            // operation that the next step must depend on, also skip overwrites, since they do not
+            // depend on the previous state.
+            if config.mutated & operation.bit != 0
+                || (config.awaits_mutator && operation.class.overwrites)
+            {
                 continue;
             }
-            let state = self.transitions.apply(config.state, open.class.id);
+            let state = self.transitions.apply(config.state, operation.class.id);
             if let Some(state) = state
-                && !self.is_redundant(config, open.class, at)
+                && !self.is_redundant(config, operation.class, index)
             {
-                let mut after = self.after(config, state, open.class, open.op);
-                after.mutated |= open.bit;
-                self.apply_observers(&mut after);
-                reached.push(after);
+                let mut successor = self.apply_step(config, state, operation.class, operation.op);
+                successor.mutated |= operation.bit;
+                self.apply_observers(&mut successor);
+                successors.push(successor);
             }
         }
-        for at in 0..self.optional.len() {
-            let Some(optional) = self.optional.get(at) else {
+        // An indeterminate operation never has to take effect. Apply one only if it changes the
+        // state to one that some other pending operation accepts.
+        for index in 0..self.indeterminate.len() {
+            let Some(indeterminate) = self.indeterminate.get(index) else {
                 continue;
             };
-            let class = optional.class;
+            let class = indeterminate.class;
             if config.awaits_mutator && class.overwrites {
                 continue;
             }
@@ -170,70 +199,84 @@ impl<'o> PendingOperations<'o> {
             let Some(state) = state.filter(|state| *state != config.state) else {
                 continue;
             };
-            let used = config.used.of(class) as usize;
-            let Some(&op) = optional.ops.get(used) else {
+            // Indeterminate operations with the same effect are linearized in invocation order, so
+            // the number already linearized is the index of the next one.
+            let used = config.used.use_count(class) as usize;
+            let Some(&op) = indeterminate.ops.get(used) else {
                 continue;
             };
             let observed = self.enables_observer(config, state);
             if (observed || self.enables_mutator(config, state, class))
                 && !self.is_redundant(config, class, self.mutators.len())
             {
-                let mut after = self.after(config, state, class, op);
-                after.used = after.used.with(class);
-                after.awaits_mutator = !self.apply_observers(&mut after);
-                reached.push(after);
+                let mut successor = self.apply_step(config, state, class, op);
+                successor.used = successor.used.with_extra_use(class);
+                // If this step let no pending read take effect, it is only useful if the next step
+                // is a state change that depends on it.
+                successor.awaits_mutator = !self.apply_observers(&mut successor);
+                successors.push(successor);
             }
         }
     }
 
-    /// Whether one of the first `before` open mutators can take effect instead of one of `class`,
-    /// with the same effect, and nothing is lost for later.
-    fn is_redundant(&mut self, config: &Configuration, class: StepClass, before: usize) -> bool {
+    /// Whether the search can skip a step of `class`, because one of the first `mutator_count`
+    /// pending state-changing operations has the same effect and can be applied instead.
+    fn is_redundant(
+        &mut self,
+        config: &Configuration,
+        class: StepClass,
+        mutator_count: usize,
+    ) -> bool {
+        // Skipping the step loses no linearization, because the two operations can swap places: the
+        // other operation has the earlier deadline, and the step of `class` can substitute for it
+        // later.
         let transitions = &mut self.transitions;
-        self.mutators.iter().take(before).any(|other| {
-            class.covers(&other.class)
+        self.mutators.iter().take(mutator_count).any(|other| {
+            class.can_substitute_for(&other.class)
                 && config.mutated & other.bit == 0
                 && !(config.awaits_mutator && other.class.overwrites)
                 && transitions.apply(config.state, other.class.id).is_some()
         })
     }
 
-    /// The configuration after a step to `state`. If the step overwrites the state, open operations
-    /// whose effect nobody needs take effect just before it.
-    fn after(
+    /// Returns the configuration that results when the operation `op` changes the model's state to
+    /// `state`. If `op` is an overwrite, all pending writes whose values are never read take effect
+    /// just before it, where no operation can see them.
+    fn apply_step(
         &mut self,
         config: &Configuration,
         state: u32,
         class: StepClass,
         op: u32,
     ) -> Configuration {
-        let mut after = config.clone();
-        after.state = state;
-        after.awaits_mutator = false;
+        let mut successor = config.clone();
+        successor.state = state;
+        successor.awaits_mutator = false;
         if class.overwrites {
             for hidden in &self.unobserved {
-                if after.mutated & hidden.bit == 0 && hidden.op != op {
-                    after.mutated |= hidden.bit;
-                    after.past = self.log.append(after.past, hidden.op);
+                if successor.mutated & hidden.bit == 0 && hidden.op != op {
+                    successor.mutated |= hidden.bit;
+                    successor.past = self.log.append(successor.past, hidden.op);
                 }
             }
         }
-        after.past = self.log.append(after.past, op);
-        after
+        successor.past = self.log.append(successor.past, op);
+        successor
     }
 
-    /// Lets all open observers take effect that can. Returns whether there was one.
+    /// Applies every pending read-only operation whose result matches the configuration's state.
+    /// Returns whether any was applied.
     fn apply_observers(&mut self, config: &mut Configuration) -> bool {
         let before = config.observed;
-        for open in &self.observers {
-            if config.observed & open.bit == 0
+        for operation in &self.observers {
+            if config.observed & operation.bit == 0
                 && self
                     .transitions
-                    .apply(config.state, open.class.id)
+                    .apply(config.state, operation.class.id)
                     .is_some()
             {
-                config.observed |= open.bit;
-                config.past = self.log.append(config.past, open.op);
+                config.observed |= operation.bit;
+                config.past = self.log.append(config.past, operation.op);
             }
         }
         config.observed != before
@@ -243,25 +286,28 @@ impl<'o> PendingOperations<'o> {
         let transitions = &mut self.transitions;
         self.observers
             .iter()
-            .filter(|open| config.observed & open.bit == 0)
-            .any(|open| transitions.apply(state, open.class.id).is_some())
+            .filter(|operation| config.observed & operation.bit == 0)
+            .any(|operation| transitions.apply(state, operation.class.id).is_some())
     }
 
-    /// Whether one more operation of `class` leads to a state that an available mutator needs.
+    /// Whether reaching `state` would allow some pending state-changing operation to take effect.
+    /// Overwrites do not count, since they are possible in every state. `class` identifies the
+    /// indeterminate operation that would lead to `state`.
     fn enables_mutator(&mut self, config: &Configuration, state: u32, class: StepClass) -> bool {
         let transitions = &mut self.transitions;
-        let open = self
+        let completing = self
             .mutators
             .iter()
-            .filter(|open| !open.class.overwrites && config.mutated & open.bit == 0)
-            .map(|open| open.class);
-        let used = |of: StepClass| config.used.of(of) as usize + usize::from(of.id == class.id);
-        let optional = self
-            .optional
+            .filter(|operation| !operation.class.overwrites && config.mutated & operation.bit == 0)
+            .map(|operation| operation.class);
+        let used = |c: StepClass| config.used.use_count(c) as usize + usize::from(c.id == class.id);
+        let indeterminate = self
+            .indeterminate
             .iter()
             .filter(|o| !o.class.overwrites && used(o.class) < o.ops.len())
             .map(|o| o.class);
-        open.chain(optional)
+        completing
+            .chain(indeterminate)
             .any(|class| transitions.apply(state, class.id).is_some())
     }
 }

@@ -1,40 +1,41 @@
-//! Contradictions, with calls by their places in the history.
+//! The violations that the exact algorithms find. They refer to calls by their index in the history.
 
 use tribunal_results::{Anomaly, Call, History, Scalar};
 
 use crate::findings::contradiction as findings;
 use crate::findings::explain;
 
-/// A part of a sentence.
+/// A fragment of an anomaly's description. Calls are given by their index in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SentencePart {
     /// Fixed text.
     Words(&'static str),
     /// A value or a number.
     Value(String),
-    /// A call with its answer.
+    /// A call together with its client and its result, rendered as the subject of a sentence.
     Whose(u32),
     /// The invocation of a call.
     Invoked(u32),
-    /// The completion of a call, with its answer.
+    /// The completion of a call, and its result.
     Returned(u32),
 }
 
-/// Calls that have no linearization, by their places in [`tribunal_results::History::calls`].
+/// Calls that have no linearization, as indices into [`tribunal_results::History::calls`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExactFinding {
     /// The anomaly's name.
     pub name: &'static str,
-    /// The contradictory calls.
+    /// The calls that form the counterexample.
     pub calls: Vec<u32>,
-    /// What happened.
+    /// The description of the anomaly.
     pub sentence: Vec<SentencePart>,
-    /// Why it is impossible, besides the times of the calls.
+    /// Additional sentences that explain the violation, besides the timing of the calls.
     pub facts: Vec<Vec<SentencePart>>,
 }
 
 impl ExactFinding {
-    /// Replaces each `{}` in the sentence by one of the parts.
+    /// Creates a finding. `sentence` is a template whose placeholders are filled with `parts`, in
+    /// order: see [`fill_template`].
     pub(super) fn new(
         name: &'static str,
         calls: Vec<u32>,
@@ -44,64 +45,72 @@ impl ExactFinding {
         Self {
             name,
             calls,
-            sentence: say(sentence, parts),
+            sentence: fill_template(sentence, parts),
             facts: Vec::new(),
         }
     }
 
     #[must_use]
-    pub(super) fn fact(
+    pub(super) fn with_fact(
         mut self,
         fact: &'static str,
         parts: impl IntoIterator<Item = SentencePart>,
     ) -> Self {
-        self.facts.push(say(fact, parts));
+        self.facts.push(fill_template(fact, parts));
         self
     }
 
-    /// Describes the contradiction with the calls of a history.
+    /// Converts the finding to an anomaly about the calls of `history`.
     pub fn anomaly(&self, history: &History, key: Option<&Scalar>) -> Anomaly {
-        self.about(history.calls(), key)
+        self.to_anomaly(history.calls(), key)
     }
 
-    /// Describes the contradiction with `calls`, all those of a history.
-    pub(crate) fn about(&self, calls: &[Call], key: Option<&Scalar>) -> Anomaly {
-        let tell = |parts: &Vec<SentencePart>| parts.iter().map(|part| part.tell(calls)).collect();
-        let found = self.calls.iter().filter_map(|at| calls.get(*at as usize));
-        let told = findings::AnomalyFinding {
+    /// Converts the finding to an anomaly. `calls` must be all calls of the history.
+    pub(crate) fn to_anomaly(&self, calls: &[Call], key: Option<&Scalar>) -> Anomaly {
+        let render =
+            |parts: &Vec<SentencePart>| parts.iter().map(|part| part.render(calls)).collect();
+        let involved = self
+            .calls
+            .iter()
+            .filter_map(|index| calls.get(*index as usize));
+        let finding = findings::AnomalyFinding {
             name: self.name,
-            sentence: tell(&self.sentence),
-            calls: found.collect(),
-            remarks: self.facts.iter().map(tell).collect(),
+            sentence: render(&self.sentence),
+            calls: involved.collect(),
+            remarks: self.facts.iter().map(render).collect(),
         };
-        told.about(key)
+        finding.into_anomaly(key)
     }
 }
 
-/// Replaces each `{}` in the sentence by one of the parts.
-fn say(sentence: &'static str, parts: impl IntoIterator<Item = SentencePart>) -> Vec<SentencePart> {
+/// Replaces the placeholders in the template by `parts`, in order. A placeholder is a label in
+/// braces. The label only tells the reader of the code what is inserted there.
+fn fill_template(
+    template: &'static str,
+    parts: impl IntoIterator<Item = SentencePart>,
+) -> Vec<SentencePart> {
     let mut parts = parts.into_iter();
-    let mut said = Vec::new();
-    for (nth, words) in sentence.split("{}").enumerate() {
-        if nth > 0 {
-            said.extend(parts.next());
-        }
-        if !words.is_empty() {
-            said.push(SentencePart::Words(words));
+    let mut filled = Vec::new();
+    // Splitting at the braces yields fixed text and labels in alternation.
+    for (nth, text) in template.split(['{', '}']).enumerate() {
+        if nth % 2 == 1 {
+            filled.extend(parts.next());
+        } else if !text.is_empty() {
+            filled.push(SentencePart::Words(text));
         }
     }
-    said
+    filled
 }
 
 impl SentencePart {
-    fn tell(&self, calls: &[Call]) -> String {
-        let (place, tell): (_, fn(&Call) -> String) = match self {
-            Self::Words(words) => return (*words).to_owned(),
+    fn render(&self, calls: &[Call]) -> String {
+        let (index, render): (_, fn(&Call) -> String) = match self {
+            Self::Words(text) => return (*text).to_owned(),
             Self::Value(value) => return value.clone(),
-            Self::Whose(place) => (place, explain::whose),
-            Self::Invoked(place) => (place, explain::invoked),
-            Self::Returned(place) => (place, explain::returned),
+            Self::Whose(index) => (index, explain::call_with_result),
+            Self::Invoked(index) => (index, explain::describe_invoke),
+            Self::Returned(index) => (index, explain::describe_return),
         };
-        calls.get(*place as usize).map(tell).unwrap_or_default()
+        calls.get(*index as usize).map(render).unwrap_or_default()
     }
 }

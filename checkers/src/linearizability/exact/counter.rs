@@ -1,36 +1,39 @@
-//! Counters that are incremented by one.
+//! Decides linearizability for counters that are only incremented by one.
 //!
 //! Increments take effect as late as possible: when they return, or earlier if a returning read
-//! needs them. Then the one that returns first is chosen, and indeterminate ones are the last. So
-//! the count is always the smallest possible one, which leaves the most possibilities for later. A
-//! read must return at least the count at its call, and at most what can be reached at its return.
-//! That is sufficient, since the count takes every value in between.
+//! needs them. In that case the increment that returns first is chosen, and indeterminate ones
+//! last. So the count is always the smallest possible, which keeps the most options open. A read
+//! must return at least the count at its call, and at most the count that is reachable at its
+//! return. That is sufficient, because the count takes every value in between.
 
 use std::cmp::Reverse;
 
 use tribunal_results::OperationKind;
 
 use super::{
-    ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, outcome,
-    run_monitor,
+    ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, run_monitor,
+    to_outcome,
 };
 use crate::findings::explain;
 use crate::history::normal::{OPEN, OUTSIDE, ObjectHistory, ObjectOperation};
 
 const NAME: &str = "not-linearizable";
-/// How many increments are listed if all of them together are too few.
+/// The maximum number of increments that are listed for a read whose count is too high.
 const LISTED_MAX: usize = 24;
 
-/// Decides a counter. `None` if it is incremented by anything but one.
-pub(super) fn decide(object: &ObjectHistory) -> Option<ExactOutcome> {
-    let unit = |row: &ObjectOperation| row.kind == OperationKind::Count || row.argument == 1;
-    if !object.rows().all(|row| unit(&row)) {
+/// Checks whether a counter is linearizable. Returns `None` if any increment is not by exactly 1.
+pub(super) fn check_counter(object: &ObjectHistory) -> Option<ExactOutcome> {
+    let is_supported =
+        |row: &ObjectOperation| row.kind == OperationKind::Count || row.argument == 1;
+    if !object.rows().all(|row| is_supported(&row)) {
         return None;
     }
     let mut counter = CounterMonitor::default();
     run_monitor(&mut counter, object);
-    let wrong = counter.wrong.and_then(|at| object.row(at));
-    Some(outcome(wrong.map(|read| explain(object, &read))))
+    let violation = counter.violation.and_then(|index| object.row(index));
+    Some(to_outcome(
+        violation.map(|read| explain_wrong_count(object, &read)),
+    ))
 }
 
 /// Monitors a counter event by event.
@@ -39,35 +42,38 @@ pub struct CounterMonitor {
     /// The smallest possible count.
     count: u32,
     increments: PendingByReturn,
-    /// Open reads that will return less than the count was at their call.
-    doomed: Vec<usize>,
+    /// Pending reads that will return less than the minimum count at their call.
+    stale_reads: Vec<usize>,
     /// The first read without a linearization.
-    wrong: Option<usize>,
+    violation: Option<usize>,
 }
 
 impl LinearizabilityMonitor for CounterMonitor {
     #[inline]
-    fn called(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
+    fn called(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
         if row.kind == OperationKind::Increment {
-            self.increments.called(at, row.ret);
+            self.increments.record_call(index, row.ret);
         } else if row.answer == OUTSIDE || row.answer < self.count {
-            self.doomed.push(at);
+            // This read is a violation: its result is already below the count, which never decreases.
+            self.stale_reads.push(index);
         }
     }
 
     #[inline]
-    fn returned(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
+    fn returned(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
         if row.kind == OperationKind::Increment {
-            self.count += u32::from(self.increments.returned(at));
+            // The increment takes effect now, unless it was applied earlier to explain a read.
+            self.count += u32::from(self.increments.record_return(index));
             return;
         }
-        if self.doomed.contains(&at) {
-            self.wrong = Some(at);
+        if self.stale_reads.contains(&index) {
+            self.violation = Some(index);
             return;
         }
+        // The read saw more than the minimum, so pending increments must have taken effect early.
         while self.count < row.answer {
-            if !self.increments.take() {
-                self.wrong = Some(at);
+            if !self.increments.apply_earliest() {
+                self.violation = Some(index);
                 return;
             }
             self.count += 1;
@@ -75,75 +81,81 @@ impl LinearizabilityMonitor for CounterMonitor {
     }
 
     fn decided(&self) -> bool {
-        self.wrong.is_some()
+        self.violation.is_some()
     }
 }
 
-/// A read and the increments after it, which contradict another read.
+/// A lower or upper bound on the count that a read violates. It follows from the result of another
+/// read and the increments between the two reads.
 struct CountBound {
-    /// `None` stands for the initial value.
+    /// The other read, or `None` for the initial value.
     other: Option<ObjectOperation>,
     between: usize,
-    /// The increments that prove a lower bound, or the first few that an upper bound allows.
+    /// The history indices of the increments to list in the counterexample. For a lower bound,
+    /// these are the increments that prove it. For an upper bound, they are the first few that may
+    /// have taken effect.
     increments: Vec<u32>,
 }
 
-fn explain(object: &ObjectHistory, read: &ObjectOperation) -> ExactFinding {
+fn explain_wrong_count(object: &ObjectHistory, read: &ObjectOperation) -> ExactFinding {
     if read.answer == OUTSIDE {
-        let words = "{}: a counter that starts at 0 and only goes up never has this value";
+        let template = "{read_and_result}, which is impossible for a counter that starts at 0 and is only incremented";
         return ExactFinding::new(
             NAME,
             vec![read.place],
-            words,
+            template,
             [SentencePart::Whose(read.place)],
         );
     }
-    if let Some(bound) = lower(object, read) {
-        let words = "{}, but the count was higher before this read began";
-        let between = match bound.other {
-            Some(_) => "{} happened entirely between the two reads",
-            None => "{} had been acknowledged before it",
+    if let Some(bound) = find_lower_bound(object, read) {
+        let template =
+            "{read_and_result}, but the count was already higher before this read was invoked";
+        let fact = match bound.other {
+            Some(_) => "{n_increments} happened entirely between the two reads",
+            None => "{n_increments} had been acknowledged before the read",
         };
-        return describe(read, bound, words, between);
+        return describe_bound(read, bound, template, fact);
     }
-    if let Some(bound) = upper(object, read) {
-        let words = "{}, but the count cannot have been that high yet";
-        let between = match bound.other {
-            Some(_) => "At most {} can have happened between the two reads",
-            None => "At most {} can have happened before it returned",
+    if let Some(bound) = find_upper_bound(object, read) {
+        let template = "{read_and_result}, but the count cannot have been that high yet";
+        let fact = match bound.other {
+            Some(_) => "At most {n_increments} can have happened between the two reads",
+            None => "At most {n_increments} can have happened before the read returned",
         };
-        return describe(read, bound, words, between);
+        return describe_bound(read, bound, template, fact);
     }
-    // Several reads contradict each other: list all calls before the return.
+    // No pair of reads proves the violation, so list all calls that were invoked before this read
+    // returned.
     let end = read.ret;
     let rows = object.rows().filter(|row| row.call < end);
     let calls = rows.map(|row| row.place).collect();
-    let words = "{}: no order of the increments gives this count and those of earlier reads";
-    ExactFinding::new(NAME, calls, words, [SentencePart::Whose(read.place)])
+    let template = "{read_and_result}: no order of the increments explains both this read and the earlier reads";
+    ExactFinding::new(NAME, calls, template, [SentencePart::Whose(read.place)])
 }
 
-fn describe(
+fn describe_bound(
     read: &ObjectOperation,
     bound: CountBound,
-    words: &'static str,
-    between: &'static str,
+    template: &'static str,
+    fact_template: &'static str,
 ) -> ExactFinding {
     let mut calls = vec![read.place];
     calls.extend(bound.other.map(|other| other.place));
     calls.extend(&bound.increments);
-    let told = ExactFinding::new(NAME, calls, words, [SentencePart::Whose(read.place)]);
-    told.fact(
-        between,
-        [SentencePart::Value(explain::count(
+    let finding = ExactFinding::new(NAME, calls, template, [SentencePart::Whose(read.place)]);
+    finding.with_fact(
+        fact_template,
+        [SentencePart::Value(explain::pluralize(
             bound.between,
             "increment",
         ))],
     )
 }
 
-/// Finds an earlier read from which the increments entirely between both exceed this read's answer.
-/// Chooses the one that needs the fewest increments.
-fn lower(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
+/// Tries to prove that the result of `read` is too low. Looks for an earlier read whose result,
+/// plus the number of increments that ran entirely between the two reads, exceeds the result of
+/// `read`. Prefers the proof with the fewest increments.
+fn find_lower_bound(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
     // Go backward from the call of the read, and count the increments after each other read.
     let mut between: Vec<ObjectOperation> = object
         .rows()
@@ -158,21 +170,23 @@ fn lower(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
         .collect();
     others.sort_unstable_by_key(|row| Reverse(row.ret));
     let mut best: Option<(usize, Option<ObjectOperation>)> = None;
-    let mut consider = |needed: usize, counted: usize, other| {
-        if needed <= counted && best.is_none_or(|(least, _)| needed < least) {
+    let mut consider = |needed: usize, available: usize, other| {
+        if needed <= available && best.is_none_or(|(least, _)| needed < least) {
             best = Some((needed, other));
         }
     };
-    let mut counted = 0;
+    let mut available = 0;
     for other in others {
-        counted += between
-            .get(counted..)
+        available += between
+            .get(available..)
             .unwrap_or_default()
             .iter()
             .take_while(|row| row.call > other.ret)
             .count();
+        // The number of increments needed to raise the other read's result above the result of
+        // `read`.
         let needed = (i64::from(read.answer) + 1 - i64::from(other.answer)).max(0);
-        consider(needed as usize, counted, Some(other));
+        consider(needed as usize, available, Some(other));
     }
     consider(read.answer as usize + 1, between.len(), None);
     let (needed, other) = best?;
@@ -184,32 +198,34 @@ fn lower(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
     })
 }
 
-/// Finds a read from which the increments that can lie between do not reach this read's answer.
-fn upper(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
+/// Tries to prove that the result of `read` is too high. Looks for another read whose result, plus
+/// the number of increments that may have taken effect between the two reads, is still below the
+/// result of `read`.
+fn find_upper_bound(object: &ObjectHistory, read: &ObjectOperation) -> Option<CountBound> {
     let possible = |since: u32| {
         object
             .rows()
             .filter(move |row| row.kind == OperationKind::Increment && row.call < read.ret)
             .filter(move |row| row.ret > since)
     };
-    // These are the increments called before this return, without those that had returned before
-    // the other read was called.
+    // An increment can lie between the reads if it was called before this one returned, and had not
+    // returned before the other one was called.
     let called = possible(0).count();
-    let mut rets: Vec<u32> = possible(0).map(|row| row.ret).collect();
-    rets.sort_unstable();
+    let mut return_times: Vec<u32> = possible(0).map(|row| row.ret).collect();
+    return_times.sort_unstable();
     let others = object
         .rows()
         .filter(|row| row.kind == OperationKind::Count && row.ret != OPEN && row.call < read.ret);
     let mut best: Option<(usize, Option<ObjectOperation>)> = None;
     let mut consider = |possible: usize, base: u32, other| {
-        let short = base as usize + possible < read.answer as usize;
-        if short && best.is_none_or(|(least, _)| possible < least) {
+        let is_too_low = base as usize + possible < read.answer as usize;
+        if is_too_low && best.is_none_or(|(least, _)| possible < least) {
             best = Some((possible, other));
         }
     };
     for other in others.filter(|other| other.place != read.place) {
-        let gone = rets.partition_point(|ret| *ret < other.call);
-        consider(called - gone, other.answer, Some(other));
+        let completed_before = return_times.partition_point(|ret| *ret < other.call);
+        consider(called - completed_before, other.answer, Some(other));
     }
     consider(called, 0, None);
     let (between, other) = best?;

@@ -1,70 +1,79 @@
-//! Sets whose elements are added, removed and queried one by one, with answers.
+//! Decides linearizability for sets whose elements are added, removed and queried one at a time, by
+//! operations that report whether the element was present.
 //!
-//! Elements are independent, so each is decided alone (Herlihy & Wing 1990). An operation either
-//! flips whether its element is there (an add that was new, a remove that found it), or observes it
-//! (all others). Everything takes effect as late as possible: an observer as soon as the state
-//! fits, a flip when it returns. If a returning operation needs the other state, the pending flip
-//! that returns first takes effect before it; only if there is none, an indeterminate one.
+//! Linearizability is local, so each element is checked separately (Herlihy & Wing 1990). An
+//! operation is either a *flip*, which changes whether its element is present, or an *observer*,
+//! which does not. The flips are the adds of an absent element and the removes of a present one.
+//!
+//! An observer takes effect as soon as the state matches its result. A flip takes effect as late as
+//! possible, which is when it returns. If a returning operation needs the opposite state, the
+//! pending flip that returns first takes effect before it. If no such flip is pending, an
+//! indeterminate one is used.
 
 use smallvec::SmallVec;
 use tribunal_results::OperationKind;
 
-use super::queue::phantom;
+use super::queue::explain_phantom;
 use super::{
-    ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, outcome, run_monitor,
+    ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, run_monitor, to_outcome,
 };
 use crate::history::normal::{DONE, OPEN, ObjectHistory, ObjectOperation, YES};
 
-/// Contradictions with more operations than this are not reduced.
-const THIN_MAX: usize = 64;
-/// If an element was flipped more often than this, a contradiction lists only recent flips.
-const TURNS_MAX: usize = 32;
+/// Counterexamples with more operations than this are not shrunk.
+const SHRINK_MAX: usize = 64;
+/// If an element was added or removed more often than this, a counterexample lists only the recent
+/// adds and removes.
+const FLIPS_MAX: usize = 32;
 
-/// Decides a set. `None` if an add or remove was acknowledged without saying what it found.
-pub(super) fn decide(object: &ObjectHistory) -> Option<ExactOutcome> {
-    let mut elements = SetMonitor::default();
-    run_monitor(&mut elements, object);
-    if elements.unfit {
+/// Checks whether each element of a set is linearizable. Returns `None` if an add or remove did not
+/// report whether the element was present.
+pub(super) fn check_set_elements(object: &ObjectHistory) -> Option<ExactOutcome> {
+    let mut monitor = SetMonitor::default();
+    run_monitor(&mut monitor, object);
+    if monitor.unsupported {
         return None;
     }
-    let wrong = elements.wrong.and_then(|at| object.row(at));
-    Some(outcome(wrong.map(|last| explain(object, &last))))
+    let violation = monitor.violation.and_then(|at| object.row(at));
+    Some(to_outcome(
+        violation.map(|last| explain_violation(object, &last)),
+    ))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ElementEffect {
-    /// Whether it flips the element's state, or only observes it.
-    turns: bool,
-    there: bool,
+    /// Whether the operation changes the element's presence, instead of only observing it.
+    flips: bool,
+    present: bool,
 }
 
 impl ElementEffect {
-    /// `None` if the answer does not say what the operation found.
-    const fn of(row: &ObjectOperation) -> Option<Self> {
-        let yes = row.answer == YES;
-        let open = row.ret == OPEN;
-        if row.answer == DONE && !open {
+    /// Derives an operation's effect on its element from its result. Returns `None` if the result
+    /// does not say whether the element was present.
+    const fn from_operation(row: &ObjectOperation) -> Option<Self> {
+        let answered_yes = row.answer == YES;
+        let is_indeterminate = row.ret == OPEN;
+        if row.answer == DONE && !is_indeterminate {
             return None;
         }
         Some(match row.kind {
             OperationKind::Add => Self {
-                turns: yes || open,
-                there: true,
+                flips: answered_yes || is_indeterminate,
+                present: true,
             },
             OperationKind::Remove => Self {
-                turns: yes || open,
-                there: false,
+                flips: answered_yes || is_indeterminate,
+                present: false,
             },
             _ => Self {
-                turns: false,
-                there: yes,
+                flips: false,
+                present: answered_yes,
             },
         })
     }
 
-    /// Whether the operation needs the element to be there.
-    const fn finds(self) -> bool {
-        self.turns != self.there
+    /// Whether the element must be present before the operation.
+    const fn requires_present(self) -> bool {
+        self.flips != self.present
     }
 }
 
@@ -72,66 +81,80 @@ impl ElementEffect {
 struct PendingElementOperation {
     ret: u32,
     at: u32,
-    role: ElementEffect,
+    effect: ElementEffect,
 }
 
 #[derive(Clone, Debug, Default)]
 struct ElementState {
-    there: bool,
+    present: bool,
     pending: SmallVec<[PendingElementOperation; 2]>,
     /// Indeterminate adds and removes that have not taken effect.
-    lost_adds: u32,
-    lost_removes: u32,
+    indeterminate_adds: u32,
+    indeterminate_removes: u32,
 }
 
 impl ElementState {
-    /// Lets all pending observers take effect that fit the state.
-    fn absorb(&mut self) {
-        let there = self.there;
+    /// Applies every pending read-only operation whose result matches whether the element is
+    /// currently present.
+    fn apply_observers(&mut self) {
+        let present = self.present;
         self.pending
-            .retain(|pending| pending.role.turns || pending.role.there != there);
+            .retain(|pending| pending.effect.flips || pending.effect.present != present);
     }
 
-    /// Flips the state by the pending operation that returns first, or by an indeterminate one.
-    fn turn(&mut self) -> bool {
-        let there = !self.there;
-        let turns = |pending: &PendingElementOperation| {
-            pending.role == ElementEffect { turns: true, there }
+    /// Flips the element's presence, using the pending operation that returns first, or else an
+    /// indeterminate one. Returns false if no operation can do so.
+    fn apply_earliest_flip(&mut self) -> bool {
+        let present = !self.present;
+        let flips = |pending: &PendingElementOperation| {
+            pending.effect
+                == ElementEffect {
+                    flips: true,
+                    present,
+                }
         };
+        // All pending adds of the element are interchangeable, and so are all removes, so use the
+        // one that returns first. Indeterminate ones never return, so they are used last.
         let candidates = self.pending.iter().enumerate();
         let first = candidates
-            .filter(|(_, pending)| turns(pending))
+            .filter(|(_, pending)| flips(pending))
             .min_by_key(|(_, pending)| pending.ret);
-        if let Some((nth, _)) = first {
-            self.pending.swap_remove(nth);
+        if let Some((position, _)) = first {
+            self.pending.swap_remove(position);
         } else {
-            let lost = if there {
-                &mut self.lost_adds
+            let available = if present {
+                &mut self.indeterminate_adds
             } else {
-                &mut self.lost_removes
+                &mut self.indeterminate_removes
             };
-            if *lost == 0 {
+            if *available == 0 {
                 return false;
             }
-            *lost -= 1;
+            *available -= 1;
         }
-        self.there = there;
-        self.absorb();
+        self.present = present;
+        self.apply_observers();
         true
     }
 
-    /// Lets a returning operation take effect, unless it did already. Returns false if it cannot.
-    fn force(&mut self, at: u32) -> bool {
-        let Some(nth) = self.pending.iter().position(|pending| pending.at == at) else {
+    /// Applies a returning operation, unless it already took effect. Returns false if it cannot.
+    fn apply_returning(&mut self, op_index: u32) -> bool {
+        let Some(position) = self
+            .pending
+            .iter()
+            .position(|pending| pending.at == op_index)
+        else {
             return true;
         };
-        let role = self.pending.swap_remove(nth).role;
-        if role.finds() != self.there && !self.turn() {
+        let effect = self.pending.swap_remove(position).effect;
+        // If the element's presence is not what this operation requires, a pending add or remove
+        // must change it first.
+        if effect.requires_present() != self.present && !self.apply_earliest_flip() {
             return false;
         }
-        if role.turns {
-            self.there = role.there;
-            self.absorb();
+        if effect.flips {
+            self.present = effect.present;
+            self.apply_observers();
         }
         true
     }
@@ -141,16 +164,16 @@ impl ElementState {
 #[derive(Clone, Debug, Default)]
 pub struct SetMonitor {
     elements: Vec<ElementState>,
-    unfit: bool,
+    unsupported: bool,
     /// The first operation to return without a linearization.
-    wrong: Option<usize>,
+    violation: Option<usize>,
 }
 
 impl LinearizabilityMonitor for SetMonitor {
     #[inline]
     fn called(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
-        let Some(role) = ElementEffect::of(row) else {
-            self.unfit = true;
+        let Some(effect) = ElementEffect::from_operation(row) else {
+            self.unsupported = true;
             return;
         };
         let value = row.argument as usize;
@@ -161,81 +184,90 @@ impl LinearizabilityMonitor for SetMonitor {
             return;
         };
         if row.ret == OPEN {
-            element.lost_adds += u32::from(role.there);
-            element.lost_removes += u32::from(!role.there);
-        } else if role.turns || role.there != element.there {
+            // Indeterminate operations have no deadline and no result, so a count is enough.
+            element.indeterminate_adds += u32::from(effect.present);
+            element.indeterminate_removes += u32::from(!effect.present);
+        } else if effect.flips || effect.present != element.present {
             let (ret, at) = (row.ret, at as u32);
             element
                 .pending
-                .push(PendingElementOperation { ret, at, role });
+                .push(PendingElementOperation { ret, at, effect });
         }
     }
 
     #[inline]
     fn returned(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
         let element = self.elements.get_mut(row.argument as usize);
-        if element.is_some_and(|element| !element.force(at as u32)) {
-            self.wrong = Some(at);
+        if element.is_some_and(|element| !element.apply_returning(at as u32)) {
+            self.violation = Some(at);
         }
     }
 
     fn decided(&self) -> bool {
-        self.unfit || self.wrong.is_some()
+        self.unsupported || self.violation.is_some()
     }
 }
 
-/// Explains a contradiction by the operations since the element last had no pending ones.
-fn explain(object: &ObjectHistory, last: &ObjectOperation) -> ExactFinding {
+/// Explains a violation using the operations on the element since the last instant at which none of
+/// them was pending.
+fn explain_violation(object: &ObjectHistory, last: &ObjectOperation) -> ExactFinding {
     let value = last.argument;
-    let of_element = |row: &ObjectOperation| row.argument == value && row.call < last.ret;
-    let rows: Vec<ObjectOperation> = object.rows().filter(of_element).collect();
-    let finds = ElementEffect::of(last).is_some_and(ElementEffect::finds);
-    if finds && !rows.iter().any(|row| row.kind == OperationKind::Add) {
-        return phantom(object, last.place, value, OperationKind::Add);
+    let is_relevant = |row: &ObjectOperation| row.argument == value && row.call < last.ret;
+    let rows: Vec<ObjectOperation> = object.rows().filter(is_relevant).collect();
+    let requires_present =
+        ElementEffect::from_operation(last).is_some_and(ElementEffect::requires_present);
+    if requires_present && !rows.iter().any(|row| row.kind == OperationKind::Add) {
+        return explain_phantom(object, last.place, value, OperationKind::Add);
     }
-    let rows = reduce(last, since_rest(&rows));
-    let words = if finds {
-        "{}, although {} was not in the set and nobody was adding it"
+    let rows = drop_unneeded_observers(last, ops_since_quiescence(&rows));
+    let template = if requires_present {
+        "{call_and_result}, although {the_element} was not in the set and no client was adding it"
     } else {
-        "{}, although {} was in the set and nobody was removing it"
+        "{call_and_result}, although {the_element} was in the set and no client was removing it"
     };
     let mut calls: Vec<u32> = rows.iter().map(|row| row.place).collect();
-    calls.extend(turns(object, last));
+    calls.extend(flip_call_indices(object, last));
     calls.sort_unstable();
     calls.dedup();
     let parts = [
         SentencePart::Whose(last.place),
         SentencePart::Value(object.show(value)),
     ];
-    ExactFinding::new("not-linearizable", calls, words, parts)
+    ExactFinding::new("not-linearizable", calls, template, parts)
 }
 
-/// All flips of the element up to `last`, if they are few: they prove its state.
-fn turns(object: &ObjectHistory, last: &ObjectOperation) -> Vec<u32> {
-    let turns = |row: &ObjectOperation| ElementEffect::of(row).is_some_and(|role| role.turns);
-    let of_element = |row: &ObjectOperation| row.argument == last.argument && row.call < last.ret;
-    let rows = object.rows().filter(|row| of_element(row) && turns(row));
-    let places: Vec<u32> = rows.map(|row| row.place).take(TURNS_MAX + 1).collect();
-    if places.len() > TURNS_MAX {
+/// The history indices of all operations up to `last` that changed the element's presence; empty if
+/// there are too many.
+fn flip_call_indices(object: &ObjectHistory, last: &ObjectOperation) -> Vec<u32> {
+    let is_flip = |row: &ObjectOperation| {
+        ElementEffect::from_operation(row).is_some_and(|effect| effect.flips)
+    };
+    let is_relevant = |row: &ObjectOperation| row.argument == last.argument && row.call < last.ret;
+    let rows = object.rows().filter(|row| is_relevant(row) && is_flip(row));
+    let places: Vec<u32> = rows.map(|row| row.place).take(FLIPS_MAX + 1).collect();
+    if places.len() > FLIPS_MAX {
         return Vec::new();
     }
     places
 }
 
-/// The operations since none was pending, and the add that left the element there.
-fn since_rest(rows: &[ObjectOperation]) -> Vec<ObjectOperation> {
-    let (mut latest, mut there) = (0, false);
+/// Returns the operations after the last instant at which none was pending. If the element was
+/// present at that instant, the result starts with the add that inserted it.
+fn ops_since_quiescence(rows: &[ObjectOperation]) -> Vec<ObjectOperation> {
+    let (mut latest, mut present) = (0, false);
     let mut adder: Option<ObjectOperation> = None;
     let mut kept = (0, None);
-    for (nth, row) in rows.iter().enumerate() {
+    for (position, row) in rows.iter().enumerate() {
         if latest < row.call {
-            kept = (nth, adder.filter(|_| there));
+            kept = (position, adder.filter(|_| present));
         }
         latest = latest.max(row.ret);
-        if let Some(role) = ElementEffect::of(row).filter(|role| role.turns && row.ret != OPEN) {
-            // Flips alternate, so their number determines the state.
-            there = !there;
-            if role.there && adder.is_none_or(|adder| adder.ret < row.ret) {
+        if let Some(effect) =
+            ElementEffect::from_operation(row).filter(|effect| effect.flips && row.ret != OPEN)
+        {
+            // Successful adds and removes must alternate, so each one toggles the element's presence.
+            present = !present;
+            if effect.present && adder.is_none_or(|adder| adder.ret < row.ret) {
                 adder = Some(*row);
             }
         }
@@ -245,26 +277,33 @@ fn since_rest(rows: &[ObjectOperation]) -> Vec<ObjectOperation> {
     adder.into_iter().chain(rest.iter().copied()).collect()
 }
 
-/// Removes observers that the contradiction does not need. Removing a flip would be unsound.
-fn reduce(last: &ObjectOperation, mut rows: Vec<ObjectOperation>) -> Vec<ObjectOperation> {
-    let mut nth = 0;
-    while rows.len() <= THIN_MAX && nth < rows.len() {
-        let sees = |row: &ObjectOperation| ElementEffect::of(row).is_some_and(|role| !role.turns);
-        let candidate = rows.get(nth).filter(|row| sees(row));
+/// Removes read-only operations that the counterexample does not need. Operations that change the
+/// element's presence must stay, since the others may depend on their effect.
+fn drop_unneeded_observers(
+    last: &ObjectOperation,
+    mut rows: Vec<ObjectOperation>,
+) -> Vec<ObjectOperation> {
+    let mut position = 0;
+    while rows.len() <= SHRINK_MAX && position < rows.len() {
+        let is_observer = |row: &ObjectOperation| {
+            ElementEffect::from_operation(row).is_some_and(|effect| !effect.flips)
+        };
+        let candidate = rows.get(position).filter(|row| is_observer(row));
         if candidate.is_some_and(|row| row.place != last.place) {
             let mut fewer = rows.clone();
-            fewer.remove(nth);
+            fewer.remove(position);
             let object = ObjectHistory::from_rows(crate::history::normal::ObjectKind::Set, &fewer);
-            let mut elements = SetMonitor::default();
-            run_monitor(&mut elements, &object);
-            // A contradiction after `last` may only be due to calls that are missing here.
-            let wrong = elements.wrong.and_then(|at| object.row(at));
-            if wrong.is_some_and(|wrong| wrong.ret <= last.ret) {
+            let mut monitor = SetMonitor::default();
+            run_monitor(&mut monitor, &object);
+            // Ignore a violation that occurs after `last`: it may be an artifact, since later calls
+            // that would explain it are not in `rows`.
+            let violation = monitor.violation.and_then(|at| object.row(at));
+            if violation.is_some_and(|violation| violation.ret <= last.ret) {
                 rows = fewer;
                 continue;
             }
         }
-        nth += 1;
+        position += 1;
     }
     rows
 }

@@ -1,360 +1,420 @@
-//! Lists and sets that only grow, and are read as a whole.
+//! Decides linearizability for lists and sets that only grow, and are read as a whole.
 //!
-//! The rank of a read is the number of elements that it shows. The rank of an element is that of
-//! the smallest read that can show it. The order is forced: the elements of a rank, the reads of
-//! this rank, the elements of the next one, and at the end the elements that were never read. So it
-//! only has to be checked against real time ([`GroupPrecedence`]).
+//! The rank of a read is the number of elements that it returns. The rank of an element is that of
+//! the smallest read that can contain it. This forces the order: the elements of one rank, the
+//! reads of that rank, the elements of the next rank, and finally the elements that were never
+//! read. So the order only has to be checked against real time ([`GroupPrecedence`]).
 
 use tribunal_results::OperationKind;
 
-use super::queue::phantom;
-use super::{ExactFinding, ExactOutcome, GroupPrecedence, SentencePart, outcome};
+use super::queue::explain_phantom;
+use super::{ExactFinding, ExactOutcome, GroupPrecedence, SentencePart, to_outcome};
 use crate::history::normal::{DONE, ObjectHistory, ObjectOperation};
 
-/// Decides a list that is appended to and read as a whole. `None` if an element was appended twice.
+/// Checks whether a list that is only appended to and read as a whole is linearizable. Returns
+/// `None` if an element was appended twice.
 ///
 /// The longest read determines the order, and every other read must be a prefix of it. Elements
 /// that were never read come last, in any order. This takes linear time.
-pub(super) fn decide_list(object: &ObjectHistory) -> Option<ExactOutcome> {
+pub(super) fn check_append_only_list(object: &ObjectHistory) -> Option<ExactOutcome> {
     let mut growth = GrowOnlyHistory::new(object)?;
-    if let Some(wrong) = disagreement(&growth) {
-        return Some(outcome(Some(wrong)));
+    if let Some(finding) = find_non_prefix_read(&growth) {
+        return Some(to_outcome(Some(finding)));
     }
     if let Some(longest) = growth.reads.last() {
-        growth.shown = (1..).zip(growth.read(*longest).iter().copied()).collect();
+        // The element at position n first appears in reads of length n.
+        growth.observed = (1..)
+            .zip(growth.elements_read(*longest).iter().copied())
+            .collect();
     }
-    Some(growth.decide())
+    Some(growth.check_real_time())
 }
 
-/// Finds reads that no list explains, whatever their times.
-fn disagreement(growth: &GrowOnlyHistory<'_>) -> Option<ExactFinding> {
+/// Finds reads that no list can explain, regardless of their timing.
+fn find_non_prefix_read(growth: &GrowOnlyHistory<'_>) -> Option<ExactFinding> {
     let longest = *growth.reads.last()?;
-    let whole = growth.read(longest);
-    if let Some(wrong) = growth.impossible(longest) {
-        return Some(wrong);
+    let longest_list = growth.elements_read(longest);
+    if let Some(finding) = growth.find_invalid_element(longest) {
+        return Some(finding);
     }
     for &read in &growth.reads {
-        let part = growth.read(read);
-        if whole.starts_with(part) {
+        let list = growth.elements_read(read);
+        if longest_list.starts_with(list) {
             continue;
         }
-        if let Some(wrong) = growth.impossible(read) {
-            return Some(wrong);
+        if let Some(finding) = growth.find_invalid_element(read) {
+            return Some(finding);
         }
-        let mut pairs = part.iter().zip(whole);
+        let mut pairs = list.iter().zip(longest_list);
         let (mine, theirs) = pairs.find(|(mine, theirs)| mine != theirs)?;
-        let words = "two reads contradict each other: after the same beginning, one goes on with \
-                     {} and the other with {}";
-        return Some(growth.diverging("out-of-order", [read, longest], [*mine, *theirs], words));
+        let template = "two reads contradict each other: after a common prefix, one continues with \
+                        {one_element} and the other with {another_element}";
+        return Some(growth.explain_divergence(
+            "out-of-order",
+            [read, longest],
+            [*mine, *theirs],
+            template,
+        ));
     }
     None
 }
 
-/// Decides a set that is only added to and read as a whole; `None` if it is another one.
+/// Checks whether a set that is only added to and read as a whole is linearizable. Returns `None`
+/// if the set does not meet these conditions.
 ///
-/// Of two reads, the smaller one must be a subset of the larger one. So each read must show exactly
-/// as many elements as it and all smaller reads show together. This takes linear time.
-pub(super) fn decide_set(object: &ObjectHistory) -> Option<ExactOutcome> {
-    let plain = |kind, answer| match kind {
+/// Of two reads, the smaller must be a subset of the larger. So each read must contain exactly as
+/// many elements as its union with all smaller reads. This takes linear time.
+pub(super) fn check_grow_only_set(object: &ObjectHistory) -> Option<ExactOutcome> {
+    let is_supported = |kind, answer| match kind {
         OperationKind::Add => answer == DONE,
         kind => kind == OperationKind::Members,
     };
-    if !object.rows().all(|row| plain(row.kind, row.answer)) {
+    if !object.rows().all(|row| is_supported(row.kind, row.answer)) {
         return None;
     }
     let mut growth = GrowOnlyHistory::new(object)?;
     match rank_elements(&mut growth) {
-        Some(wrong) => Some(outcome(Some(wrong))),
-        None => Some(growth.decide()),
+        Some(finding) => Some(to_outcome(Some(finding))),
+        None => Some(growth.check_real_time()),
     }
 }
 
-/// Ranks the elements by the smallest read that shows them; returns reads that contradict.
+/// Assigns each element its *rank*: the size of the smallest read that contains it. Returns a
+/// finding if the reads contradict each other.
 fn rank_elements(growth: &mut GrowOnlyHistory<'_>) -> Option<ExactFinding> {
-    // The last read that showed each element, counted from 1.
-    let mut seen = vec![0_u32; growth.puts.len()];
+    // Maps each element to the 1-based number of the last read that contained it, or to 0 if no
+    // read did.
+    let mut seen = vec![0_u32; growth.adds.len()];
     let mut before: Option<u32> = None;
     for nth in 0..growth.reads.len() {
         let read = *growth.reads.get(nth)?;
-        let list = growth.read(read);
-        let distinct = record_elements(list, nth as u32 + 1, &mut seen, &mut growth.shown)?;
-        let fits = distinct && growth.shown.len() == list.len();
-        let newly = growth.shown.iter().rev();
-        let newly = newly.take_while(|(rank, _)| *rank as usize == list.len());
-        let is_unknown = newly.into_iter().any(|(_, v)| !growth.is_put(*v));
-        if !fits || is_unknown {
-            let wrong = growth.impossible(read);
-            return wrong.or_else(|| incomparable(growth, before?, read));
+        let list = growth.elements_read(read);
+        let distinct = record_elements(list, nth as u32 + 1, &mut seen, &mut growth.observed)?;
+        // `observed` is the union of the reads so far. If it is larger than this read, the read
+        // lacks an element of a smaller one.
+        let is_superset = distinct && growth.observed.len() == list.len();
+        let new_elements = growth.observed.iter().rev();
+        let new_elements = new_elements.take_while(|(rank, _)| *rank as usize == list.len());
+        let is_unknown = new_elements.into_iter().any(|(_, v)| !growth.is_added(*v));
+        if !is_superset || is_unknown {
+            let finding = growth.find_invalid_element(read);
+            return finding.or_else(|| explain_incomparable(growth, before?, read));
         }
         before = Some(read);
     }
     None
 }
 
-/// Records in which read each element was seen first. Returns whether none occurs twice.
+/// Records that read `read_number` returned the elements in `list`, and appends those that no
+/// earlier read returned to `observed`, with their rank. Returns whether the list has no
+/// duplicates.
 ///
-/// Nearly all time is spent here. Inlined, the loop would have too few registers.
+/// This is the hot loop. If it were inlined, it would run out of CPU registers.
 #[inline(never)]
 fn record_elements(
     list: &[u32],
-    now: u32,
-    seen: &mut [u32],
-    shown: &mut Vec<(u32, u32)>,
+    read_number: u32,
+    last_read_with: &mut [u32],
+    observed: &mut Vec<(u32, u32)>,
 ) -> Option<bool> {
     let mut distinct = true;
     for &value in list {
-        let before = std::mem::replace(seen.get_mut(value as usize)?, now);
-        distinct &= before != now;
+        let before = std::mem::replace(last_read_with.get_mut(value as usize)?, read_number);
+        distinct &= before != read_number;
         if before == 0 {
-            shown.push((list.len() as u32, value));
+            observed.push((list.len() as u32, value));
         }
     }
     Some(distinct)
 }
 
-/// Two reads, each of which has an element that the other lacks.
-fn incomparable(growth: &GrowOnlyHistory<'_>, smaller: u32, larger: u32) -> Option<ExactFinding> {
-    let lacking = |a: u32, b: u32| {
-        let mut other = growth.read(b).to_vec();
+/// Explains two reads that each contain an element that the other lacks.
+fn explain_incomparable(
+    growth: &GrowOnlyHistory<'_>,
+    smaller: u32,
+    larger: u32,
+) -> Option<ExactFinding> {
+    let only_in = |a: u32, b: u32| {
+        let mut other = growth.elements_read(b).to_vec();
         other.sort_unstable();
         let missing = |value: &&u32| other.binary_search(value).is_err();
-        growth.read(a).iter().find(missing).copied()
+        growth.elements_read(a).iter().find(missing).copied()
     };
-    let values = [lacking(smaller, larger)?, lacking(larger, smaller)?];
-    let words = "two reads contradict each other: only one has {}, and only the other has {}";
-    Some(growth.diverging("not-linearizable", [smaller, larger], values, words))
+    let values = [only_in(smaller, larger)?, only_in(larger, smaller)?];
+    let template = "two reads contradict each other: only one has {one_element}, and only the other has {another_element}";
+    Some(growth.explain_divergence("not-linearizable", [smaller, larger], values, template))
 }
 
-/// Stands for no operation.
-const NOBODY: u32 = u32::MAX;
+const NO_OPERATION: u32 = u32::MAX;
 
 #[derive(Debug)]
 struct GrowOnlyHistory<'a> {
     object: &'a ObjectHistory,
-    /// The operation that adds each value, or [`NOBODY`].
-    puts: Vec<u32>,
-    /// The reads, the shortest first.
+    /// Maps each value to the index of the operation that adds it, or to [`NO_OPERATION`].
+    adds: Vec<u32>,
+    /// The operation indices of the reads, sorted by the number of elements that they returned,
+    /// fewest first.
     reads: Vec<u32>,
     /// The rank and the value of each element that was read, sorted by rank.
-    shown: Vec<(u32, u32)>,
+    observed: Vec<(u32, u32)>,
 }
 
 impl<'a> GrowOnlyHistory<'a> {
-    /// `None` if a value is added twice.
+    /// Indexes the adds and reads of an object. Returns `None` if a value is added twice.
     fn new(object: &'a ObjectHistory) -> Option<Self> {
-        let mut puts = vec![NOBODY; object.numbers()];
+        let mut adds = vec![NO_OPERATION; object.numbers()];
         let mut reads = Vec::new();
-        for (at, row) in object.rows().enumerate() {
+        for (index, row) in object.rows().enumerate() {
             match row.kind {
                 OperationKind::Append | OperationKind::Add => {
-                    let put = puts.get_mut(row.argument as usize)?;
-                    if *put != NOBODY {
+                    let put = adds.get_mut(row.argument as usize)?;
+                    if *put != NO_OPERATION {
                         return None;
                     }
-                    *put = at as u32;
+                    *put = index as u32;
                 }
-                _ => reads.push(at as u32),
+                _ => reads.push(index as u32),
             }
         }
         let mut growth = Self {
             object,
-            puts,
+            adds,
             reads: Vec::new(),
-            shown: Vec::new(),
+            observed: Vec::new(),
         };
-        reads.sort_by_key(|read| growth.read(*read).len());
+        reads.sort_by_key(|read| growth.elements_read(*read).len());
         growth.reads = reads;
         Some(growth)
     }
 
-    fn read(&self, at: u32) -> &'a [u32] {
-        let row = self.object.row(at as usize);
+    fn elements_read(&self, index: u32) -> &'a [u32] {
+        let row = self.object.row(index as usize);
         row.map_or(&[], |row| self.object.list(row.answer))
     }
 
-    fn is_put(&self, value: u32) -> bool {
-        let at = self.puts.get(value as usize);
-        at.is_some_and(|at| (*at as usize) < self.object.len())
+    fn is_added(&self, value: u32) -> bool {
+        let index = self.adds.get(value as usize);
+        index.is_some_and(|index| (*index as usize) < self.object.len())
     }
 
-    fn put(&self, value: u32) -> Option<ObjectOperation> {
-        let at = *self.puts.get(value as usize)?;
-        self.object.row(at as usize)
+    fn add_operation(&self, value: u32) -> Option<ObjectOperation> {
+        let index = *self.adds.get(value as usize)?;
+        self.object.row(index as usize)
     }
 
-    /// The places in the history of the operations that add these values.
-    fn places(&self, values: impl IntoIterator<Item = u32>) -> Vec<u32> {
-        let put = |value| self.put(value).map(|row| row.place);
-        values.into_iter().filter_map(put).collect()
+    /// The history indices of the operations that add these values.
+    fn add_call_indices(&self, values: impl IntoIterator<Item = u32>) -> Vec<u32> {
+        let place = |value| self.add_operation(value).map(|row| row.place);
+        values.into_iter().filter_map(place).collect()
     }
 
-    /// Checks the order against real time.
-    fn decide(&self) -> ExactOutcome {
+    /// Decides linearizability by checking the order of ranks against real time.
+    fn check_real_time(&self) -> ExactOutcome {
         let inverted = self.check_order().err();
-        outcome(inverted.and_then(|(late, early)| self.explain(late, early)))
+        to_outcome(inverted.and_then(|(late, early)| self.explain_inversion(late, early)))
     }
 
-    /// Fails with two operations: the first returned before the second was called, but comes later.
+    /// Checks that the order which the reads force on the operations respects real time. Otherwise
+    /// returns the indices of two operations such that the first returned before the second was
+    /// called, but must take effect after the second.
     fn check_order(&self) -> Result<(), (u32, u32)> {
         let mut order = GroupPrecedence::default();
-        let mut unread = self.puts.clone();
-        let length = |read: &u32| (self.read(*read).len() as u32, *read);
+        let mut unread = self.adds.clone();
+        let length = |read: &u32| (self.elements_read(*read).len() as u32, *read);
         let mut reads = self.reads.iter().map(length).peekable();
-        let mut shown = self.shown.iter().copied().peekable();
+        let mut observed = self.observed.iter().copied().peekable();
         loop {
             let read = reads.peek().map(|(length, _)| *length);
-            let element = shown.peek().map(|(rank, _)| *rank);
+            let element = observed.peek().map(|(rank, _)| *rank);
             let Some(rank) = read.into_iter().chain(element).min() else {
                 break;
             };
-            while let Some((_, value)) = shown.next_if(|(of, _)| *of == rank) {
+            // Adds whose elements first appear in reads of the same size may take effect in any
+            // order among themselves, and so may reads of the same size.
+            while let Some((_, value)) = observed.next_if(|(element_rank, _)| *element_rank == rank)
+            {
                 if let Some(put) = unread.get_mut(value as usize) {
-                    self.add(&mut order, std::mem::replace(put, NOBODY))?;
+                    self.add_to_order(&mut order, std::mem::replace(put, NO_OPERATION))?;
                 }
             }
             order.next_group();
             while let Some((_, read)) = reads.next_if(|(length, _)| *length == rank) {
-                self.add(&mut order, read)?;
+                self.add_to_order(&mut order, read)?;
             }
             order.next_group();
         }
+        // An element that no read contains must have been added after all reads.
         for put in unread {
-            self.add(&mut order, put)?;
+            self.add_to_order(&mut order, put)?;
         }
         Ok(())
     }
 
-    fn add(&self, order: &mut GroupPrecedence, at: u32) -> Result<(), (u32, u32)> {
-        let calls = self.object.calls().get(at as usize);
-        let rets = self.object.rets().get(at as usize);
+    fn add_to_order(&self, order: &mut GroupPrecedence, index: u32) -> Result<(), (u32, u32)> {
+        let calls = self.object.calls().get(index as usize);
+        let rets = self.object.rets().get(index as usize);
         match (calls, rets) {
             (Some(call), Some(ret)) => order
-                .add(at as usize, *call, *ret)
-                .map_err(|early| (at, early as u32)),
+                .add(index as usize, *call, *ret)
+                .map_err(|early| (index, early as u32)),
             _ => Ok(()),
         }
     }
 
-    /// Explains why `early` must come before `late`, which had returned before `early` was called.
-    fn explain(&self, late: u32, early: u32) -> Option<ExactFinding> {
+    /// Explains two operations whose real-time order contradicts the reads: `returned_first`
+    /// returned before `called_later` was called, but the reads require it to take effect after
+    /// `called_later`.
+    fn explain_inversion(&self, returned_first: u32, called_later: u32) -> Option<ExactFinding> {
         let (first, second) = (
-            self.object.row(late as usize)?,
-            self.object.row(early as usize)?,
+            self.object.row(returned_first as usize)?,
+            self.object.row(called_later as usize)?,
         );
-        let puts =
+        let is_add =
             |row: &ObjectOperation| matches!(row.kind, OperationKind::Append | OperationKind::Add);
-        Some(match (puts(&first), puts(&second)) {
-            (false, true) => phantom(self.object, first.place, second.argument, second.kind),
-            (true, false) => self.missing(&first, &second),
-            (false, false) => self.shrunk(&first, late, &second, early)?,
-            (true, true) => self.swapped(&first, &second)?,
+        // The kinds of the two operations determine the anomaly.
+        Some(match (is_add(&first), is_add(&second)) {
+            (false, true) => {
+                explain_phantom(self.object, first.place, second.argument, second.kind)
+            }
+            (true, false) => self.explain_missing(&first, &second),
+            (false, false) => {
+                self.explain_vanished_element(&first, returned_first, &second, called_later)?
+            }
+            (true, true) => self.explain_reordered_adds(&first, &second)?,
         })
     }
 
-    fn value(&self, value: u32) -> SentencePart {
+    fn value_part(&self, value: u32) -> SentencePart {
         SentencePart::Value(self.object.show(value))
     }
 
-    fn shows(&self, value: u32) -> bool {
-        self.shown.iter().any(|(_, shown)| *shown == value)
+    fn is_observed(&self, value: u32) -> bool {
+        self.observed.iter().any(|(_, observed)| *observed == value)
     }
 
-    /// A read lacks an element that was added before its call.
-    fn missing(&self, put: &ObjectOperation, read: &ObjectOperation) -> ExactFinding {
-        let (name, words) = if self.shows(put.argument) {
-            let words = "{}, but {} is missing, which had been acknowledged before this read began";
-            ("not-linearizable", words)
+    /// Explains a read that lacks an element that was added before its call.
+    fn explain_missing(&self, add: &ObjectOperation, read: &ObjectOperation) -> ExactFinding {
+        let (name, template) = if self.is_observed(add.argument) {
+            let template = "{read_and_result}, but {the_element} is missing, although it was acknowledged before this read began";
+            ("not-linearizable", template)
         } else {
-            let words =
-                "{}, but {} is missing, which had been acknowledged and is in no read at all";
-            ("lost-element", words)
+            let template = "{read_and_result}, but {the_element} is missing: it was acknowledged, yet no read returned it";
+            ("lost-element", template)
         };
-        let parts = [SentencePart::Whose(read.place), self.value(put.argument)];
-        ExactFinding::new(name, vec![put.place, read.place], words, parts)
+        let parts = [
+            SentencePart::Whose(read.place),
+            self.value_part(add.argument),
+        ];
+        ExactFinding::new(name, vec![add.place, read.place], template, parts)
     }
 
-    /// A read lacks an element that an earlier read returned.
-    fn shrunk(
+    /// Explains a read that lacks an element that an earlier read returned.
+    fn explain_vanished_element(
         &self,
         long: &ObjectOperation,
-        at: u32,
+        long_index: u32,
         short: &ObjectOperation,
-        of: u32,
+        short_index: u32,
     ) -> Option<ExactFinding> {
-        let short_list = self.read(of);
-        let shown = self.shown.iter().find(|(rank, value)| {
-            *rank as usize > short_list.len() && self.read(at).contains(value)
+        let short_list = self.elements_read(short_index);
+        let observed = self.observed.iter().find(|(rank, value)| {
+            *rank as usize > short_list.len() && self.elements_read(long_index).contains(value)
         });
-        let value = shown.map(|(_, value)| *value)?;
+        let value = observed.map(|(_, value)| *value)?;
         let mut calls = vec![long.place, short.place];
-        calls.extend(self.places([value]));
-        let words = "{}, but {} is missing, which an earlier read had returned";
-        let parts = [SentencePart::Whose(short.place), self.value(value)];
-        Some(ExactFinding::new("not-linearizable", calls, words, parts))
+        calls.extend(self.add_call_indices([value]));
+        let template = "{read_and_result}, but {the_element} is missing, although an earlier read had returned it";
+        let parts = [SentencePart::Whose(short.place), self.value_part(value)];
+        Some(ExactFinding::new(
+            "not-linearizable",
+            calls,
+            template,
+            parts,
+        ))
     }
 
-    /// Two elements appear in another order than they were added in.
-    fn swapped(&self, first: &ObjectOperation, second: &ObjectOperation) -> Option<ExactFinding> {
-        let (rank, _) = *self.shown.iter().find(|(_, v)| *v == second.argument)?;
-        let listed = |at: &&u32| {
-            let list = self.read(**at);
+    /// Explains two elements that became visible in the reverse of their real-time order.
+    fn explain_reordered_adds(
+        &self,
+        first: &ObjectOperation,
+        second: &ObjectOperation,
+    ) -> Option<ExactFinding> {
+        let (rank, _) = *self.observed.iter().find(|(_, v)| *v == second.argument)?;
+        let has_second = |index: &&u32| {
+            let list = self.elements_read(**index);
             list.len() >= rank as usize && list.contains(&second.argument)
         };
-        let lacks = |at: &&u32| !self.read(**at).contains(&first.argument);
-        // A read with only the later element is the clearest evidence; otherwise the longest read.
-        let with = self.reads.iter().filter(listed);
-        let alone = with.clone().find(lacks);
-        let read = alone.or_else(|| with.clone().next_back())?;
+        let lacks_first = |index: &&u32| !self.elements_read(**index).contains(&first.argument);
+        // The clearest evidence is a read that has the later element but not the earlier one. If
+        // there is none, use the longest read that has the later element.
+        let candidates = self.reads.iter().filter(has_second);
+        let without_first = candidates.clone().find(lacks_first);
+        let read = without_first.or_else(|| candidates.clone().next_back())?;
         let read = self.object.row(*read as usize)?;
-        let name = match (alone, self.shows(first.argument)) {
+        let name = match (without_first, self.is_observed(first.argument)) {
             (Some(_), false) => "lost-element",
             (Some(_), true) if first.kind == OperationKind::Add => "not-linearizable",
             _ => "out-of-order",
         };
-        let words = match alone {
-            Some(_) => "{}, with {} but without {}, which had been acknowledged earlier",
-            None => "{}, with {} ahead of {}, which had been acknowledged earlier",
+        let template = match without_first {
+            Some(_) => {
+                "{read_and_result}, with {later_element} but without {earlier_element}, which had been acknowledged earlier"
+            }
+            None => {
+                "{read_and_result}, with {later_element} ahead of {earlier_element}, which had been acknowledged earlier"
+            }
         };
-        let values = [second, first].map(|put| self.value(put.argument));
+        let values = [second, first].map(|put| self.value_part(put.argument));
         let parts = [SentencePart::Whose(read.place)].into_iter().chain(values);
         let calls = vec![first.place, second.place, read.place];
-        Some(ExactFinding::new(name, calls, words, parts))
+        Some(ExactFinding::new(name, calls, template, parts))
     }
 
-    /// Two reads contradict each other in these values.
-    fn diverging(
+    /// Builds the finding for two reads that contradict each other. `values` holds, for each read,
+    /// the element in which it differs from the other.
+    fn explain_divergence(
         &self,
         name: &'static str,
         reads: [u32; 2],
         values: [u32; 2],
-        words: &'static str,
+        template: &'static str,
     ) -> ExactFinding {
-        let place = |at: u32| self.object.row(at as usize).map(|row| row.place);
-        let places: Vec<u32> = reads.into_iter().filter_map(place).collect();
-        let mut calls = places.clone();
-        calls.extend(self.places(values));
-        ExactFinding::new(name, calls, words, values.map(|value| self.value(value)))
+        let place = |index: u32| self.object.row(index as usize).map(|row| row.place);
+        let add_places: Vec<u32> = reads.into_iter().filter_map(place).collect();
+        let mut calls = add_places.clone();
+        calls.extend(self.add_call_indices(values));
+        ExactFinding::new(
+            name,
+            calls,
+            template,
+            values.map(|value| self.value_part(value)),
+        )
     }
 
-    /// The read shows a value that was never added, or shows one twice.
-    fn impossible(&self, at: u32) -> Option<ExactFinding> {
-        let read = self.object.row(at as usize)?;
-        let mut seen = vec![false; self.puts.len()];
-        for value in self.read(at) {
+    /// Finds an element of the read that was never added, or that occurs twice.
+    fn find_invalid_element(&self, index: u32) -> Option<ExactFinding> {
+        let read = self.object.row(index as usize)?;
+        let mut seen = vec![false; self.adds.len()];
+        for value in self.elements_read(index) {
             let seen = seen.get_mut(*value as usize)?;
             if std::mem::replace(seen, true) {
                 let mut calls = vec![read.place];
-                calls.extend(self.places([*value]));
-                let words = "{}, with {} more than once, although it was added at most once";
-                let parts = [SentencePart::Whose(read.place), self.value(*value)];
-                return Some(ExactFinding::new("duplicate-element", calls, words, parts));
+                calls.extend(self.add_call_indices([*value]));
+                let template = "{read_and_result}, with {the_element} more than once, although it was added at most once";
+                let parts = [SentencePart::Whose(read.place), self.value_part(*value)];
+                return Some(ExactFinding::new(
+                    "duplicate-element",
+                    calls,
+                    template,
+                    parts,
+                ));
             }
-            if self.put(*value).is_none() {
-                let puts = match read.kind {
+            if self.add_operation(*value).is_none() {
+                let add_kind = match read.kind {
                     OperationKind::Elements => OperationKind::Append,
                     _ => OperationKind::Add,
                 };
-                return Some(phantom(self.object, read.place, *value, puts));
+                return Some(explain_phantom(self.object, read.place, *value, add_kind));
             }
         }
         None

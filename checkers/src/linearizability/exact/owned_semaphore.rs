@@ -1,48 +1,50 @@
-//! Semaphores and mutexes whose permits only the process that acquired them can release.
+//! Decides linearizability for semaphores and mutexes in which a permit can be released only by the
+//! process that acquired it.
 //!
 //! An acquire takes effect as late as possible: when it returns. A release takes effect as early as
-//! possible: when it is called. The operations of one process do not overlap, so their order stays
-//! the same, and at any time each process holds as few permits as it can.
+//! possible: when it is called. The operations of one process do not overlap, so this keeps their
+//! order, and at every instant each process holds as few permits as it can.
 //!
-//! An indeterminate operation is the last one of its process. So an indeterminate acquire need not
-//! take effect, and an indeterminate release does if the process holds the permits.
+//! A process makes no further calls after an indeterminate one. So it is safe to assume that an
+//! indeterminate acquire never takes effect, and that an indeterminate release takes effect if the
+//! process holds the permits.
 //!
-//! Permits with a lease can expire: these are left to a search.
+//! Permits with a lease can expire, so they need a search.
 
 use rustc_hash::FxHashMap;
 use tribunal_results::OperationKind;
 
 use super::{
-    ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, outcome, run_monitor,
+    ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, run_monitor, to_outcome,
 };
 use crate::history::normal::{DONE, OPEN, ObjectHistory, ObjectOperation};
 
-/// How many calls a contradiction lists.
+/// The maximum number of calls in a counterexample.
 const LISTED_MAX: usize = 100;
 
-/// Decides a semaphore. `None` if a call has a lease.
-pub(super) fn decide(object: &ObjectHistory, permits: u32) -> Option<ExactOutcome> {
+/// Checks whether a semaphore with owners is linearizable. Returns `None` if a call has a lease.
+pub(super) fn check_owned_semaphore(object: &ObjectHistory, permits: u32) -> Option<ExactOutcome> {
     if object.rows().any(|row| row.answer != DONE) {
         return None;
     }
     let mut semaphore = OwnedSemaphoreMonitor::new(permits);
     run_monitor(&mut semaphore, object);
-    let wrong = semaphore.wrong.and_then(|at| object.row(at));
-    let explained = wrong.map(|last| semaphore.explain(object, &last));
-    Some(outcome(explained))
+    let violation = semaphore.violation.and_then(|index| object.row(index));
+    let finding = violation.map(|last| semaphore.explain_violation(object, &last));
+    Some(to_outcome(finding))
 }
 
 struct OwnedSemaphoreMonitor {
     permits: u64,
-    /// The permits that each process holds at least.
+    /// The minimum number of permits that each process holds.
     held: FxHashMap<u32, u64>,
-    held_by_all: u64,
+    total_held: u64,
     /// The first operation without a linearization.
-    wrong: Option<usize>,
+    violation: Option<usize>,
 }
 
 impl LinearizabilityMonitor for OwnedSemaphoreMonitor {
-    fn called(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
+    fn called(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
         if row.kind != OperationKind::ReleasePermits {
             return;
         }
@@ -50,26 +52,28 @@ impl LinearizabilityMonitor for OwnedSemaphoreMonitor {
         let held = self.held.entry(row.process).or_default();
         if *held >= permits {
             *held -= permits;
-            self.held_by_all -= permits;
+            self.total_held -= permits;
         } else if row.ret != OPEN {
-            self.wrong = Some(at);
+            self.violation = Some(index);
         }
     }
 
-    fn returned(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
+    fn returned(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
         if row.kind != OperationKind::AcquirePermits {
             return;
         }
         let permits = u64::from(row.argument);
         *self.held.entry(row.process).or_default() += permits;
-        self.held_by_all += permits;
-        if self.held_by_all > self.permits {
-            self.wrong = Some(at);
+        self.total_held += permits;
+        // In every linearization at least `total_held` permits are held now, so if that exceeds the
+        // limit, no linearization is valid.
+        if self.total_held > self.permits {
+            self.violation = Some(index);
         }
     }
 
     fn decided(&self) -> bool {
-        self.wrong.is_some()
+        self.violation.is_some()
     }
 }
 
@@ -78,63 +82,69 @@ impl OwnedSemaphoreMonitor {
         Self {
             permits: permits.into(),
             held: FxHashMap::default(),
-            held_by_all: 0,
-            wrong: None,
+            total_held: 0,
+            violation: None,
         }
     }
 
-    fn explain(&self, object: &ObjectHistory, last: &ObjectOperation) -> ExactFinding {
+    fn explain_violation(&self, object: &ObjectHistory, last: &ObjectOperation) -> ExactFinding {
         match last.kind {
             OperationKind::AcquirePermits => self.explain_acquire(object, last),
             _ => self.explain_release(last),
         }
     }
 
-    /// Explains by the acquires whose permits are held.
+    /// Explains an acquire that exceeded the limit, and lists the acquires whose permits were still
+    /// held.
     fn explain_acquire(&self, object: &ObjectHistory, last: &ObjectOperation) -> ExactFinding {
-        let counts = [self.held_by_all, self.permits];
+        let counts = [self.total_held, self.permits];
         let counts = counts.map(|count| SentencePart::Value(count.to_string()));
         ExactFinding::new(
             "not-linearizable",
-            self.holding(object, last),
-            "{}, although too few permits were free",
+            self.held_acquires(object, last),
+            "{the_acquire}, although too few permits were free",
             [SentencePart::Whose(last.place)],
         )
-        .fact("{} permits were held, of {}", counts)
+        .with_fact(
+            "{held_count} permits were held, but the limit is {permit_limit}",
+            counts,
+        )
     }
 
-    /// Explains by what the process held.
+    /// Explains a release of more permits than the process held.
     fn explain_release(&self, last: &ObjectOperation) -> ExactFinding {
-        let held = self.held_by(last.process).to_string();
+        let held = self.permits_held_by(last.process).to_string();
         ExactFinding::new(
             "not-linearizable",
             vec![last.place],
-            "{}, although this client held {} permits",
+            "{the_release}, although this client held only {held_count} permits",
             [SentencePart::Whose(last.place), SentencePart::Value(held)],
         )
     }
 
-    fn held_by(&self, process: u32) -> u64 {
+    fn permits_held_by(&self, process: u32) -> u64 {
         self.held.get(&process).copied().unwrap_or_default()
     }
 
-    /// The acquires whose permits are held when `last` returns, the latest first. Which of its
-    /// permits a process released does not matter: here it keeps the latest ones.
-    fn holding(&self, object: &ObjectHistory, last: &ObjectOperation) -> Vec<u32> {
-        let mut left = self.held.clone();
+    /// Returns the history indices of the acquires whose permits are still held when `last`
+    /// returns, latest first. Permits are interchangeable, so we assume that a process releases its
+    /// oldest permits first.
+    fn held_acquires(&self, object: &ObjectHistory, last: &ObjectOperation) -> Vec<u32> {
+        let mut unexplained = self.held.clone();
         let mut is_held = |row: &ObjectOperation| {
-            let left = left.entry(row.process).or_default();
+            let unexplained = unexplained.entry(row.process).or_default();
             let is_granted = row.kind == last.kind && row.ret <= last.ret;
-            let is_held = is_granted && row.argument > 0 && *left > 0;
-            *left = left.saturating_sub(if is_held { row.argument.into() } else { 0 });
+            let is_held = is_granted && row.argument > 0 && *unexplained > 0;
+            *unexplained =
+                unexplained.saturating_sub(if is_held { row.argument.into() } else { 0 });
             is_held
         };
-        let held = latest_first(object).filter(|row| is_held(row));
+        let held = ops_latest_first(object).filter(|row| is_held(row));
         held.map(|row| row.place).take(LISTED_MAX).collect()
     }
 }
 
-fn latest_first(object: &ObjectHistory) -> impl Iterator<Item = ObjectOperation> + '_ {
-    let places = (0..object.len()).rev();
-    places.filter_map(|at| object.row(at))
+fn ops_latest_first(object: &ObjectHistory) -> impl Iterator<Item = ObjectOperation> + '_ {
+    let indices = (0..object.len()).rev();
+    indices.filter_map(|index| object.row(index))
 }

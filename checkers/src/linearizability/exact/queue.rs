@@ -1,23 +1,26 @@
-//! FIFO queues whose elements are each enqueued at most once.
+//! Decides linearizability for FIFO queues whose elements are each enqueued at most once.
 //!
-//! An element is certainly there from the return of its enqueue to the call of its dequeue. The
-//! queue is linearizable exactly if (Henzinger, Sezgin & Vafeiadis, *Aspect-oriented
+//! An element is certainly present from the return of its enqueue to the call of its dequeue. The
+//! queue is linearizable if and only if (Henzinger, Sezgin & Vafeiadis, *Aspect-oriented
 //! linearizability proofs*, CONCUR 2013)
 //!
 //! * each element was dequeued at most once, and not before it was enqueued;
-//! * no element was dequeued while another one was certainly there whose enqueue had returned
-//!   before its own was called;
+//! * no element was dequeued while an older one was certainly present (older: its enqueue returned
+//!   before the other enqueue was called);
 //! * each dequeue that found the queue empty has an instant at which no element was certainly
-//!   there.
+//!   present.
 //!
 //! One pass over the events decides that, with the elements in the order in which their enqueues
 //! returned.
 //!
-//! Indeterminate dequeues are our addition. They may have removed any element. If an element was
-//! overtaken and never appears again, one that was called before must have removed it. Elements
-//! that are overtaken first must be removed first, so it is enough to count. If a dequeue finds the
-//! queue empty after such dequeues were called, though elements seem to be there, a search must
-//! decide.
+//! We extend the paper to indeterminate dequeues, which may have removed any element. An element is
+//! *overtaken* if a newer one is dequeued while it seems to be present. If an overtaken element
+//! never appears again, an indeterminate dequeue that was called earlier must have removed it.
+//! Elements must be removed in the order in which they are overtaken, so it is enough to compare
+//! the number of overtaken elements with the number of indeterminate dequeues.
+//!
+//! Counting cannot decide one case, which is left to a search: after an indeterminate dequeue was
+//! called, another dequeue finds the queue empty although elements seem to be present.
 //!
 //! A drain without concurrent operations is a sequence of dequeues, the last of which finds the
 //! queue empty. A drain with concurrent operations is left to a search.
@@ -27,15 +30,15 @@ use std::collections::VecDeque;
 use tribunal_results::OperationKind;
 
 use super::{
-    ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, outcome, run_monitor,
+    ExactFinding, ExactOutcome, LinearizabilityMonitor, SentencePart, run_monitor, to_outcome,
 };
 use crate::findings::explain;
 use crate::history::normal::{NONE, OPEN, ObjectHistory, ObjectOperation};
 
-/// Decides a queue. `None` if an element was enqueued twice, a drain overlaps other operations, or
-/// it is unclear what indeterminate dequeues removed.
-pub(super) fn decide(object: &ObjectHistory) -> Option<ExactOutcome> {
-    if !puts_are_unique(object) {
+/// Checks whether a queue is linearizable. Returns `None` if an element was enqueued twice, a drain
+/// overlaps other operations, or it is unclear which elements indeterminate dequeues removed.
+pub(super) fn check_queue(object: &ObjectHistory) -> Option<ExactOutcome> {
+    if !has_unique_enqueues(object) {
         return None;
     }
     let mut queue = QueueMonitor {
@@ -43,86 +46,89 @@ pub(super) fn decide(object: &ObjectHistory) -> Option<ExactOutcome> {
         ..QueueMonitor::default()
     };
     run_monitor(&mut queue, object);
-    if queue.unfit {
+    if queue.unsupported {
         return None;
     }
-    match queue.wrong {
-        Some(wrong) => Some(outcome(Some(queue.explain(object, wrong)))),
-        None if queue.doubt => None,
+    match queue.violation {
+        Some(violation) => Some(to_outcome(Some(queue.explain_violation(object, violation)))),
+        None if queue.needs_search => None,
         None => Some(ExactOutcome::Linearizable),
     }
 }
 
-fn puts_are_unique(object: &ObjectHistory) -> bool {
-    let mut put = vec![false; object.numbers()];
-    let mut puts = object
+fn has_unique_enqueues(object: &ObjectHistory) -> bool {
+    let mut enqueued = vec![false; object.numbers()];
+    let mut enqueues = object
         .rows()
         .filter(|row| row.kind == OperationKind::Enqueue);
-    let again = |row: ObjectOperation| {
-        put.get_mut(row.argument as usize)
-            .is_none_or(|put| std::mem::replace(put, true))
+    let is_repeated = |row: ObjectOperation| {
+        enqueued
+            .get_mut(row.argument as usize)
+            .is_none_or(|enqueued| std::mem::replace(enqueued, true))
     };
-    !puts.any(again)
+    !enqueues.any(is_repeated)
 }
 
-/// What is known of an element. Places and times are [`OPEN`] as long as they are unknown.
+/// The enqueue and the dequeue of an element. Indices and times are [`OPEN`] until they are seen.
 #[derive(Clone, Copy, Debug)]
 struct QueueElement {
-    /// The enqueue, by its place in the history.
-    put: u32,
-    put_call: u32,
-    put_ret: u32,
-    /// The dequeue, by its place in the history.
-    taken: u32,
-    taken_call: u32,
-    was_taken: bool,
-    /// The element that overtook it: so an indeterminate dequeue must have removed it.
-    overtaken: u32,
+    /// The history index of the enqueue.
+    enqueue: u32,
+    enqueue_call: u32,
+    enqueue_ret: u32,
+    /// The history index of the dequeue.
+    dequeue: u32,
+    dequeue_call: u32,
+    dequeue_returned: bool,
+    /// A newer element that was dequeued while this one seemed to be present. If there is one, an
+    /// indeterminate dequeue must have removed this element.
+    overtaken_by: u32,
 }
 
 impl QueueElement {
     const UNSEEN: Self = Self {
-        put: OPEN,
-        put_call: OPEN,
-        put_ret: OPEN,
-        taken: OPEN,
-        taken_call: OPEN,
-        was_taken: false,
-        overtaken: NONE,
+        enqueue: OPEN,
+        enqueue_call: OPEN,
+        enqueue_ret: OPEN,
+        dequeue: OPEN,
+        dequeue_call: OPEN,
+        dequeue_returned: false,
+        overtaken_by: NONE,
     };
 
-    /// Whether it is certainly there.
-    const fn present(&self) -> bool {
-        self.put_ret != OPEN && self.taken_call == OPEN && self.overtaken == NONE
+    /// Whether the element is certainly in the queue.
+    const fn is_present(&self) -> bool {
+        self.enqueue_ret != OPEN && self.dequeue_call == OPEN && self.overtaken_by == NONE
     }
 }
 
-/// A contradiction that is not explained yet.
+/// A violation, before it is turned into an [`ExactFinding`].
 #[derive(Clone, Copy, Debug)]
 enum QueueFinding {
     /// An element was dequeued before it was enqueued.
-    Unput {
-        taker: u32,
+    Phantom {
+        dequeue: u32,
         value: u32,
     },
-    Twice {
-        taker: u32,
+    Duplicate {
+        dequeue: u32,
         value: u32,
     },
-    /// `second` was dequeued although `first`, which was enqueued earlier, was there.
+    /// `second` was dequeued although `first`, which was enqueued earlier, was still present.
     Overtaken {
         first: u32,
         second: u32,
-        taker: u32,
+        dequeue: u32,
     },
-    /// More elements were overtaken than indeterminate dequeues can have removed.
+    /// Elements were lost: more of them were skipped by dequeues of newer elements than the
+    /// indeterminate dequeues can have removed.
     Lost {
         last: u32,
         by: u32,
     },
     /// The queue was found empty although it was not.
     Nonempty {
-        taker: u32,
+        dequeue: u32,
         call: u32,
         ret: u32,
     },
@@ -133,238 +139,264 @@ enum QueueFinding {
 pub struct QueueMonitor {
     elements: Vec<QueueElement>,
     /// Elements in the order in which their enqueues returned. It may contain removed ones.
-    line: VecDeque<u32>,
-    /// How many elements are certainly there.
+    by_enqueue_return: VecDeque<u32>,
+    /// The number of elements that are certainly present.
     present: usize,
-    /// Since this time, at least one element was certainly there.
-    since: u32,
-    /// Indeterminate dequeues and drains, and whether there is a drain.
-    lost_takers: Vec<u32>,
-    drain_lost: bool,
-    /// Elements that they must have removed.
-    swallowed: Vec<u32>,
-    /// The number of open operations that will return, and the open drain.
-    running: usize,
+    /// At least one element has certainly been present since this time.
+    nonempty_since: u32,
+    /// The history indices of indeterminate dequeues and drains.
+    indeterminate_removals: Vec<u32>,
+    has_indeterminate_drain: bool,
+    /// Elements that were skipped by the dequeue of a newer element. Indeterminate dequeues or
+    /// drains must have removed them.
+    presumed_removed: Vec<u32>,
+    /// The number of pending operations that will return.
+    pending_count: usize,
     draining: Option<usize>,
-    /// Contradictions that count when the operation at this place returns without another enqueue.
-    due: Vec<(u32, QueueFinding)>,
+    /// Suspected violations that a second enqueue of the same value could still explain. Each is
+    /// stored with the history index of an operation, and is confirmed if that operation returns
+    /// before such an enqueue is called.
+    deferred: Vec<(u32, QueueFinding)>,
     /// Whether it is known that no element will be enqueued twice.
     unique: bool,
-    unfit: bool,
-    doubt: bool,
-    wrong: Option<QueueFinding>,
+    unsupported: bool,
+    needs_search: bool,
+    violation: Option<QueueFinding>,
 }
 
 impl LinearizabilityMonitor for QueueMonitor {
     #[inline]
-    fn called(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
-        self.unfit |= self.draining.is_some() && row.ret != OPEN;
-        self.running += usize::from(row.ret != OPEN);
+    fn called(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
+        // A drain can be treated as a sequence of dequeues only if nothing overlaps it.
+        self.unsupported |= self.draining.is_some() && row.ret != OPEN;
+        self.pending_count += usize::from(row.ret != OPEN);
         match row.kind {
-            OperationKind::Enqueue => self.put_called(row),
+            OperationKind::Enqueue => self.on_enqueue_call(row),
             _ if row.ret == OPEN => {
-                self.drain_lost |= row.kind == OperationKind::Drain;
-                self.lost_takers.push(row.place);
+                self.has_indeterminate_drain |= row.kind == OperationKind::Drain;
+                self.indeterminate_removals.push(row.place);
             }
-            OperationKind::Drain if self.running == 1 => self.draining = Some(at),
-            OperationKind::Drain => self.unfit = true,
-            _ if row.answer != NONE => self.take_called(row.answer, row.place, row.call),
+            OperationKind::Drain if self.pending_count == 1 => self.draining = Some(index),
+            OperationKind::Drain => self.unsupported = true,
+            _ if row.answer != NONE => self.on_dequeue_call(row.answer, row.place, row.call),
             _ => {}
         }
     }
 
     #[inline]
     fn returned(&mut self, object: &ObjectHistory, _at: usize, row: &ObjectOperation) {
-        self.running = self.running.saturating_sub(1);
+        self.pending_count = self.pending_count.saturating_sub(1);
         match row.kind {
-            OperationKind::Enqueue => self.put_returned(row),
-            OperationKind::Drain => self.drained(object, row),
-            _ if row.answer == NONE => self.found_nothing(row),
-            _ => self.take_returned(row.answer, row),
+            OperationKind::Enqueue => self.on_enqueue_return(row),
+            OperationKind::Drain => self.on_drain_return(object, row),
+            _ if row.answer == NONE => self.on_empty_return(row),
+            _ => self.on_dequeue_return(row.answer, row),
         }
     }
 
     fn decided(&self) -> bool {
-        self.unfit || self.wrong.is_some()
+        self.unsupported || self.violation.is_some()
     }
 }
 
 impl QueueMonitor {
-    fn element(&mut self, value: u32) -> Option<&mut QueueElement> {
-        let at = value as usize;
-        if self.elements.len() <= at {
-            self.elements.resize(at + 1, QueueElement::UNSEEN);
+    fn element_mut(&mut self, value: u32) -> Option<&mut QueueElement> {
+        let index = value as usize;
+        if self.elements.len() <= index {
+            self.elements.resize(index + 1, QueueElement::UNSEEN);
         }
-        self.elements.get_mut(at)
+        self.elements.get_mut(index)
     }
 
-    fn known(&self, value: u32) -> QueueElement {
-        let known = self.elements.get(value as usize);
-        known.copied().unwrap_or(QueueElement::UNSEEN)
+    fn element_or_unseen(&self, value: u32) -> QueueElement {
+        let element_or_unseen = self.elements.get(value as usize);
+        element_or_unseen.copied().unwrap_or(QueueElement::UNSEEN)
     }
 
-    fn put_called(&mut self, row: &ObjectOperation) {
-        let Some(element) = self.element(row.argument) else {
+    fn on_enqueue_call(&mut self, row: &ObjectOperation) {
+        let Some(element) = self.element_mut(row.argument) else {
             return;
         };
-        if element.put == OPEN {
-            element.put = row.place;
-            element.put_call = row.call;
+        if element.enqueue == OPEN {
+            element.enqueue = row.place;
+            element.enqueue_call = row.call;
         } else {
-            self.unfit = true;
+            self.unsupported = true;
         }
     }
 
-    fn put_returned(&mut self, row: &ObjectOperation) {
-        let Some(element) = self.element(row.argument) else {
+    fn on_enqueue_return(&mut self, row: &ObjectOperation) {
+        let Some(element) = self.element_mut(row.argument) else {
             return;
         };
-        element.put_ret = row.ret;
-        if element.present() {
+        element.enqueue_ret = row.ret;
+        // If its dequeue has already been called, the element is never certainly present.
+        if element.is_present() {
+            // From now on the queue is certainly not empty, so record when this interval began.
             if self.present == 0 {
-                self.since = row.ret;
+                self.nonempty_since = row.ret;
             }
             self.present += 1;
-            self.line.push_back(row.argument);
+            self.by_enqueue_return.push_back(row.argument);
         }
     }
 
-    fn take_called(&mut self, value: u32, place: u32, call: u32) {
-        let Some(element) = self.element(value) else {
+    fn on_dequeue_call(&mut self, value: u32, history_index: u32, call_time: u32) {
+        let Some(element) = self.element_mut(value) else {
             return;
         };
-        if element.taken != OPEN {
-            // While the first dequeue is open, it may still get a second enqueue of the value.
-            let sure = element.was_taken || self.unique;
-            self.doubt |= !sure;
-            let taker = place;
-            self.due.push((place, QueueFinding::Twice { taker, value }));
+        if element.dequeue != OPEN {
+            // A second dequeue of a value is not yet a certain violation while the first is
+            // pending, because the value may still be enqueued again.
+            let is_certain = element.dequeue_returned || self.unique;
+            self.needs_search |= !is_certain;
+            let dequeue = history_index;
+            self.deferred
+                .push((history_index, QueueFinding::Duplicate { dequeue, value }));
             return;
         }
-        let gone = element.present();
-        element.taken = place;
-        element.taken_call = call;
-        let second = element.overtaken;
-        self.present -= usize::from(gone);
+        let was_present = element.is_present();
+        element.dequeue = history_index;
+        element.dequeue_call = call_time;
+        let second = element.overtaken_by;
+        // From the call of its dequeue on, the element may be gone.
+        self.present -= usize::from(was_present);
+        // We assumed that an indeterminate dequeue had removed this element before a newer one was
+        // dequeued. This dequeue disproves that, so the two were dequeued out of order.
         if second != NONE {
-            let taker = self.known(second).taken;
+            let dequeue = self.element_or_unseen(second).dequeue;
             let first = value;
             let overtaken = QueueFinding::Overtaken {
                 first,
                 second,
-                taker,
+                dequeue,
             };
-            self.due.push((place, overtaken));
+            self.deferred.push((history_index, overtaken));
         }
     }
 
-    fn take_returned(&mut self, value: u32, row: &ObjectOperation) {
-        if let Some(element) = self.element(value) {
-            element.was_taken |= element.taken == row.place;
+    fn on_dequeue_return(&mut self, value: u32, row: &ObjectOperation) {
+        if let Some(element) = self.element_mut(value) {
+            element.dequeue_returned |= element.dequeue == row.place;
         }
-        let taken = self.known(value);
-        let due = self.due.iter().find(|(place, _)| *place == row.place);
-        match due.map(|(_, wrong)| *wrong) {
-            // This one got the first enqueue. The other dequeue, still open, is wrong if there is
-            // no second.
-            Some(wrong @ QueueFinding::Twice { .. }) if !taken.was_taken && !self.unique => {
-                self.due.push((taken.taken, wrong));
+        let element = self.element_or_unseen(value);
+        let deferred = self.deferred.iter().find(|(place, _)| *place == row.place);
+        match deferred.map(|(_, violation)| *violation) {
+            // Match this dequeue with the value's only enqueue so far. The other dequeue of the
+            // value, which is still pending, is then a violation unless the value is enqueued
+            // again.
+            Some(violation @ QueueFinding::Duplicate { .. })
+                if !element.dequeue_returned && !self.unique =>
+            {
+                self.deferred.push((element.dequeue, violation));
             }
-            Some(wrong) => {
-                self.wrong = Some(wrong);
+            Some(violation) => {
+                self.violation = Some(violation);
                 return;
             }
             None => {}
         }
-        let taker = row.place;
-        if taken.put == OPEN {
-            self.wrong = Some(QueueFinding::Unput { taker, value });
+        let dequeue = row.place;
+        if element.enqueue == OPEN {
+            self.violation = Some(QueueFinding::Phantom { dequeue, value });
             return;
         }
-        while let Some(&first) = self.line.front() {
-            let oldest = self.known(first);
-            if oldest.present() {
-                if oldest.put_ret >= taken.put_call {
+        // Find the elements that this dequeue skipped: those that are still present although their
+        // enqueue returned before the enqueue of the dequeued element was called. The list is
+        // sorted by enqueue return, so stop at the first element that was not skipped.
+        while let Some(&first) = self.by_enqueue_return.front() {
+            let oldest = self.element_or_unseen(first);
+            if oldest.is_present() {
+                if oldest.enqueue_ret >= element.enqueue_call {
                     return;
                 }
-                self.overtake(first, value, row);
-                if self.wrong.is_some() {
+                self.record_overtaking(first, value, row);
+                if self.violation.is_some() {
                     return;
                 }
             }
-            self.line.pop_front();
+            self.by_enqueue_return.pop_front();
         }
     }
 
-    /// `first` was enqueued first, but `second` was dequeued. An indeterminate dequeue may explain it.
-    fn overtake(&mut self, first: u32, second: u32, row: &ObjectOperation) {
-        let taker = row.place;
-        if self.lost_takers.is_empty() {
-            self.wrong = Some(QueueFinding::Overtaken {
+    /// Records that `second` was dequeued ahead of the older `first`. That is a violation, unless
+    /// an indeterminate dequeue can have removed `first`.
+    fn record_overtaking(&mut self, first: u32, second: u32, row: &ObjectOperation) {
+        let dequeue = row.place;
+        if self.indeterminate_removals.is_empty() {
+            self.violation = Some(QueueFinding::Overtaken {
                 first,
                 second,
-                taker,
+                dequeue,
             });
-        } else if !self.drain_lost && self.swallowed.len() >= self.lost_takers.len() {
-            self.wrong = Some(QueueFinding::Lost {
+        } else if !self.has_indeterminate_drain
+            && self.presumed_removed.len() >= self.indeterminate_removals.len()
+        {
+            // An indeterminate dequeue can explain one missing element, and an indeterminate drain
+            // can explain any number of them.
+            self.violation = Some(QueueFinding::Lost {
                 last: first,
                 by: second,
             });
         } else {
-            self.swallowed.push(first);
+            self.presumed_removed.push(first);
             self.present -= 1;
-            if let Some(element) = self.element(first) {
-                element.overtaken = second;
+            if let Some(element) = self.element_mut(first) {
+                element.overtaken_by = second;
             }
         }
     }
 
-    fn found_nothing(&mut self, row: &ObjectOperation) {
-        if self.present == 0 || self.since >= row.call {
+    fn on_empty_return(&mut self, row: &ObjectOperation) {
+        // The result is valid if, at some instant of the call, no element was certainly present.
+        if self.present == 0 || self.nonempty_since >= row.call {
             return;
         }
-        if self.lost_takers.is_empty() {
-            self.wrong = Some(QueueFinding::Nonempty {
-                taker: row.place,
+        if self.indeterminate_removals.is_empty() {
+            self.violation = Some(QueueFinding::Nonempty {
+                dequeue: row.place,
                 call: row.call,
                 ret: row.ret,
             });
         } else {
-            self.doubt = true;
+            // Indeterminate dequeues may have emptied the queue, which counting cannot decide.
+            self.needs_search = true;
         }
     }
 
-    /// A drain is a dequeue of each element, and one that found the queue empty.
-    fn drained(&mut self, object: &ObjectHistory, row: &ObjectOperation) {
+    /// Treats a drain as a dequeue of each element, followed by one that found the queue empty.
+    fn on_drain_return(&mut self, object: &ObjectHistory, row: &ObjectOperation) {
         self.draining = None;
         for &value in object.list(row.answer) {
-            self.take_called(value, row.place, row.call);
+            self.on_dequeue_call(value, row.place, row.call);
             if !self.decided() {
-                self.take_returned(value, row);
+                self.on_dequeue_return(value, row);
             }
             if self.decided() {
                 return;
             }
         }
-        self.found_nothing(row);
+        self.on_empty_return(row);
     }
 
-    fn explain(&self, object: &ObjectHistory, wrong: QueueFinding) -> ExactFinding {
-        match wrong {
-            QueueFinding::Unput { taker, value } => {
-                phantom(object, taker, value, OperationKind::Enqueue)
+    fn explain_violation(&self, object: &ObjectHistory, violation: QueueFinding) -> ExactFinding {
+        match violation {
+            QueueFinding::Phantom { dequeue, value } => {
+                explain_phantom(object, dequeue, value, OperationKind::Enqueue)
             }
-            QueueFinding::Twice { taker, value } => {
-                let element = self.known(value);
-                duplicate(object, value, element.put, element.taken, taker)
+            QueueFinding::Duplicate { dequeue, value } => {
+                let element = self.element_or_unseen(value);
+                explain_duplicate(object, value, element.enqueue, element.dequeue, dequeue)
             }
             QueueFinding::Overtaken {
                 first,
                 second,
-                taker,
-            } => self.explain_overtaking(object, first, second, taker),
+                dequeue,
+            } => self.explain_overtaking(object, first, second, dequeue),
             QueueFinding::Lost { last, by } => self.explain_loss(object, last, by),
-            QueueFinding::Nonempty { taker, call, ret } => self.explain_nonempty(taker, call, ret),
+            QueueFinding::Nonempty { dequeue, call, ret } => {
+                self.explain_wrongly_empty(dequeue, call, ret)
+            }
         }
     }
 
@@ -373,150 +405,187 @@ impl QueueMonitor {
         object: &ObjectHistory,
         first: u32,
         second: u32,
-        taker: u32,
+        dequeue: u32,
     ) -> ExactFinding {
-        let (a, b) = (self.known(first), self.known(second));
-        // The forward pass has not seen later dequeues.
-        let shows = |row: &ObjectOperation| {
+        let (a, b) = (
+            self.element_or_unseen(first),
+            self.element_or_unseen(second),
+        );
+        // The monitor stopped at the violation, so search the whole history for a later dequeue of
+        // `first`.
+        let removes_first = |row: &ObjectOperation| {
             let listed =
                 row.kind == OperationKind::Drain && object.list(row.answer).contains(&first);
             let answered = row.kind == OperationKind::Dequeue && row.answer == first;
             row.ret != OPEN && (listed || answered)
         };
-        let later = object.rows().find(shows).map(|row| row.place);
-        let mut calls = vec![a.put, b.put, taker];
+        let later = object.rows().find(removes_first).map(|row| row.place);
+        let mut calls = vec![a.enqueue, b.enqueue, dequeue];
         calls.extend(later);
-        let (name, words) = match later {
+        let (name, template) = match later {
             Some(_) => {
-                let words = "{}, although {} was enqueued earlier and dequeued later";
-                ("out-of-order", words)
+                let template = "{dequeue_and_result}, although {older_element} was enqueued earlier and dequeued later";
+                ("out-of-order", template)
             }
             None => {
-                let words = "{}, although {} was enqueued earlier and never dequeued";
-                ("lost-element", words)
+                let template = "{dequeue_and_result}, although {older_element} was enqueued earlier and never dequeued";
+                ("lost-element", template)
             }
         };
         let parts = [
-            SentencePart::Whose(taker),
+            SentencePart::Whose(dequeue),
             SentencePart::Value(object.show(first)),
         ];
-        ExactFinding::new(name, calls, words, parts)
+        ExactFinding::new(name, calls, template, parts)
     }
 
-    fn explain_loss(&self, object: &ObjectHistory, last: u32, by: u32) -> ExactFinding {
+    fn explain_loss(
+        &self,
+        object: &ObjectHistory,
+        missing_value: u32,
+        overtaken_by: u32,
+    ) -> ExactFinding {
         let mut calls = Vec::new();
-        let pairs = self.swallowed.iter().map(|value| {
-            let second = self.known(*value).overtaken;
+        let pairs = self.presumed_removed.iter().map(|value| {
+            let second = self.element_or_unseen(*value).overtaken_by;
             (*value, second)
         });
-        for (first, second) in pairs.chain([(last, by)]) {
-            let (a, b) = (self.known(first), self.known(second));
-            calls.extend([a.put, b.put, b.taken]);
+        for (first, second) in pairs.chain([(missing_value, overtaken_by)]) {
+            let (a, b) = (
+                self.element_or_unseen(first),
+                self.element_or_unseen(second),
+            );
+            calls.extend([a.enqueue, b.enqueue, b.dequeue]);
         }
-        calls.extend(&self.lost_takers);
-        let words = "{} elements are missing, among them {}: later ones were dequeued, and only {} \
-                     can have taken one of them";
-        let lost = explain::count(self.lost_takers.len(), "indeterminate dequeue");
-        let elements = (self.swallowed.len() + 1).to_string();
-        let parts = [elements, object.show(last), lost].map(SentencePart::Value);
-        ExactFinding::new("lost-element", calls, words, parts)
+        calls.extend(&self.indeterminate_removals);
+        let template = "{missing_count} elements are missing, including {the_element}: later elements \
+                        were dequeued, and only {n_indeterminate_dequeues} can account for the missing ones";
+        let lost = explain::pluralize(self.indeterminate_removals.len(), "indeterminate dequeue");
+        let elements = (self.presumed_removed.len() + 1).to_string();
+        let parts = [elements, object.show(missing_value), lost].map(SentencePart::Value);
+        ExactFinding::new("lost-element", calls, template, parts)
     }
 
-    /// Lists the elements that kept the queue from being empty, each with the one that stays longest.
-    fn explain_nonempty(&self, taker: u32, call: u32, ret: u32) -> ExactFinding {
-        let there = |element: &&QueueElement| {
-            let kept = element.put_ret < element.taken_call && element.overtaken == NONE;
-            kept && element.put_ret < ret && element.taken_call > call
+    /// Explains a dequeue that wrongly found the queue empty. Lists elements that together kept the
+    /// queue nonempty from `call` to `ret`.
+    fn explain_wrongly_empty(&self, dequeue: u32, call: u32, ret: u32) -> ExactFinding {
+        let is_relevant = |element: &&QueueElement| {
+            let kept = element.enqueue_ret < element.dequeue_call && element.overtaken_by == NONE;
+            kept && element.enqueue_ret < ret && element.dequeue_call > call
         };
-        let mut there: Vec<&QueueElement> = self.elements.iter().filter(there).collect();
-        there.sort_unstable_by_key(|element| element.put_ret);
-        let mut calls = vec![taker];
-        let (mut until, mut candidates) = (call, there.into_iter().peekable());
+        let mut occupants: Vec<&QueueElement> = self.elements.iter().filter(is_relevant).collect();
+        occupants.sort_unstable_by_key(|element| element.enqueue_ret);
+        let mut calls = vec![dequeue];
+        let (mut until, mut candidates) = (call, occupants.into_iter().peekable());
+        // Cover the call's interval greedily: among the elements that are present at time `until`,
+        // choose the one that stays in the queue longest.
         while until <= ret {
             let mut longest: Option<&QueueElement> = None;
-            while let Some(element) = candidates.next_if(|e| e.put_ret < until || e.put_ret < call)
+            while let Some(element) =
+                candidates.next_if(|e| e.enqueue_ret < until || e.enqueue_ret < call)
             {
-                if longest.is_none_or(|longest| longest.taken_call < element.taken_call) {
+                if longest.is_none_or(|longest| longest.dequeue_call < element.dequeue_call) {
                     longest = Some(element);
                 }
             }
-            let Some(element) = longest.filter(|e| e.taken_call > until) else {
+            let Some(element) = longest.filter(|e| e.dequeue_call > until) else {
                 break;
             };
-            until = element.taken_call;
-            calls.push(element.put);
-            calls.extend(Some(element.taken).filter(|taken| *taken != OPEN));
+            until = element.dequeue_call;
+            calls.push(element.enqueue);
+            calls.extend(Some(element.dequeue).filter(|place| *place != OPEN));
         }
-        let words = "{}, although the queue was never empty during this call";
-        ExactFinding::new("wrongly-empty", calls, words, [SentencePart::Whose(taker)])
+        let template = "{dequeue_and_result}, although the queue was never empty during this call";
+        ExactFinding::new(
+            "wrongly-empty",
+            calls,
+            template,
+            [SentencePart::Whose(dequeue)],
+        )
     }
 }
 
-/// Finds an element that was taken out before anybody had begun to add it, however often it was added.
-pub(super) fn unfounded(
+/// Finds an element that was removed before any insert of it was called. Values may repeat.
+pub(super) fn find_phantom(
     object: &ObjectHistory,
-    puts: OperationKind,
-    takes: OperationKind,
+    insert_kind: OperationKind,
+    remove_kind: OperationKind,
 ) -> Option<ExactFinding> {
-    let mut first = vec![OPEN; object.numbers()];
-    for put in object.rows().filter(|row| row.kind == puts) {
-        if let Some(first) = first.get_mut(put.argument as usize) {
-            *first = put.call.min(*first);
+    let mut first_insert = vec![OPEN; object.numbers()];
+    for insert in object.rows().filter(|row| row.kind == insert_kind) {
+        if let Some(first_insert) = first_insert.get_mut(insert.argument as usize) {
+            *first_insert = insert.call.min(*first_insert);
         }
     }
-    let is_unfounded = |take: &ObjectOperation| {
-        let first = first.get(take.answer as usize);
-        take.answer != NONE && first.is_some_and(|first| *first > take.ret)
+    let is_unfounded = |removal: &ObjectOperation| {
+        let first_insert = first_insert.get(removal.answer as usize);
+        removal.answer != NONE
+            && first_insert.is_some_and(|first_insert| *first_insert > removal.ret)
     };
-    let mut taken = object
+    let mut removals = object
         .rows()
-        .filter(|row| row.kind == takes && row.ret != OPEN);
-    let taken = taken.find(is_unfounded)?;
-    Some(phantom(object, taken.place, taken.answer, puts))
+        .filter(|row| row.kind == remove_kind && row.ret != OPEN);
+    let removals = removals.find(is_unfounded)?;
+    Some(explain_phantom(
+        object,
+        removals.place,
+        removals.answer,
+        insert_kind,
+    ))
 }
 
-/// An element was removed before it was added: it was added later, by a failed operation, or never.
-pub(super) fn phantom(
+/// Builds the finding for a call that returned an element which had not been added. The description
+/// says whether the element was added only later, only by a failed operation, or never.
+pub(super) fn explain_phantom(
     object: &ObjectHistory,
-    taker: u32,
+    dequeue: u32,
     value: u32,
-    puts: OperationKind,
+    insert_kind: OperationKind,
 ) -> ExactFinding {
-    let put = object
+    let insert = object
         .rows()
-        .find(|row| row.kind == puts && row.argument == value);
+        .find(|row| row.kind == insert_kind && row.argument == value);
     let parts = [
-        SentencePart::Whose(taker),
+        SentencePart::Whose(dequeue),
         SentencePart::Value(object.show(value)),
     ];
-    let refused = object.refusal(value).filter(|r| r.kind == puts);
-    match (put, refused) {
-        (Some(put), _) => {
-            let (calls, words) = (vec![taker, put.place], "{}, before anybody had added {}");
-            ExactFinding::new("phantom-read", calls, words, parts)
+    let refused = object.refusal(value).filter(|r| r.kind == insert_kind);
+    match (insert, refused) {
+        (Some(insert), _) => {
+            let (calls, template) = (
+                vec![dequeue, insert.place],
+                "{call_and_result}, before any client had added {the_element}",
+            );
+            ExactFinding::new("phantom-read", calls, template, parts)
         }
         (None, Some(refused)) => {
-            let words = "{}, although the operation that was to add {} had failed";
-            ExactFinding::new("aborted-read", vec![refused.place, taker], words, parts)
+            let template =
+                "{call_and_result}, although the attempt to add {the_element} had failed";
+            ExactFinding::new(
+                "aborted-read",
+                vec![refused.place, dequeue],
+                template,
+                parts,
+            )
         }
         (None, None) => {
-            let words = "{}, but nobody ever added {}";
-            ExactFinding::new("phantom-read", vec![taker], words, parts)
+            let template = "{call_and_result}, but {the_element} was never added";
+            ExactFinding::new("phantom-read", vec![dequeue], template, parts)
         }
     }
 }
 
-pub(super) fn duplicate(
+pub(super) fn explain_duplicate(
     object: &ObjectHistory,
     value: u32,
-    put: u32,
+    insert: u32,
     first: u32,
     second: u32,
 ) -> ExactFinding {
     let mut calls = vec![first, second];
-    calls.extend(Some(put).filter(|put| *put != OPEN));
+    calls.extend(Some(insert).filter(|insert| *insert != OPEN));
     calls.dedup();
-    let words = "element {} was taken out twice, but added at most once";
+    let template = "element {the_element} was removed twice, but added at most once";
     let parts = [SentencePart::Value(object.show(value))];
-    ExactFinding::new("duplicate-element", calls, words, parts)
+    ExactFinding::new("duplicate-element", calls, template, parts)
 }

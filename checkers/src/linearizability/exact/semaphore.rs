@@ -1,11 +1,13 @@
-//! Semaphores and mutexes whose permits any process can release, one at a time.
+//! Decides linearizability for semaphores and mutexes in which any process can release a permit,
+//! and each call acquires or releases exactly one.
 //!
-//! Everything takes effect as late as possible: when it returns. If an acquire returns while all
-//! permits are held, the pending release that returns first takes effect before it. If a release
-//! returns while none is held, the pending acquire that returns first does. Operations of one kind
-//! differ only in their returns, so this is the best choice, and indeterminate ones are the last.
+//! Every operation takes effect as late as possible: when it returns. If an acquire returns while
+//! all permits are held, the pending release that returns first takes effect before it. If a
+//! release returns while none is held, the pending acquire that returns first does. Operations of
+//! one kind differ only in their deadlines, so this choice is optimal; indeterminate ones are used
+//! last.
 //!
-//! Permits with a lease can expire: these are left to a search.
+//! Permits with a lease can expire, so they need a search.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,24 +15,25 @@ use std::collections::BTreeSet;
 use tribunal_results::OperationKind;
 
 use super::{
-    ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, outcome,
-    run_monitor,
+    ExactFinding, ExactOutcome, LinearizabilityMonitor, PendingByReturn, SentencePart, run_monitor,
+    to_outcome,
 };
 use crate::history::normal::{DONE, OPEN, ObjectHistory, ObjectOperation};
 
 const LISTED_MAX: usize = 40;
 
-/// Decides a semaphore. `None` if a call acquires or releases more than one permit, or has a lease.
-pub(super) fn decide(object: &ObjectHistory, permits: u32) -> Option<ExactOutcome> {
-    let plain = |row: ObjectOperation| row.argument == 1 && row.answer == DONE;
-    if permits == 0 || !object.rows().all(plain) {
+/// Checks whether a semaphore is linearizable. Returns `None` if a call acquires or releases more
+/// than one permit, or has a lease.
+pub(super) fn check_semaphore(object: &ObjectHistory, permits: u32) -> Option<ExactOutcome> {
+    let is_supported = |row: ObjectOperation| row.argument == 1 && row.answer == DONE;
+    if permits == 0 || !object.rows().all(is_supported) {
         return None;
     }
     let mut semaphore = SemaphoreMonitor::new(permits);
     run_monitor(&mut semaphore, object);
-    let wrong = semaphore.wrong.and_then(|at| object.row(at));
-    let explained = wrong.map(|last| explain(object, permits, &last));
-    Some(outcome(explained))
+    let violation = semaphore.violation.and_then(|at| object.row(at));
+    let finding = violation.map(|last| explain_violation(object, permits, &last));
+    Some(to_outcome(finding))
 }
 
 /// Monitors a semaphore event by event.
@@ -40,23 +43,23 @@ pub struct SemaphoreMonitor {
     held: u32,
     acquires: PendingByReturn,
     releases: PendingByReturn,
-    /// The first operation to return without a linearization.
-    wrong: Option<usize>,
+    /// The first operation at whose completion no linearization exists.
+    violation: Option<usize>,
 }
 
 impl SemaphoreMonitor {
-    /// A semaphore with this number of permits.
+    /// Creates a monitor for a semaphore with this number of permits.
     pub const fn new(permits: u32) -> Self {
         Self {
             permits,
             held: 0,
             acquires: PendingByReturn::new(),
             releases: PendingByReturn::new(),
-            wrong: None,
+            violation: None,
         }
     }
 
-    fn pending(&mut self, kind: OperationKind) -> &mut PendingByReturn {
+    fn pending_of_kind(&mut self, kind: OperationKind) -> &mut PendingByReturn {
         match kind {
             OperationKind::AcquirePermits => &mut self.acquires,
             _ => &mut self.releases,
@@ -66,52 +69,56 @@ impl SemaphoreMonitor {
 
 impl LinearizabilityMonitor for SemaphoreMonitor {
     #[inline]
-    fn called(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
-        self.pending(row.kind).called(at, row.ret);
+    fn called(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
+        self.pending_of_kind(row.kind).record_call(index, row.ret);
     }
 
     #[inline]
-    fn returned(&mut self, _object: &ObjectHistory, at: usize, row: &ObjectOperation) {
-        if !self.pending(row.kind).returned(at) {
+    fn returned(&mut self, _object: &ObjectHistory, index: usize, row: &ObjectOperation) {
+        if !self.pending_of_kind(row.kind).record_return(index) {
             return;
         }
+        // An acquire when all permits are held needs a pending release to take effect first, and a
+        // release when none is held needs a pending acquire. In both cases `held` stays the same.
         let fits = if row.kind == OperationKind::AcquirePermits {
             let full = self.held == self.permits;
             self.held += u32::from(!full);
-            !full || self.releases.take()
+            !full || self.releases.apply_earliest()
         } else {
             let free = self.held == 0;
             self.held -= u32::from(!free);
-            !free || self.acquires.take()
+            !free || self.acquires.apply_earliest()
         };
         if !fits {
-            self.wrong = Some(at);
+            self.violation = Some(index);
         }
     }
 
     fn decided(&self) -> bool {
-        self.wrong.is_some()
+        self.violation.is_some()
     }
 }
 
-/// Explains a contradiction by the shortest stretch before the return of `last` in which too many
-/// permits were acquired, or released; if there is none, by several stretches.
-fn explain(object: &ObjectHistory, permits: u32, last: &ObjectOperation) -> ExactFinding {
+/// Builds the finding for the violation at the return of `last`. It lists the calls of the shortest
+/// interval that ends at this return and in which too many permits were acquired or released. If no
+/// single interval shows the violation, it lists the calls of several.
+fn explain_violation(object: &ObjectHistory, permits: u32, last: &ObjectOperation) -> ExactFinding {
     let called = object.rows().filter(|row| row.call < last.ret);
-    let prefix = since_rest(called.collect());
-    let forced = |row: &ObjectOperation| row.kind == last.kind && row.ret <= last.ret;
-    // Go backward from that return. An operation of this kind lies inside the stretch if its call
-    // does; one of the other kind can take effect inside if its return lies there.
+    let prefix = ops_since_quiescence(called.collect());
+    let is_forced = |row: &ObjectOperation| row.kind == last.kind && row.ret <= last.ret;
+    // Extend the interval backward from the return of `last`, and count acquires against releases.
+    // An operation of the same kind as `last` must take effect in the interval if it was called in
+    // it. An operation of the opposite kind may take effect there if it returned in it.
     let mut moments: Vec<(u32, bool)> = Vec::new();
     for row in &prefix {
-        if forced(row) {
+        if is_forced(row) {
             moments.push((row.call, true));
         } else if row.kind != last.kind {
             moments.push((row.ret.min(last.ret), false));
         }
     }
     moments.sort_unstable_by_key(|(at, inside)| (Reverse(*at), *inside));
-    let room = |since: Option<u32>| match (last.kind, since) {
+    let capacity = |since: Option<u32>| match (last.kind, since) {
         // No permit is held at the beginning.
         (OperationKind::ReleasePermits, None) => 0,
         _ => i64::from(permits),
@@ -119,32 +126,36 @@ fn explain(object: &ObjectHistory, permits: u32, last: &ObjectOperation) -> Exac
     let mut balance = 0;
     let mut since = None;
     for (at, inside) in moments {
+        // Within an interval, the number of held permits cannot change by more than the semaphore's
+        // capacity. A larger `balance` therefore proves the violation.
         balance += if inside { 1 } else { -1 };
-        if balance > room(Some(at)) {
+        if balance > capacity(Some(at)) {
             since = Some(at);
             break;
         }
     }
-    if since.is_none() && balance <= room(None) {
-        let within = PermitFlow::new(&prefix, last, permits).within(last);
-        return describe(last, permits, &within, usize::MAX);
+    // No single interval proves the violation, so find several intervals with `PermitFlow`.
+    if since.is_none() && balance <= capacity(None) {
+        let within = PermitFlow::new(&prefix, last, permits).counterexample_ops(last);
+        return describe_violation(last, permits, &within, usize::MAX);
     }
-    // Open operations of the same kind do not count, and would prolong the stretch.
+    // Leave out operations of the same kind as `last` that are still pending: they need not have
+    // taken effect, and listing them would lengthen the interval.
     let within = |row: &&ObjectOperation| match since {
-        None => forced(row) || row.kind != last.kind,
-        Some(since) if forced(row) => row.call >= since,
+        None => is_forced(row) || row.kind != last.kind,
+        Some(since) if is_forced(row) => row.call >= since,
         Some(since) => row.kind != last.kind && row.ret > since,
     };
     let mut within: Vec<&ObjectOperation> = prefix.iter().filter(within).collect();
-    // The call that begins the stretch comes first, and is listed even if the next ones are not.
+    // The call that starts the interval goes first, so that truncating the list keeps it.
     if let Some(since) = since {
         within.sort_by_key(|row| (row.call != since, row.call));
     }
-    describe(last, permits, &within, LISTED_MAX)
+    describe_violation(last, permits, &within, LISTED_MAX)
 }
 
 /// The operations after the last instant at which none was pending and no permit was held.
-fn since_rest(mut rows: Vec<ObjectOperation>) -> Vec<ObjectOperation> {
+fn ops_since_quiescence(mut rows: Vec<ObjectOperation>) -> Vec<ObjectOperation> {
     let (mut latest, mut held, mut from) = (0, 0, 0);
     for (nth, row) in rows.iter().enumerate() {
         if held == 0 && latest < row.call {
@@ -159,73 +170,81 @@ fn since_rest(mut rows: Vec<ObjectOperation>) -> Vec<ObjectOperation> {
     rows.split_off(from)
 }
 
-fn describe(
+fn describe_violation(
     last: &ObjectOperation,
     permits: u32,
     within: &[&ObjectOperation],
     listed_max: usize,
 ) -> ExactFinding {
-    let same = |row: &&&ObjectOperation| row.kind == last.kind && row.ret != OPEN;
-    let of_kind = within.iter().filter(same).count();
-    let against = within.iter().filter(|row| row.kind != last.kind).count();
-    let (words, counts) = match last.kind {
+    let is_same_kind = |row: &&&ObjectOperation| row.kind == last.kind && row.ret != OPEN;
+    let of_kind = within.iter().filter(is_same_kind).count();
+    let opposite = within.iter().filter(|row| row.kind != last.kind).count();
+    let (template, counts) = match last.kind {
         OperationKind::AcquirePermits => (
-            "{}, although all permits were held and nobody was releasing one",
-            "of these calls, {} acquires had returned and {} releases had begun",
+            "{the_acquire}, although all permits were held and no release was in progress",
+            "among these calls, {acquire_count} acquires had completed, but only {release_count} releases had been invoked",
         ),
         _ => (
-            "{}, although no permit was held and nobody was acquiring one",
-            "of these calls, {} releases had returned and {} acquires had begun",
+            "{the_release}, although no permit was held and no acquire was in progress",
+            "among these calls, {release_count} releases had completed, but only {acquire_count} acquires had been invoked",
         ),
     };
-    // All calls count, whether they are listed or not.
-    let listed = within.len().saturating_sub(listed_max);
-    let first = within.first().into_iter().take(listed);
-    let calls = first.chain(within.iter().skip(listed));
+    // Truncate the list of calls to `listed_max`. The counts in the message still include the
+    // omitted calls.
+    let skipped = within.len().saturating_sub(listed_max);
+    let first = within.first().into_iter().take(skipped);
+    let calls = first.chain(within.iter().skip(skipped));
     let mut calls: Vec<u32> = calls.map(|row| row.place).collect();
     if !calls.contains(&last.place) {
         calls.push(last.place);
     }
-    let counted = [of_kind, against].map(|count| SentencePart::Value(count.to_string()));
+    let counted = [of_kind, opposite].map(|count| SentencePart::Value(count.to_string()));
     ExactFinding::new(
         "not-linearizable",
         calls,
-        words,
+        template,
         [SentencePart::Whose(last.place)],
     )
-    .fact(counts, counted)
-    .fact("permits: {}", [SentencePart::Value(permits.to_string())])
+    .with_fact(counts, counted)
+    .with_fact(
+        "the limit on held permits is {permit_limit}",
+        [SentencePart::Value(permits.to_string())],
+    )
 }
 
-/// Finds the calls that prove a contradiction that no single stretch of time shows.
+/// Finds the calls that prove a violation that no single interval shows.
 ///
-/// Each operation takes effect at a return during its call (just before it). So the returns are the
-/// nodes of a flow network. Permits flow from one return to the next: at least none, and at most
-/// all there are. An acquire adds one at a return of its choice, a release removes one. If no flow
-/// serves all operations, a set of returns proves it (Gale 1957, Hoffman 1960): more permits are
-/// certainly added in it than can be removed in it or flow out of it. It consists of the returns to
-/// which the excess permit, with which the schedule failed, can be moved by changing the schedule.
+/// Each operation takes effect just before some return event that occurs during its call. So we
+/// model the return events as the nodes of a flow network, in which the held permits (from zero up
+/// to the limit) flow from each return to the next. An acquire adds one permit at any return during
+/// its call, and a release removes one. If no flow accommodates all operations, there is a set of
+/// returns at which more permits must be added than can be removed or flow out (Gale 1957, Hoffman
+/// 1960). To find that set, we start from the permit that the monitor could not place (the *excess*
+/// permit), and collect all returns to which rescheduling operations can move it.
 ///
-/// A release that is pending in two stretches counts in both: only their union contradicts.
+/// A release that is pending in two intervals could explain either of them, but not both. That is
+/// why a violation may show only in the union of several intervals.
 struct PermitFlow<'a> {
     rows: &'a [ObjectOperation],
-    /// The kind of which there are too many.
+    /// The kind of operation that occurs too often.
     kind: OperationKind,
     returns: Vec<u32>,
-    /// Where each row takes effect in the schedule: an index in `returns`.
+    /// For each operation, the index in `returns` of the return at which it takes effect.
     placed: Vec<Option<usize>>,
-    /// How many permits are held after each return; free ones, if too many were released.
+    /// The number of permits that are held after each return. If the violation is an excess of
+    /// releases, this counts the free permits instead.
     level: Vec<u32>,
     permits: u32,
 }
 
 impl<'a> PermitFlow<'a> {
-    /// Repeats the schedule of the forward pass, which failed at the return of `last`.
+    /// Reconstructs the schedule that [`SemaphoreMonitor`] tried, which failed at the return of
+    /// `last`.
     fn new(rows: &'a [ObjectOperation], last: &ObjectOperation, permits: u32) -> Self {
         let ends = rows.iter().map(|row| row.ret);
         let mut returns: Vec<u32> = ends.filter(|ret| *ret <= last.ret).collect();
         returns.sort_unstable();
-        let mut made = Self {
+        let mut network = Self {
             rows,
             kind: last.kind,
             placed: vec![None; rows.len()],
@@ -233,18 +252,19 @@ impl<'a> PermitFlow<'a> {
             returns,
             permits,
         };
-        made.schedule();
-        made
+        network.replay_schedule();
+        network
     }
 
-    /// Repeats the forward pass, and records where each operation takes effect.
-    fn schedule(&mut self) {
+    /// Repeats the pass of [`SemaphoreMonitor`] over the events, and records the return at which
+    /// each operation takes effect.
+    fn replay_schedule(&mut self) {
         let mut order: Vec<(u32, usize)> = Vec::with_capacity(self.rows.len());
         order.extend(self.rows.iter().enumerate().map(|(at, row)| (row.ret, at)));
         order.sort_unstable();
         order.truncate(self.returns.len());
-        let takes = self.kind == OperationKind::AcquirePermits;
-        let mut level = if takes { 0 } else { self.permits };
+        let is_acquire = self.kind == OperationKind::AcquirePermits;
+        let mut level = if is_acquire { 0 } else { self.permits };
         let (mut raising, mut lowering) = (BTreeSet::new(), BTreeSet::new());
         let mut calls = self.rows.iter().enumerate().peekable();
         for (moment, (ret, at)) in order.into_iter().enumerate() {
@@ -254,70 +274,79 @@ impl<'a> PermitFlow<'a> {
                 pending.insert((row.ret, at));
             }
             if raising.remove(&(ret, at)) {
-                self.set(at, moment);
+                self.record_placement(at, moment);
                 if level < self.permits {
                     level += 1;
                 } else if let Some((_, early)) = lowering.pop_first() {
-                    self.set(early, moment);
+                    self.record_placement(early, moment);
                 }
             } else if lowering.remove(&(ret, at)) {
-                self.set(at, moment);
+                self.record_placement(at, moment);
                 if level > 0 {
                     level -= 1;
                 } else if let Some((_, early)) = raising.pop_first() {
-                    self.set(early, moment);
+                    self.record_placement(early, moment);
                 }
             }
             self.level.push(level);
         }
     }
 
-    fn set(&mut self, at: usize, moment: usize) {
-        if let Some(placed) = self.placed.get_mut(at) {
-            *placed = Some(moment);
+    fn record_placement(&mut self, row_index: usize, return_index: usize) {
+        if let Some(placed) = self.placed.get_mut(row_index) {
+            *placed = Some(return_index);
         }
     }
 
-    /// The range of returns at which a row may take effect.
-    fn choice(&self, row: &ObjectOperation) -> (usize, usize) {
+    /// The half-open range of indices in `returns` at which the operation may take effect.
+    fn allowed_range(&self, row: &ObjectOperation) -> (usize, usize) {
         let from = self.returns.partition_point(|ret| *ret < row.call);
         let to = self.returns.partition_point(|ret| *ret <= row.ret);
         (from, to.max(from))
     }
 
-    /// The returns to which the excess permit of `last` can be moved.
-    fn reachable(&self, last: &ObjectOperation) -> Vec<bool> {
+    /// Returns a flag for each return event that says whether the permit of `last`, which exceeds
+    /// the limit, can be moved there by rescheduling operations.
+    fn reachable_returns(&self, last: &ObjectOperation) -> Vec<bool> {
         let mut reached = vec![false; self.returns.len()];
-        let (from, to) = self.choice(last);
-        fill(&mut reached, from, to);
+        let (from, to) = self.allowed_range(last);
+        mark_range(&mut reached, from, to);
+        // This is reachability in the residual network, computed as a fixed point.
         loop {
-            let before = reached.iter().filter(|it| **it).count();
-            self.flow(&mut reached);
-            self.exchange(&mut reached);
-            if reached.iter().filter(|it| **it).count() == before {
+            let before = reached.iter().filter(|value| **value).count();
+            self.spread_along_flow(&mut reached);
+            self.spread_by_rescheduling(&mut reached);
+            if reached.iter().filter(|value| **value).count() == before {
                 return reached;
             }
         }
     }
 
-    /// Moves it to a neighbouring return if one more, or one fewer, permit can flow.
-    fn flow(&self, reached: &mut [bool]) {
+    /// Extends `reached` to adjacent returns to which the excess permit can move, because the
+    /// number of held permits between the two returns can grow or shrink by one.
+    fn spread_along_flow(&self, reached: &mut [bool]) {
         for at in 1..reached.len() {
-            let room = self.level.get(at - 1).is_some_and(|it| *it < self.permits);
-            if room && reached.get(at - 1) == Some(&true) {
-                fill(reached, at, at + 1);
+            let has_room = self
+                .level
+                .get(at - 1)
+                .is_some_and(|value| *value < self.permits);
+            if has_room && reached.get(at - 1) == Some(&true) {
+                mark_range(reached, at, at + 1);
             }
         }
         for at in (1..reached.len()).rev() {
-            let some = self.level.get(at - 1).is_some_and(|it| *it > 0);
-            if some && reached.get(at) == Some(&true) {
-                fill(reached, at - 1, at);
+            let has_flow = self.level.get(at - 1).is_some_and(|value| *value > 0);
+            if has_flow && reached.get(at) == Some(&true) {
+                mark_range(reached, at - 1, at);
             }
         }
     }
 
-    /// Moves it by moving others: one of its kind away from a reached return, or of the other there.
-    fn exchange(&self, reached: &mut [bool]) {
+    /// Marks in `reached` the further returns to which the excess permit can move if one operation
+    /// is rescheduled. An operation of the kind that occurs too often can be moved away from a
+    /// reached return, and an operation of the opposite kind can be moved to one.
+    fn spread_by_rescheduling(&self, reached: &mut [bool]) {
+        // Prefix sums show in constant time whether a range contains a reached return.
         let mut counts = vec![0_usize; reached.len() + 1];
         let mut total = 0;
         for (count, is_in) in counts.iter_mut().skip(1).zip(reached.iter()) {
@@ -326,35 +355,37 @@ impl<'a> PermitFlow<'a> {
         }
         for (row, placed) in self.rows.iter().zip(&self.placed) {
             let Some(placed) = placed else { continue };
-            let (from, to) = self.choice(row);
+            let (from, to) = self.allowed_range(row);
             if row.kind != self.kind {
                 if counts.get(from) != counts.get(to) {
-                    fill(reached, *placed, placed + 1);
+                    mark_range(reached, *placed, placed + 1);
                 }
             } else if reached.get(*placed) == Some(&true) {
-                fill(reached, from, to);
+                mark_range(reached, from, to);
             }
         }
     }
 
-    /// The rows that prove it: those that must take effect at the reached returns, or can.
-    fn within(&self, last: &ObjectOperation) -> Vec<&'a ObjectOperation> {
-        let reached = self.reachable(last);
-        let counts = |row: &&ObjectOperation| {
-            let (from, to) = self.choice(row);
-            let here = reached.get(from..to).unwrap_or_default();
+    /// Returns the operations that prove the violation, given the returns in
+    /// [`Self::reachable_returns`]. They are the operations of the kind that occurs too often which
+    /// must take effect at one of these returns, and the operations of the opposite kind which may.
+    fn counterexample_ops(&self, last: &ObjectOperation) -> Vec<&'a ObjectOperation> {
+        let reached = self.reachable_returns(last);
+        let is_witness = |row: &&ObjectOperation| {
+            let (from, to) = self.allowed_range(row);
+            let candidates = reached.get(from..to).unwrap_or_default();
             if row.kind == self.kind {
-                row.ret <= last.ret && here.iter().all(|it| *it)
+                row.ret <= last.ret && candidates.iter().all(|value| *value)
             } else {
-                here.iter().any(|it| *it)
+                candidates.iter().any(|value| *value)
             }
         };
-        self.rows.iter().filter(counts).collect()
+        self.rows.iter().filter(is_witness).collect()
     }
 }
 
-fn fill(reached: &mut [bool], from: usize, to: usize) {
-    if let Some(here) = reached.get_mut(from..to) {
-        here.fill(true);
+fn mark_range(reached: &mut [bool], from: usize, to: usize) {
+    if let Some(candidates) = reached.get_mut(from..to) {
+        candidates.fill(true);
     }
 }

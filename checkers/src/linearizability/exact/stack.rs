@@ -1,56 +1,65 @@
-//! LIFO stacks whose elements are each pushed at most once.
+//! Decides linearizability for LIFO stacks whose elements are each pushed at most once.
 //!
-//! An element is certainly there from the return of its push to the call of its pop. If the pop was
-//! called before the push returned, both can take effect at one instant, and the element matters to
-//! no other. Overlapping stretches of this kind form components, between which the stack can be
-//! empty: a pop that found it empty must not lie inside one.
+//! An element is certainly present from the return of its push to the call of its pop. If the pop
+//! was called before the push returned, both can take effect at one instant, and the element
+//! affects no other. Overlapping intervals of presence form components. The stack can be empty only
+//! between components, so a pop that found it empty must not lie inside one.
 //!
-//! One element of a component must be at the bottom: pushed before any other is certainly there,
+//! One element of a component must be at the bottom: pushed before any other is certainly present,
 //! and popped after all others. Any element that can be at the bottom may be chosen. Without it,
 //! the component splits into smaller ones, to which the same applies: Lee & Mathur, *Efficient
 //! decrease-and-conquer linearizability monitoring*, OOPSLA 2025. Segment trees over the elements,
 //! in the order of their pushes, make this O(n log n).
 //!
-//! Indeterminate pops are our addition. They may have removed any element, or none. If the history
-//! is linearizable without them, that is enough. If the elements with completed pops are
-//! contradictory alone, that is enough, too. Otherwise one of them must have removed one of the
-//! contradictory elements, and each choice is tried. If none explains the history, a search must
-//! tell why.
+//! We extend the paper to indeterminate pops, which may have removed any element, or none. If the
+//! history is linearizable without them, it is valid. If the elements with completed pops conflict
+//! among themselves, it is invalid. Otherwise an indeterminate pop must have removed one of the
+//! conflicting elements, and each choice is tried. If no choice works, a search must decide.
 
 use tribunal_results::OperationKind;
 
-use super::queue::{duplicate, phantom};
-use super::{ExactFinding, ExactOutcome, SentencePart, outcome};
+use super::queue::{explain_duplicate, explain_phantom};
+use super::{ExactFinding, ExactOutcome, SentencePart, to_outcome};
 use crate::history::normal::{NONE, OPEN, ObjectHistory, ObjectOperation};
 
-/// How many elements may be visited to reduce a contradiction.
-const THIN_MAX: usize = 10_000_000;
-/// How many choices of what indeterminate pops removed are tried.
+/// Limits the work of shrinking a counterexample, measured as the total number of elements that are
+/// examined.
+const SHRINK_WORK_MAX: usize = 10_000_000;
+/// The maximum number of assignments of indeterminate pops to elements that are tried.
 const TRIED_MAX: usize = 2_000;
-/// The call of a pop that does not exist: later than all others, but before [`OPEN`].
+/// The pop time of an element that was never popped: later than all real events, but before [`OPEN`].
 const NEVER: u32 = OPEN - 1;
 
-/// Decides a stack; `None` if an element was pushed twice, or lost pops leave it unclear.
-pub(super) fn decide(object: &ObjectHistory) -> Option<ExactOutcome> {
+/// Checks whether a stack is linearizable. Returns `None` if an element was pushed twice, or if
+/// indeterminate pops leave the result undecided.
+pub(super) fn check_stack(object: &ObjectHistory) -> Option<ExactOutcome> {
     let mut stack = match StackHistory::new(object) {
         Ok(stack) => stack,
-        Err(wrong) => return wrong.map(|wrong| outcome(Some(wrong))),
+        Err(violation) => return violation.map(|violation| to_outcome(Some(violation))),
     };
-    if conflict(&stack.elements, &stack.empties).is_none() {
+    // First assume that no indeterminate pop took effect.
+    if find_conflict(&stack.elements, &stack.empties).is_none() {
         return Some(ExactOutcome::Linearizable);
     }
-    if !stack.lost_pops.is_empty() {
-        if removes(&stack.elements, &stack.empties, &stack.lost_pops, &mut 0) {
+    if !stack.indeterminate_pops.is_empty() {
+        if is_explained_by_indeterminate_pops(
+            &stack.elements,
+            &stack.empties,
+            &stack.indeterminate_pops,
+            &mut 0,
+        ) {
             return Some(ExactOutcome::Linearizable);
         }
+        // An indeterminate pop may have removed any element without a completed pop. So only a
+        // conflict among the elements with completed pops proves a violation.
         stack.elements.retain(|element| element.pop_call != NEVER);
     }
-    let wrong = conflict(&stack.elements, &stack.empties)?;
-    let wrong = reduce(wrong);
-    Some(outcome(Some(explain(object, &wrong))))
+    let finding = find_conflict(&stack.elements, &stack.empties)?;
+    let finding = shrink_finding(finding);
+    Some(to_outcome(Some(explain_finding(object, &finding))))
 }
 
-/// An element, with the times of its push and pop, and the places of both in the history.
+/// An element, with the times and history indices of its push and its pop.
 #[derive(Clone, Copy, Debug)]
 struct StackElement {
     value: u32,
@@ -74,21 +83,23 @@ impl StackElement {
     };
 }
 
-/// Elements, sorted by the return of their push, and pops that found the stack empty.
+/// The history of a stack, reduced to its elements and to the pops that found it empty. The
+/// elements are sorted by the return of their push.
 #[derive(Debug)]
 struct StackHistory {
     elements: Vec<StackElement>,
     empties: Vec<ObjectOperation>,
-    /// When indeterminate pops were called.
-    lost_pops: Vec<u32>,
+    /// The call times of indeterminate pops.
+    indeterminate_pops: Vec<u32>,
 }
 
 impl StackHistory {
-    /// Fails if an element was popped too early or twice; with `None` if one was pushed twice.
+    /// Pairs each push with its pop. Returns `Err(Some(finding))` if an element was popped before
+    /// its push or popped twice, and `Err(None)` if an element was pushed twice.
     fn new(object: &ObjectHistory) -> Result<Self, Option<ExactFinding>> {
         let mut elements = vec![StackElement::UNSEEN; object.numbers()];
         let mut empties = Vec::new();
-        let mut lost_pops = Vec::new();
+        let mut indeterminate_pops = Vec::new();
         for row in object.rows().filter(|row| row.kind == OperationKind::Push) {
             let element = elements.get_mut(row.argument as usize).ok_or(None)?;
             if element.push != OPEN {
@@ -99,17 +110,19 @@ impl StackHistory {
         }
         for row in object.rows().filter(|row| row.kind == OperationKind::Pop) {
             match row.answer {
-                _ if row.ret == OPEN => lost_pops.push(row.call),
+                _ if row.ret == OPEN => indeterminate_pops.push(row.call),
                 NONE => empties.push(row),
                 value => record_pop(object, &mut elements, value, &row).map_err(Some)?,
             }
         }
+        // Drop elements whose push and pop overlap. Both can take effect at one instant, so such an
+        // element constrains no other.
         elements.retain(|element| element.push_ret < element.pop_call);
         elements.sort_unstable_by_key(|element| element.push_ret);
         Ok(Self {
             elements,
             empties,
-            lost_pops,
+            indeterminate_pops,
         })
     }
 }
@@ -124,10 +137,15 @@ fn record_pop(
         return Ok(());
     };
     if element.push == OPEN || row.ret < element.push_call {
-        return Err(phantom(object, row.place, value, OperationKind::Push));
+        return Err(explain_phantom(
+            object,
+            row.place,
+            value,
+            OperationKind::Push,
+        ));
     }
     if element.pop != OPEN {
-        return Err(duplicate(
+        return Err(explain_duplicate(
             object,
             value,
             element.push,
@@ -139,7 +157,7 @@ fn record_pop(
     Ok(())
 }
 
-/// Elements that contradict each other, or a pop that found the stack empty.
+/// Elements that conflict with each other, or with a pop that found the stack empty.
 #[derive(Clone, Debug)]
 struct StackFinding {
     elements: Vec<StackElement>,
@@ -153,56 +171,65 @@ struct PushPopTrees<'a> {
     pop_calls: SegmentTree<MaxMonoid>,
 }
 
-/// Finds elements, sorted by the return of their push, that contradict each other or `empties`.
-fn conflict(elements: &[StackElement], empties: &[ObjectOperation]) -> Option<StackFinding> {
-    let mut components = PushPopTrees {
+/// Finds elements that conflict with each other or with `empties`. `elements` must be sorted by the
+/// return of their push.
+fn find_conflict(elements: &[StackElement], empties: &[ObjectOperation]) -> Option<StackFinding> {
+    let mut trees = PushPopTrees {
         elements,
         push_calls: SegmentTree::new(elements.iter().map(|element| element.push_call)),
         pop_calls: SegmentTree::new(elements.iter().map(|element| element.pop_call)),
     };
-    let mut open = Vec::new();
-    components.split(0, elements.len(), &mut open);
-    if let Some(wrong) = components.find_wrong_empty(&open, empties) {
-        return Some(wrong);
+    let mut unchecked = Vec::new();
+    trees.split_into_components(0, elements.len(), &mut unchecked);
+    if let Some(finding) = trees.find_wrongly_empty_pop(&unchecked, empties) {
+        return Some(finding);
     }
-    while let Some((from, to)) = open.pop() {
-        let Some(bottom) = components.bottom(from, to) else {
-            return Some(components.finding(from, to, None));
+    // In each group of elements whose times on the stack overlap (a *component*), remove an element
+    // that can be at the bottom, and split the rest into components again. If no element can be at
+    // the bottom, the component is a violation.
+    while let Some((from, to)) = unchecked.pop() {
+        let Some(bottom) = trees.find_bottom_element(from, to) else {
+            return Some(trees.build_finding(from, to, None));
         };
-        components.push_calls.clear(bottom);
-        components.pop_calls.clear(bottom);
-        components.split(from, to, &mut open);
+        trees.push_calls.clear_leaf(bottom);
+        trees.pop_calls.clear_leaf(bottom);
+        trees.split_into_components(from, to, &mut unchecked);
     }
     None
 }
 
-/// Whether the stack is explained by what indeterminate pops may have removed, as far as choices are
-/// tried: one of the elements that contradict each other.
-fn removes(
+/// Whether some assignment of indeterminate pops to unpopped elements resolves all conflicts. Gives
+/// up after [`TRIED_MAX`] attempts.
+fn is_explained_by_indeterminate_pops(
     elements: &[StackElement],
     empties: &[ObjectOperation],
-    lost_pops: &[u32],
+    indeterminate_pops: &[u32],
     tried: &mut usize,
 ) -> bool {
-    let Some(wrong) = conflict(elements, empties) else {
+    let Some(finding) = find_conflict(elements, empties) else {
         return true;
     };
-    let wrong = reduce(wrong);
-    let unpopped = wrong.elements.iter().filter(|it| it.pop_call == NEVER);
+    // The conflict remains unless an indeterminate pop removed one of the conflicting elements, so
+    // try only those elements.
+    let finding = shrink_finding(finding);
+    let unpopped = finding
+        .elements
+        .iter()
+        .filter(|other| other.pop_call == NEVER);
     for element in unpopped {
-        for (at, call) in lost_pops.iter().enumerate() {
+        for (at, call) in indeterminate_pops.iter().enumerate() {
             *tried += 1;
             if *tried > TRIED_MAX {
                 return false;
             }
             let mut rest = elements.to_vec();
-            let popped = rest.iter_mut().filter(|it| it.push == element.push);
-            popped.for_each(|it| it.pop_call = *call);
-            // If both may take effect at one instant, the element matters to no other.
-            rest.retain(|it| it.push_ret < it.pop_call);
-            let mut others = lost_pops.to_vec();
+            let popped = rest.iter_mut().filter(|other| other.push == element.push);
+            popped.for_each(|other| other.pop_call = *call);
+            // If the push and the pop overlap, the element affects no other.
+            rest.retain(|other| other.push_ret < other.pop_call);
+            let mut others = indeterminate_pops.to_vec();
             others.remove(at);
-            if removes(&rest, empties, &others, tried) {
+            if is_explained_by_indeterminate_pops(&rest, empties, &others, tried) {
                 return true;
             }
         }
@@ -218,38 +245,42 @@ impl PushPopTrees<'_> {
             .unwrap_or(StackElement::UNSEEN)
     }
 
-    /// The first remaining element from `from` on.
-    fn next(&self, from: usize) -> usize {
-        let left = self.pop_calls.first(from, |call| call > 0);
-        left.unwrap_or(self.elements.len())
+    /// The index of the first remaining element at or after `from`; the length if there is none.
+    fn next_remaining(&self, from: usize) -> usize {
+        let remaining = self.pop_calls.find_first(from, |call| call > 0);
+        remaining.unwrap_or(self.elements.len())
     }
 
-    /// Adds the components of a range.
-    fn split(&self, from: usize, to: usize, components: &mut Vec<(usize, usize)>) {
-        let mut start = self.next(from);
+    /// Splits the remaining elements in `from..to` into components, and appends their index ranges.
+    fn split_into_components(&self, from: usize, to: usize, components: &mut Vec<(usize, usize)>) {
+        let mut start = self.next_remaining(from);
         while start < to {
             let mut until = self.element(start).pop_call;
+            // Extend the component while a push returns before the latest pop in it is called.
             let end = loop {
                 let rest = self.elements.get(start..to).unwrap_or_default();
                 let end = start + rest.partition_point(|element| element.push_ret < until);
-                let reach = self.pop_calls.over(start, end);
-                if reach == until {
+                let latest_pop = self.pop_calls.combine_range(start, end);
+                if latest_pop == until {
                     break end;
                 }
-                until = reach;
+                until = latest_pop;
             };
             components.push((start, end));
-            start = self.next(end);
+            start = self.next_remaining(end);
         }
     }
 
-    /// An element of a component that can be below all others.
-    fn bottom(&self, from: usize, to: usize) -> Option<usize> {
-        let first = self.next(from);
+    /// Finds an element of the component `from..to` that can be at the bottom of the stack, below
+    /// all other elements of that component.
+    fn find_bottom_element(&self, from: usize, to: usize) -> Option<usize> {
+        let first = self.next_remaining(from);
         let begin = self.element(first).push_ret;
-        let end = self.pop_calls.over(first, to);
+        let end = self.pop_calls.combine_range(first, to);
         let mut at = first;
-        while let Some(candidate) = self.push_calls.first(at, |call| call < begin) {
+        // The bottom element's push must be called before any push of the component returns, and
+        // its pop must return after all pops of the component were called.
+        while let Some(candidate) = self.push_calls.find_first(at, |call| call < begin) {
             if candidate >= to {
                 return None;
             }
@@ -261,8 +292,8 @@ impl PushPopTrees<'_> {
         None
     }
 
-    /// A pop that found the stack empty although elements were there all the time.
-    fn find_wrong_empty(
+    /// Finds a pop that reported an empty stack, although it was nonempty during the whole call.
+    fn find_wrongly_empty_pop(
         &self,
         components: &[(usize, usize)],
         empties: &[ObjectOperation],
@@ -270,81 +301,94 @@ impl PushPopTrees<'_> {
         empties.iter().find_map(|empty| {
             let before =
                 components.partition_point(|(from, _)| self.element(*from).push_ret < empty.call);
+            // Components are disjoint, so only the last one to start before the call can cover it.
             let (from, to) = *components.get(before.checked_sub(1)?)?;
-            let inside = self.pop_calls.over(from, to) > empty.ret;
-            inside.then(|| self.finding(from, to, Some(*empty)))
+            let inside = self.pop_calls.combine_range(from, to) > empty.ret;
+            inside.then(|| self.build_finding(from, to, Some(*empty)))
         })
     }
 
-    fn finding(&self, from: usize, to: usize, empty: Option<ObjectOperation>) -> StackFinding {
-        let left = (from..to).filter(|at| self.pop_calls.over(*at, at + 1) > 0);
+    fn build_finding(
+        &self,
+        from: usize,
+        to: usize,
+        empty: Option<ObjectOperation>,
+    ) -> StackFinding {
+        let remaining = (from..to).filter(|at| self.pop_calls.combine_range(*at, at + 1) > 0);
         StackFinding {
-            elements: left.map(|at| self.element(at)).collect(),
+            elements: remaining.map(|at| self.element(at)).collect(),
             empty,
         }
     }
 }
 
-/// Removes elements that the contradiction does not need, each with all its operations.
-fn reduce(mut wrong: StackFinding) -> StackFinding {
-    let empties: Vec<ObjectOperation> = wrong.empty.into_iter().collect();
+/// Removes elements that the counterexample does not need, in chunks of decreasing size.
+fn shrink_finding(mut finding: StackFinding) -> StackFinding {
+    let empties: Vec<ObjectOperation> = finding.empty.into_iter().collect();
     let mut spent = 0;
-    let mut chunk = wrong.elements.len().div_ceil(2).max(1);
+    let mut chunk = finding.elements.len().div_ceil(2).max(1);
     loop {
         let mut at = 0;
-        while at < wrong.elements.len() && spent < THIN_MAX {
-            spent += wrong.elements.len();
-            let mut fewer = wrong.elements.clone();
+        while at < finding.elements.len() && spent < SHRINK_WORK_MAX {
+            spent += finding.elements.len();
+            let mut fewer = finding.elements.clone();
             fewer.drain(at..(at + chunk).min(fewer.len()));
-            match conflict(&fewer, &empties) {
-                Some(found) if found.empty.is_some() == wrong.empty.is_some() => {
-                    wrong.elements = found.elements;
+            // Removing an element together with its push and pop keeps a linearizable history
+            // linearizable. So if the remaining elements still conflict, the whole history has a
+            // violation.
+            match find_conflict(&fewer, &empties) {
+                Some(smaller) if smaller.empty.is_some() == finding.empty.is_some() => {
+                    finding.elements = smaller.elements;
                     at = 0;
                 }
                 _ => at += chunk,
             }
         }
-        if chunk == 1 || spent >= THIN_MAX {
-            return wrong;
+        if chunk == 1 || spent >= SHRINK_WORK_MAX {
+            return finding;
         }
         chunk = chunk.div_ceil(2);
     }
 }
 
-fn explain(object: &ObjectHistory, wrong: &StackFinding) -> ExactFinding {
-    let mut calls: Vec<u32> = wrong.empty.iter().map(|empty| empty.place).collect();
-    for element in &wrong.elements {
+fn explain_finding(object: &ObjectHistory, finding: &StackFinding) -> ExactFinding {
+    let mut calls: Vec<u32> = finding.empty.iter().map(|empty| empty.place).collect();
+    for element in &finding.elements {
         calls.push(element.push);
         calls.extend(Some(element.pop).filter(|pop| *pop != OPEN));
     }
-    match wrong.empty {
+    match finding.empty {
         Some(empty) => {
-            let words = "{}, although the stack was never empty during this call";
+            let template = "{pop_and_result}, although the stack was never empty during this call";
             ExactFinding::new(
                 "wrongly-empty",
                 calls,
-                words,
+                template,
                 [SentencePart::Whose(empty.place)],
             )
         }
-        None => disorder(object, &wrong.elements, calls),
+        None => explain_order_violation(object, &finding.elements, calls),
     }
 }
 
-fn disorder(object: &ObjectHistory, elements: &[StackElement], calls: Vec<u32>) -> ExactFinding {
+fn explain_order_violation(
+    object: &ObjectHistory,
+    elements: &[StackElement],
+    calls: Vec<u32>,
+) -> ExactFinding {
     let shown = elements.iter().map(|element| object.show(element.value));
-    let all = SentencePart::Value(shown.collect::<Vec<_>>().join(", "));
+    let values = SentencePart::Value(shown.collect::<Vec<_>>().join(", "));
     match elements.iter().find(|element| element.pop == OPEN) {
         Some(lost) => {
-            let words =
-                "no order of the pushes and pops of {} is possible, and nobody ever popped {}";
-            let parts = [all, SentencePart::Value(object.show(lost.value))];
-            ExactFinding::new("lost-element", calls, words, parts)
+            let template = "the pushes and pops of the elements {element_list} fit no last-in-first-out order; \
+                            element {lost_element} was never popped";
+            let parts = [values, SentencePart::Value(object.show(lost.value))];
+            ExactFinding::new("lost-element", calls, template, parts)
         }
         None => {
-            let words = "no order of the pushes and pops of {} is possible: none of these elements \
-                         can have been the lowest";
-            ExactFinding::new("out-of-order", calls, words, [all])
+            let template = "the pushes and pops of the elements {element_list} fit no last-in-first-out order: none of \
+                these elements can have been at the bottom of the stack";
+            ExactFinding::new("out-of-order", calls, template, [values])
         }
     }
 }
@@ -380,7 +424,7 @@ impl Monoid for MaxMonoid {
     }
 }
 
-/// A segment tree: numbers that are removed one by one, and combined over a range.
+/// A segment tree that supports range queries and the removal of single values.
 #[derive(Debug)]
 struct SegmentTree<C> {
     nodes: Vec<u32>,
@@ -400,48 +444,48 @@ impl<C: Monoid> SegmentTree<C> {
             combine: std::marker::PhantomData,
         };
         for node in (1..leaves).rev() {
-            tree.renew(node);
+            tree.recompute_node(node);
         }
         tree
     }
 
     #[inline]
-    fn node(&self, at: usize) -> u32 {
+    fn node_value(&self, at: usize) -> u32 {
         self.nodes.get(at).copied().unwrap_or(C::NEUTRAL)
     }
 
     #[inline]
-    fn renew(&mut self, at: usize) {
-        let value = C::combine(self.node(2 * at), self.node(2 * at + 1));
+    fn recompute_node(&mut self, at: usize) {
+        let value = C::combine(self.node_value(2 * at), self.node_value(2 * at + 1));
         if let Some(node) = self.nodes.get_mut(at) {
             *node = value;
         }
     }
 
-    /// Replaces a number by the neutral element.
-    fn clear(&mut self, at: usize) {
+    /// Replaces the value at an index by the neutral element.
+    fn clear_leaf(&mut self, at: usize) {
         let mut node = at + self.leaves;
         if let Some(leaf) = self.nodes.get_mut(node) {
             *leaf = C::NEUTRAL;
         }
         while node > 1 {
             node /= 2;
-            self.renew(node);
+            self.recompute_node(node);
         }
     }
 
-    /// Combines the numbers at `from..to`.
-    fn over(&self, from: usize, to: usize) -> u32 {
+    /// Returns the combination (the minimum or the maximum) of the values in `from..to`.
+    fn combine_range(&self, from: usize, to: usize) -> u32 {
         let (mut low, mut high) = (from + self.leaves, to + self.leaves);
         let mut value = C::NEUTRAL;
         while low < high {
             if low % 2 == 1 {
-                value = C::combine(value, self.node(low));
+                value = C::combine(value, self.node_value(low));
                 low += 1;
             }
             if high % 2 == 1 {
                 high -= 1;
-                value = C::combine(value, self.node(high));
+                value = C::combine(value, self.node_value(high));
             }
             low /= 2;
             high /= 2;
@@ -449,14 +493,16 @@ impl<C: Monoid> SegmentTree<C> {
         value
     }
 
-    /// The first place from `from` on whose number satisfies a condition that combined numbers keep.
-    fn first(&self, from: usize, holds: impl Fn(u32) -> bool) -> Option<usize> {
+    /// The first index from `from` on whose value satisfies the predicate. The predicate must hold
+    /// for a combined value if and only if it holds for one of its parts.
+    fn find_first(&self, from: usize, predicate: impl Fn(u32) -> bool) -> Option<usize> {
         let mut node = from + self.leaves;
         if from >= self.leaves {
             return None;
         }
-        // Go up and to the right until a subtree satisfies it, then down into it.
-        while !holds(self.node(node)) {
+        // Go up and to the right until a subtree satisfies the predicate, then descend to its first
+        // matching leaf.
+        while !predicate(self.node_value(node)) {
             while node % 2 == 1 {
                 node /= 2;
                 if node <= 1 {
@@ -470,7 +516,7 @@ impl<C: Monoid> SegmentTree<C> {
         }
         while node < self.leaves {
             node *= 2;
-            if !holds(self.node(node)) {
+            if !predicate(self.node_value(node)) {
                 node += 1;
             }
         }

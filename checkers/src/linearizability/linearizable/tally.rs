@@ -1,4 +1,4 @@
-//! The figures of all objects, and the verdict.
+//! Accumulates the results of all objects, and builds the verdict.
 
 use tribunal_results::{Anomaly, Validity, Verdict};
 
@@ -8,7 +8,8 @@ use crate::findings::explain;
 use crate::linearizability::engine::{LinearizationSearchResult, WIDTH_MAX};
 
 const KEYS_NAMED_MAX: usize = 8;
-/// The only figure that is not a sum.
+/// The name of the statistic for the peak number of stored configurations. When verdicts are
+/// merged, it takes the maximum, whereas all other statistics are summed.
 const PEAK: &str = "configurations-peak";
 
 #[derive(Default)]
@@ -19,61 +20,64 @@ pub(super) struct LinearizabilityFigures {
     pub(super) peak: u64,
     pub(super) steps: u64,
     pub(super) verified: Vec<String>,
-    /// Keys whose linearization was replayed.
+    /// The number of keys whose linearization was verified by executing its operations in order.
     pub(super) replayed: usize,
 }
 
 impl LinearizabilityFigures {
-    pub(super) fn add(&mut self, more: Self) {
-        self.keys += more.keys;
-        self.operations += more.operations;
-        self.observations += more.observations;
-        self.peak = self.peak.max(more.peak);
-        self.steps += more.steps;
-        self.verified.extend(more.verified);
-        self.replayed += more.replayed;
+    pub(super) fn add(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.operations += other.operations;
+        self.observations += other.observations;
+        self.peak = self.peak.max(other.peak);
+        self.steps += other.steps;
+        self.verified.extend(other.verified);
+        self.replayed += other.replayed;
     }
 
-    pub(super) fn spend(&mut self, searched: &LinearizationSearchResult) {
-        self.steps += searched.steps;
-        self.peak = self.peak.max(searched.peak);
+    pub(super) fn add_search_cost(&mut self, result: &LinearizationSearchResult) {
+        self.steps += result.steps;
+        self.peak = self.peak.max(result.peak);
     }
 }
 
 #[derive(Default)]
 pub(super) struct LinearizabilityTally {
-    pub(super) done: LinearizabilityFigures,
-    /// Keys whose linearization failed its replay: a bug of the checker.
-    pub(super) doubted: Vec<String>,
+    pub(super) figures: LinearizabilityFigures,
+    /// Keys for which the search found an order that the independent verifier rejected. That
+    /// indicates a bug in the checker.
+    pub(super) failed_replay: Vec<String>,
+    /// Keys that the search left undecided.
     pub(super) stopped: Vec<String>,
     pub(super) too_wide: bool,
     /// Keys that were used as several data types.
     pub(super) mixed: Vec<String>,
     pub(super) anomalies: Vec<Anomaly>,
-    /// How many anomalies are reduced to few calls.
-    small: usize,
+    /// The maximum number of anomalies whose counterexample is shrunk.
+    shrunk_max: usize,
 }
 
 impl LinearizabilityTally {
-    pub(super) fn new(small: usize) -> Self {
+    pub(super) fn new(shrunk_max: usize) -> Self {
         Self {
-            small,
+            shrunk_max,
             ..Self::default()
         }
     }
 
     pub(super) const fn is_verified(&self) -> bool {
-        self.doubted.is_empty()
+        self.failed_replay.is_empty()
             && self.stopped.is_empty()
             && self.mixed.is_empty()
             && self.anomalies.is_empty()
     }
 
-    /// The budget for reducing the next contradiction, which took `steps` to find, to few calls.
-    pub(super) fn for_shrinking(&self, budget: Budget, steps: u64) -> Budget {
-        let listed = self.anomalies.len() < self.small;
+    /// The budget for shrinking the next counterexample. `steps` is the number of search steps that
+    /// it took to find the violation.
+    pub(super) fn shrink_budget(&self, budget: Budget, steps: u64) -> Budget {
+        let is_listed = self.anomalies.len() < self.shrunk_max;
         Budget {
-            steps: if listed {
+            steps: if is_listed {
                 SHRINK_STEPS_MAX.min(SHRINK_STEPS + steps)
             } else {
                 0
@@ -82,105 +86,112 @@ impl LinearizabilityTally {
         }
     }
 
-    pub(super) fn record_undecided(&mut self, name: &str, event: u64) {
-        self.stopped
-            .push(format!("{name} (verified up to event {event})"));
+    pub(super) fn record_undecided(&mut self, key_name: &str, verified_until: u64) {
+        self.stopped.push(format!(
+            "{key_name} (verified up to event {verified_until})"
+        ));
     }
 
-    pub(super) fn verdict(mut self) -> Verdict {
+    pub(super) fn into_verdict(mut self) -> Verdict {
         let verdict = if !self.anomalies.is_empty() {
-            // The clearest first: those with few calls, then early ones.
+            // List the clearest anomalies first: those with few calls, then early ones.
             self.anomalies
                 .sort_by_key(|a| (a.calls.len(), a.span.1, a.calls.first().copied()));
             let total = self.anomalies.len() as u64;
             Verdict::invalid(NAME, std::mem::take(&mut self.anomalies), total)
-        } else if !self.doubted.is_empty() {
+        } else if !self.failed_replay.is_empty() {
             let text = format!(
-                "internal error in the checker, please report it: {}",
-                list_keys(&self.doubted)
+                "internal error in the checker, please report it: the linearization found for these keys failed verification: {}",
+                format_key_list(&self.failed_replay)
             );
             Verdict::unknown(NAME, "self-check", text)
         } else if !self.stopped.is_empty() {
             let code = if self.too_wide { "too-wide" } else { "budget" };
-            Verdict::unknown(NAME, code, self.unfinished())
+            Verdict::unknown(NAME, code, self.describe_undecided())
         } else if !self.mixed.is_empty() {
             let text = format!(
-                "a key must be used as one data type, but these were used as several: {}; \
+                "each key must be used as one data type, but these keys were used as several: {}; \
                  verified: {}",
-                list_keys(&self.mixed),
-                list_keys(&self.done.verified)
+                format_key_list(&self.mixed),
+                format_key_list(&self.figures.verified)
             );
             Verdict::unknown(NAME, "mixed", text)
-        } else if self.done.observations == 0 {
-            vacuous()
+        } else if self.figures.observations == 0 {
+            vacuous_verdict()
         } else {
-            Verdict::valid(NAME, said(self.done.operations, self.done.keys))
+            Verdict::valid(
+                NAME,
+                valid_summary(self.figures.operations, self.figures.keys),
+            )
         };
         verdict
-            .figure("keys", self.done.keys)
-            .figure("keys-verified", self.done.verified.len())
+            .figure("keys", self.figures.keys)
+            .figure("keys-verified", self.figures.verified.len())
             .figure("keys-unknown", self.stopped.len())
-            .figure("keys-replayed", self.done.replayed)
-            .figure("operations", self.done.operations)
-            .figure("observations", self.done.observations)
-            .figure(PEAK, self.done.peak)
-            .figure("steps", self.done.steps)
+            .figure("keys-replayed", self.figures.replayed)
+            .figure("operations", self.figures.operations)
+            .figure("observations", self.figures.observations)
+            .figure(PEAK, self.figures.peak)
+            .figure("steps", self.figures.steps)
     }
 
-    fn unfinished(&self) -> String {
-        let why = if self.too_wide {
-            format!("more than {WIDTH_MAX} operations were open at once on one key")
+    fn describe_undecided(&self) -> String {
+        let reason = if self.too_wide {
+            format!("more than {WIDTH_MAX} operations were pending at once on one key")
         } else {
             "the budget ran out".to_owned()
         };
         format!(
-            "{why}; undecided: {}; verified: {}",
-            list_keys(&self.stopped),
-            list_keys(&self.done.verified)
+            "{reason}; undecided: {}; verified: {}",
+            format_key_list(&self.stopped),
+            format_key_list(&self.figures.verified)
         )
     }
 }
 
-fn vacuous() -> Verdict {
-    let text = "nothing can be checked: no answer depends on what was there";
+fn vacuous_verdict() -> Verdict {
+    let text =
+        "nothing can be checked: no operation returned a result that depends on an object's state";
     Verdict::unknown(NAME, "vacuous", text)
 }
 
-fn said(operations: usize, keys: usize) -> String {
-    let are = explain::are(operations);
+fn valid_summary(operations: usize, keys: usize) -> String {
+    let are = explain::is_or_are(operations);
     let (operations, keys) = (
-        explain::count(operations, "operation"),
-        explain::count(keys, "key"),
+        explain::pluralize(operations, "operation"),
+        explain::pluralize(keys, "key"),
     );
     format!("{operations} on {keys} {are} linearizable")
 }
 
-/// The verdict on a history whose keys were judged in several parts: that of the worst part, with the
-/// figures of all.
-pub(crate) fn together(parts: Vec<Verdict>) -> Verdict {
+/// Merges verdicts on disjoint sets of keys. Returns the worst of the verdicts, with the statistics
+/// of all of them combined.
+pub(crate) fn merge_verdicts(parts: Vec<Verdict>) -> Verdict {
     let is_vacuous = |part: &Verdict| {
         part.unknown
             .as_ref()
-            .is_some_and(|why| why.code == "vacuous")
+            .is_some_and(|reason| reason.code == "vacuous")
     };
-    let mut worst = vacuous();
+    let mut worst = vacuous_verdict();
     let mut figures = worst.figures.clone();
     for part in parts {
         for (name, figure) in &part.figures {
-            let (Some(more), known) = (figure.as_u64(), figures.get(name)) else {
+            let (Some(value), current) = (figure.as_u64(), figures.get(name)) else {
                 continue;
             };
-            let known = known
+            let current = current
                 .and_then(serde_json::Value::as_u64)
                 .unwrap_or_default();
-            let all = if name == PEAK {
-                known.max(more)
+            let merged = if name == PEAK {
+                current.max(value)
             } else {
-                known + more
+                current + value
             };
-            figures.insert(name.clone(), all.into());
+            figures.insert(name.clone(), merged.into());
         }
-        let (mut part, rank) = (part, |it: &Verdict| (!is_vacuous(it), it.validity));
+        let (mut part, rank) = (part, |verdict: &Verdict| {
+            (!is_vacuous(verdict), verdict.validity)
+        });
         if rank(&part) > rank(&worst) {
             std::mem::swap(&mut part, &mut worst);
         }
@@ -189,13 +200,13 @@ pub(crate) fn together(parts: Vec<Verdict>) -> Verdict {
     let figure = |name: &str| figures.get(name).and_then(serde_json::Value::as_u64);
     if worst.validity == Validity::Valid {
         let count = |name| figure(name).unwrap_or_default() as usize;
-        worst.summary = said(count("operations"), count("keys"));
+        worst.summary = valid_summary(count("operations"), count("keys"));
     }
     worst.figures.append(&mut figures);
     worst
 }
 
-fn list_keys(keys: &[String]) -> String {
+fn format_key_list(keys: &[String]) -> String {
     let mut text = keys
         .iter()
         .take(KEYS_NAMED_MAX)

@@ -1,4 +1,5 @@
-//! Counters. Increments by the same amount are interchangeable: one class for the search.
+//! The sequential model of a counter. The search treats increments by the same amount as
+//! interchangeable.
 
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
 
@@ -40,7 +41,7 @@ impl DataType for CounterModel {
     }
 }
 
-const fn step(call: &Call) -> Option<CounterStep> {
+const fn to_counter_step(call: &Call) -> Option<CounterStep> {
     match (&call.operation, &call.outcome) {
         (_, Outcome::Fail(_)) => None,
         (Operation::Increment { by, .. }, _) => Some(CounterStep::Add(*by)),
@@ -51,8 +52,8 @@ const fn step(call: &Call) -> Option<CounterStep> {
     }
 }
 
-pub(crate) fn object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, CounterModel> {
-    let entry = |call| Some(CallStep::new(call, step(call)?, 1));
+pub(crate) fn build_counter_object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, CounterModel> {
+    let entry = |call| Some(CallStep::new(call, to_counter_step(call)?, 1));
     let entries = group.calls().into_iter().filter_map(entry).collect();
-    ModelledObject::new(group.name(), group.key(), CounterModel, entries)
+    ModelledObject::new(group.display_name(), group.key(), CounterModel, entries)
 }

@@ -2,9 +2,8 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::OperationKind::AcquirePermits;
-use tribunal_results::{Assumptions, Call, History, MicroOp, Operation, Scalar};
+use tribunal_results::{Answer, Assumptions, Call, History, MicroOp, Operation, Outcome, Scalar};
 
-use super::text;
 use crate::history::normal::{self, ObjectHistory, ObjectKind};
 
 const KEYS_NAMED_MAX: usize = 3;
@@ -17,12 +16,12 @@ pub(crate) enum CallGroupKind {
     Keys,
     /// A register of text that also supports appending.
     Text,
-    /// A key that was used as several data types, so nothing is known about it.
+    /// A key that was used as several data types, so it cannot be checked.
     Mixed,
 }
 
 impl CallGroupKind {
-    fn of(calls: &[&Call]) -> Self {
+    fn from_calls(calls: &[&Call]) -> Self {
         let mut families: FxHashMap<&Scalar, ObjectKind> = FxHashMap::default();
         let (mut transactions, mut mixed) = (false, false);
         let mut claim = |(family, key)| mixed |= *families.entry(key).or_insert(family) != family;
@@ -30,7 +29,7 @@ impl CallGroupKind {
             match &call.operation {
                 Operation::Txn { micros } => {
                     transactions = true;
-                    micros.iter().filter_map(touched).for_each(&mut claim);
+                    micros.iter().filter_map(key_usage).for_each(&mut claim);
                 }
                 operation => {
                     let family = ObjectKind::of(operation.kind());
@@ -38,21 +37,23 @@ impl CallGroupKind {
                 }
             }
         }
-        let joins = |family: &ObjectKind| matches!(family, ObjectKind::Register | ObjectKind::List);
+        let is_transactional =
+            |family: &ObjectKind| matches!(family, ObjectKind::Register | ObjectKind::List);
         match (mixed, transactions) {
-            (true, _) if families.len() == 1 && text::fits(calls) => Self::Text,
-            (false, true) if families.values().all(joins) => Self::Keys,
+            (true, _) if families.len() == 1 && is_text_register(calls) => Self::Text,
+            (false, true) if families.values().all(is_transactional) => Self::Keys,
             (false, false) => families
                 .values()
                 .next()
-                .map_or(Self::Mixed, |it| Self::Plain(*it)),
+                .map_or(Self::Mixed, |kind| Self::Plain(*kind)),
             _ => Self::Mixed,
         }
     }
 }
 
-/// The data type that a micro-operation uses its key as. Reads suit both types.
-const fn touched(micro: &MicroOp) -> Option<(ObjectKind, &Scalar)> {
+/// Returns the data type that a micro-operation implies for its key, together with that key.
+/// Returns `None` for a read, which fits any data type.
+const fn key_usage(micro: &MicroOp) -> Option<(ObjectKind, &Scalar)> {
     match micro {
         MicroOp::Write { key, .. } => Some((ObjectKind::Register, key)),
         MicroOp::Append { key, .. } => Some((ObjectKind::List, key)),
@@ -60,12 +61,36 @@ const fn touched(micro: &MicroOp) -> Option<(ObjectKind, &Scalar)> {
     }
 }
 
+/// Whether the calls use a text register: they only read, write and append text.
+fn is_text_register(calls: &[&Call]) -> bool {
+    calls
+        .iter()
+        .all(|call| match (&call.operation, &call.outcome) {
+            (Operation::Read { .. }, Outcome::Ok(Answer::Value(seen))) => {
+                seen.as_ref().is_none_or(|seen| as_text(seen).is_some())
+            }
+            (Operation::Read { .. }, outcome) => !matches!(outcome, Outcome::Ok(_)),
+            (Operation::Write { value, .. } | Operation::Append { value, .. }, _) => {
+                as_text(value).is_some()
+            }
+            _ => false,
+        })
+}
+
+pub(super) fn as_text(value: &Scalar) -> Option<&str> {
+    match value {
+        Scalar::Text(text) if value.document().is_none() => Some(text),
+        _ => None,
+    }
+}
+
+/// The calls on one object, which is a key or a set of keys that transactions connect.
 #[derive(Debug)]
 pub(crate) struct CallGroup<'a> {
     pub(crate) shape: CallGroupKind,
     /// The object's keys, sorted.
     pub(crate) keys: Vec<&'a Scalar>,
-    /// The places of its calls in the history, in the order of invocation.
+    /// The history indices of its calls, in the order of invocation.
     places: Vec<u32>,
     pub(crate) all: &'a [Call],
 }
@@ -79,7 +104,7 @@ impl<'a> CallGroup<'a> {
             places,
             all,
         };
-        group.shape = CallGroupKind::of(&group.calls());
+        group.shape = CallGroupKind::from_calls(&group.calls());
         group
     }
 
@@ -92,7 +117,7 @@ impl<'a> CallGroup<'a> {
         self.places.iter().filter_map(call).collect()
     }
 
-    pub(crate) fn name(&self) -> String {
+    pub(crate) fn display_name(&self) -> String {
         let keys = self.keys.iter().take(KEYS_NAMED_MAX);
         let mut name = keys.map(ToString::to_string).collect::<Vec<_>>().join(", ");
         if self.keys.len() > KEYS_NAMED_MAX {
@@ -109,23 +134,31 @@ impl<'a> CallGroup<'a> {
         }
     }
 
-    /// The object's calls as columns; `None` if its type has no such form.
-    pub(crate) fn columns(&self) -> Option<ObjectHistory> {
+    /// Converts the object's calls to the columnar form that the exact algorithms use; `None` if
+    /// its data type has no such form.
+    pub(crate) fn to_columns(&self) -> Option<ObjectHistory> {
         let (CallGroupKind::Plain(family), [key]) = (self.shape, self.keys.as_slice()) else {
             return None;
         };
-        // A register read with an answer of another type is ignored.
-        let fits = family == ObjectKind::Register || self.calls().into_iter().all(normal::has_form);
-        fits.then(|| normal::columns_of(family, key, &self.places, self.all))
+        // A register can always be converted, because reads whose results have another type are
+        // simply ignored.
+        let is_supported = family == ObjectKind::Register
+            || self
+                .calls()
+                .into_iter()
+                .all(normal::has_expected_answer_type);
+        is_supported.then(|| normal::build_columns(family, key, &self.places, self.all))
     }
 
-    /// Whether answers could be wrong at all: several clients got permits, and more than there are.
-    pub(crate) fn contended(&self, assume: &Assumptions) -> bool {
+    /// Whether the calls could reveal a violation at all. For a semaphore, that requires that
+    /// several clients acquired more permits in total than the semaphore has. For all other objects
+    /// it is true.
+    pub(crate) fn is_contended(&self, assume: &Assumptions) -> bool {
         if self.shape != CallGroupKind::Plain(ObjectKind::Semaphore) {
             return true;
         }
-        let granted = |call: &&Call| call.operation.kind() == AcquirePermits && call.is_ok();
-        let grants: Vec<&Call> = self.calls().into_iter().filter(granted).collect();
+        let is_granted = |call: &&Call| call.operation.kind() == AcquirePermits && call.is_ok();
+        let grants: Vec<&Call> = self.calls().into_iter().filter(is_granted).collect();
         let permits = grants.iter().map(|call| match call.operation {
             Operation::AcquirePermits { permits, .. } => u64::from(permits),
             _ => 0,
@@ -137,44 +170,53 @@ impl<'a> CallGroup<'a> {
 }
 
 /// Groups the calls of a history by object, on at most `threads` threads.
-pub(crate) fn groups(history: &History, threads: usize) -> Vec<CallGroup<'_>> {
+pub(crate) fn group_calls(history: &History, threads: usize) -> Vec<CallGroup<'_>> {
     let all = history.calls();
-    // Registers are the most frequent objects by far, and mostly without transactions.
-    let mut registers = normal::placed(all, threads, |family| family == ObjectKind::Register);
+    // Fast path: most objects are registers that no transaction accesses.
+    let mut registers =
+        normal::group_calls_by_object(all, threads, |family| family == ObjectKind::Register);
     let mut others = Vec::new();
-    if registers.iter().map(|it| it.places.len()).sum::<usize>() < all.len() {
-        others = joined(all);
-        let keys: FxHashSet<&Scalar> = others.iter().flat_map(|it| it.keys.clone()).collect();
-        registers.retain(|it| !keys.contains(it.key));
+    if registers
+        .iter()
+        .map(|group| group.places.len())
+        .sum::<usize>()
+        < all.len()
+    {
+        others = group_connected_keys(all);
+        let keys: FxHashSet<&Scalar> = others.iter().flat_map(|group| group.keys.clone()).collect();
+        // Drop registers whose key is also used by a transaction or as another data type: their
+        // calls are already in the group for that key.
+        registers.retain(|group| !keys.contains(group.key));
     }
-    let registers = registers.into_iter().map(|it| CallGroup {
-        shape: CallGroupKind::Plain(it.family),
-        keys: vec![it.key],
-        places: it.places,
+    let registers = registers.into_iter().map(|group| CallGroup {
+        shape: CallGroupKind::Plain(group.family),
+        keys: vec![group.key],
+        places: group.places,
         all,
     });
     registers.chain(others).collect()
 }
 
-/// The objects of other types, and those that transactions access, in the order of their keys.
-fn joined(all: &[Call]) -> Vec<CallGroup<'_>> {
+/// Groups the calls on keys that are not plain registers, in key order. Keys that a transaction
+/// accesses together form one object, since they cannot be checked separately.
+fn group_connected_keys(all: &[Call]) -> Vec<CallGroup<'_>> {
     let mut forest = DisjointKeySets::default();
     for call in all {
         let family = ObjectKind::of(call.operation.kind());
         if let Operation::Txn { micros } = &call.operation {
-            forest.join(micros);
+            forest.union_keys(micros);
         } else if let Some(key) = call.operation.key()
             && family.is_some_and(|family| family != ObjectKind::Register)
         {
-            forest.place(key);
+            forest.intern(key);
         }
     }
-    // The keys of each object and the places of its calls.
+    // The keys of each object, and the history indices of its calls.
     let mut objects: Vec<(Vec<&Scalar>, Vec<u32>)> = Vec::new();
-    let mut of_root: FxHashMap<usize, usize> = FxHashMap::default();
-    for at in forest.sorted() {
-        let root = forest.root(at);
-        let nth = *of_root.entry(root).or_insert(objects.len());
+    let mut object_of_root: FxHashMap<usize, usize> = FxHashMap::default();
+    for at in forest.indices_by_key() {
+        let root = forest.find_root(at);
+        let nth = *object_of_root.entry(root).or_insert(objects.len());
         if nth == objects.len() {
             objects.push(Default::default());
         }
@@ -183,12 +225,13 @@ fn joined(all: &[Call]) -> Vec<CallGroup<'_>> {
         }
     }
     for (place, call) in (0..).zip(all) {
+        // All keys of a transaction are in one set, so its first key identifies the object.
         let key = match &call.operation {
             Operation::Txn { micros } => micros.first().map(MicroOp::key),
             operation => ObjectKind::of(operation.kind()).and_then(|_| operation.key()),
         };
         let at = key.and_then(|key| forest.places.get(key)).copied();
-        let nth = at.and_then(|at| of_root.get(&forest.root(at)));
+        let nth = at.and_then(|at| object_of_root.get(&forest.find_root(at)));
         if let Some((_, places)) = nth.and_then(|nth| objects.get_mut(*nth)) {
             places.push(place);
         }
@@ -206,7 +249,7 @@ struct DisjointKeySets<'a> {
 }
 
 impl<'a> DisjointKeySets<'a> {
-    fn place(&mut self, key: &'a Scalar) -> usize {
+    fn intern(&mut self, key: &'a Scalar) -> usize {
         let next = self.keys.len();
         let place = *self.places.entry(key).or_insert(next);
         if place == next {
@@ -216,34 +259,35 @@ impl<'a> DisjointKeySets<'a> {
         place
     }
 
-    fn join(&mut self, micros: &'a [MicroOp]) {
+    fn union_keys(&mut self, micros: &'a [MicroOp]) {
         let mut first = None;
         for micro in micros {
-            let place = self.place(micro.key());
-            let root = self.root(place);
+            let place = self.intern(micro.key());
+            let root = self.find_root(place);
             let first = *first.get_or_insert(root);
-            let first = self.root(first);
+            let first = self.find_root(first);
             if let Some(parent) = self.parents.get_mut(root) {
                 *parent = first;
             }
         }
     }
 
-    fn root(&mut self, mut at: usize) -> usize {
+    fn find_root(&mut self, mut at: usize) -> usize {
         while let Some(&parent) = self.parents.get(at) {
             if parent == at {
                 break;
             }
-            let above = self.parents.get(parent).copied().unwrap_or(parent);
+            // Path halving: point each visited node at its grandparent, which shortens later lookups.
+            let grandparent = self.parents.get(parent).copied().unwrap_or(parent);
             if let Some(slot) = self.parents.get_mut(at) {
-                *slot = above;
+                *slot = grandparent;
             }
-            at = above;
+            at = grandparent;
         }
         at
     }
 
-    fn sorted(&self) -> Vec<usize> {
+    fn indices_by_key(&self) -> Vec<usize> {
         let mut places: Vec<usize> = (0..self.keys.len()).collect();
         places.sort_by_key(|&at| self.keys.get(at));
         places

@@ -1,7 +1,9 @@
-//! Registers and lists by key. The steps of a transaction on several keys take effect together.
+//! The sequential model of a key-value store whose values are registers or lists. A transaction on
+//! several keys takes effect atomically.
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tribunal_results::{Answer, Call, MicroOp, Operation, Outcome, Scalar, micro::ReadObservation};
+use tribunal_results::operation::micro::ReadObservation;
+use tribunal_results::{Answer, Call, MicroOp, Operation, Outcome, Scalar};
 
 use super::{
     CallGroup, DataType, ElementId, ElementInterner, ListInterner, ModelledObject, UNSEEN,
@@ -9,22 +11,22 @@ use super::{
 use crate::history::normal;
 use crate::linearizability::model::{CallStep, Model, TimedStep};
 
-/// The number of a register's value or of a list. 0 is absence, and the empty list.
+/// The interned id of a register's value or of a list. 0 means absent, or the empty list.
 type ContentId = u32;
 
-/// A step of a transaction. The first number is that of its key.
+/// A micro-operation of a transaction. The first field is the id of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum KvMicroOp {
     Read(u32, ContentId),
     Write(u32, ContentId),
     Cas(u32, ContentId, ContentId),
-    /// A refused compare-and-set: the key did not hold this value.
+    /// A failed compare-and-set, which shows that the key did not hold this value.
     Not(u32, ContentId),
     Append(u32, ElementId),
 }
 
 impl KvMicroOp {
-    const fn changes(&self) -> bool {
+    const fn is_mutator(&self) -> bool {
         !matches!(self, Self::Read(..) | Self::Not(..))
     }
 }
@@ -34,7 +36,7 @@ pub(crate) type KvStep = Box<[KvMicroOp]>;
 pub(crate) struct KvModel {
     keys: usize,
     lists: FxHashSet<u32>,
-    cells: ListInterner,
+    list_interner: ListInterner,
 }
 
 impl Model for KvModel {
@@ -47,9 +49,11 @@ impl Model for KvModel {
     }
 
     fn apply(&self, state: &Self::State, step: &KvStep) -> Option<Self::State> {
+        // Apply the micro-operations in order, so that each sees the effects of the earlier ones.
+        // If any of them is impossible, so is the whole transaction.
         let mut after = state.clone();
-        for part in step {
-            match *part {
+        for micro_op in step {
+            match *micro_op {
                 KvMicroOp::Read(key, seen) if *after.get(key as usize)? == seen => {}
                 KvMicroOp::Not(key, value) if *after.get(key as usize)? != value => {}
                 KvMicroOp::Read(..) | KvMicroOp::Not(..) => return None,
@@ -60,7 +64,7 @@ impl Model for KvModel {
                 }
                 KvMicroOp::Append(key, element) => {
                     let content = after.get_mut(key as usize)?;
-                    *content = self.cells.append(*content, element);
+                    *content = self.list_interner.append(*content, element);
                 }
             }
         }
@@ -68,33 +72,47 @@ impl Model for KvModel {
     }
 
     fn observes(&self, step: &KvStep) -> bool {
-        !step.iter().any(KvMicroOp::changes)
+        !step.iter().any(KvMicroOp::is_mutator)
     }
 
     fn overwrites(&self, step: &KvStep) -> bool {
+        // A step can overwrite the whole state only if there is one key. With several, the
+        // resulting state still depends on the keys that the step does not write.
         self.keys == 1
             && matches!(step.first(), Some(KvMicroOp::Write(..)))
-            && step.iter().all(|part| matches!(part, KvMicroOp::Write(..)))
+            && step
+                .iter()
+                .all(|micro_op| matches!(micro_op, KvMicroOp::Write(..)))
     }
 
-    /// An indeterminate operation is irrelevant if no certain one needs what it wrote: those that
-    /// follow do not depend on it. This does not hold with refused compare-and-sets.
+    /// Lets the search skip an indeterminate operation if no operation that it must consider reads
+    /// what that operation wrote. If any compare-and-set failed, nothing is skipped, since any
+    /// write may be needed to explain the failure.
     fn relevant(&self, ops: &[TimedStep<KvStep>]) -> Vec<bool> {
-        let refused = |part: &KvMicroOp| matches!(part, KvMicroOp::Not(..));
+        let is_refusal = |micro_op: &KvMicroOp| matches!(micro_op, KvMicroOp::Not(..));
         let mut relevant: Vec<bool> = ops.iter().map(|op| op.ret.is_some()).collect();
-        if relevant.iter().all(|it| *it) || ops.iter().any(|op| op.step.iter().any(refused)) {
+        if relevant.iter().all(|is_relevant| *is_relevant)
+            || ops.iter().any(|op| op.step.iter().any(is_refusal))
+        {
             return vec![true; ops.len()];
         }
         let mut needed = NeededContents::default();
         for op in ops.iter().filter(|op| op.ret.is_some()) {
-            needed.add(self, &op.step);
+            needed.add_requirements(self, &op.step);
         }
+        // Iterate to a fixed point: when an operation becomes relevant, so do the writers of what
+        // it read.
         loop {
             let before = needed.0.len();
             for (op, relevant) in ops.iter().zip(&mut relevant) {
-                if !*relevant && op.step.iter().any(|part| needed.brings(part)) {
+                if !*relevant
+                    && op
+                        .step
+                        .iter()
+                        .any(|micro_op| needed.is_supplied_by(micro_op))
+                {
                     *relevant = true;
-                    needed.add(self, &op.step);
+                    needed.add_requirements(self, &op.step);
                 }
             }
             if needed.0.len() == before {
@@ -111,22 +129,27 @@ impl Model for KvModel {
 impl DataType for KvModel {
     fn is_evidence(&self, step: &KvStep) -> bool {
         let is_evidence =
-            |part: &KvMicroOp| matches!(part, KvMicroOp::Read(_, 1..) | KvMicroOp::Cas(..));
+            |micro_op: &KvMicroOp| matches!(micro_op, KvMicroOp::Read(_, 1..) | KvMicroOp::Cas(..));
         step.iter().any(is_evidence)
     }
 }
 
-/// What completed operations need. The flag marks lists whose elements were added already.
+/// The set of register values and list elements that were read by operations which the search must
+/// consider.
+///
+/// Each is stored as `(key, false, id)`. To avoid repeated work, an entry `(key, true, id)` records
+/// that all elements of the list `id` are already in the set.
 #[derive(Default)]
 struct NeededContents(FxHashSet<(u32, bool, u32)>);
 
 impl NeededContents {
-    fn add(&mut self, model: &KvModel, step: &KvStep) {
-        for part in step {
-            match *part {
+    fn add_requirements(&mut self, model: &KvModel, step: &KvStep) {
+        for micro_op in step {
+            match *micro_op {
                 KvMicroOp::Read(key, mut list) if model.lists.contains(&key) => {
+                    // Lists share prefixes, so stop at the first one that was already added.
                     while self.0.insert((key, true, list)) {
-                        let Some((rest, element)) = model.cells.last(list) else {
+                        let Some((rest, element)) = model.list_interner.split_last(list) else {
                             break;
                         };
                         self.0.insert((key, false, element));
@@ -141,8 +164,8 @@ impl NeededContents {
         }
     }
 
-    fn brings(&self, part: &KvMicroOp) -> bool {
-        match *part {
+    fn is_supplied_by(&self, micro_op: &KvMicroOp) -> bool {
+        match *micro_op {
             KvMicroOp::Write(key, value)
             | KvMicroOp::Cas(key, _, value)
             | KvMicroOp::Append(key, value) => self.0.contains(&(key, false, value)),
@@ -151,35 +174,38 @@ impl NeededContents {
     }
 }
 
-pub(crate) fn object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, KvModel> {
+pub(crate) fn build_kv_object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, KvModel> {
     let keys = group.keys.iter().zip(0..).map(|(key, at)| (*key, at));
-    let mut reader = KvInterner {
+    let mut interner = KvInterner {
         keys: keys.collect(),
         numbers: ElementInterner::default(),
         seen: FxHashSet::default(),
         lists: FxHashSet::default(),
-        cells: ListInterner::default(),
+        list_interner: ListInterner::default(),
     };
     let mut entries = Vec::new();
     let calls = group.calls();
+    // First collect all elements that some read returned, so that all other elements can be given
+    // the id `UNSEEN`.
     for call in &calls {
-        reader.record_elements(call);
+        interner.record_read_elements(call);
     }
     for call in calls {
-        let step = reader.parts(call);
-        if !step.is_empty() && (call.returned().is_some() || step.iter().any(KvMicroOp::changes)) {
+        let step = interner.translate_call(call);
+        if !step.is_empty() && (call.returned().is_some() || step.iter().any(KvMicroOp::is_mutator))
+        {
             entries.push(CallStep::new(call, step.into(), 1));
         }
     }
     let model = KvModel {
         keys: group.keys.len(),
-        lists: reader.lists,
-        cells: reader.cells,
+        lists: interner.lists,
+        list_interner: interner.list_interner,
     };
-    ModelledObject::new(group.name(), group.key(), model, entries)
+    ModelledObject::new(group.display_name(), group.key(), model, entries)
 }
 
-fn list_of(micro: &MicroOp) -> Option<&[Scalar]> {
+fn list_read_by(micro: &MicroOp) -> Option<&[Scalar]> {
     match micro {
         MicroOp::Read {
             seen: ReadObservation::List(values),
@@ -196,86 +222,89 @@ struct KvInterner<'a> {
     /// The elements that occur in any list that was read.
     seen: FxHashSet<ElementId>,
     lists: FxHashSet<u32>,
-    cells: ListInterner,
+    list_interner: ListInterner,
 }
 
 impl<'a> KvInterner<'a> {
-    fn record_elements(&mut self, call: &'a Call) {
+    fn record_read_elements(&mut self, call: &'a Call) {
         let lists: Vec<&'a [Scalar]> = match &call.outcome {
             Outcome::Ok(Answer::Values(values)) => vec![values],
-            Outcome::Ok(Answer::Txn(micros)) => micros.iter().filter_map(list_of).collect(),
+            Outcome::Ok(Answer::Txn(micros)) => micros.iter().filter_map(list_read_by).collect(),
             _ => Vec::new(),
         };
         for value in lists.into_iter().flatten() {
-            let element = self.value(value);
+            let element = self.value_id(value);
             self.seen.insert(element);
         }
     }
 
-    /// The steps of a call; none if it certainly had no effect and observed nothing.
-    fn parts(&mut self, call: &'a Call) -> Vec<KvMicroOp> {
-        let part = match (&call.operation, &call.outcome) {
+    /// Translates a call into micro-operations of the model. The result is empty if the call
+    /// certainly had no effect and observed nothing.
+    fn translate_call(&mut self, call: &'a Call) -> Vec<KvMicroOp> {
+        let micro_op = match (&call.operation, &call.outcome) {
             (Operation::Cas { key, from, .. }, Outcome::Fail(reason))
-                if normal::says_other(reason) =>
+                if normal::is_precondition_failure(reason) =>
             {
-                KvMicroOp::Not(self.key(key), self.value(from))
+                KvMicroOp::Not(self.key_id(key), self.value_id(from))
             }
             (_, Outcome::Fail(_)) => return Vec::new(),
             (Operation::Read { key }, Outcome::Ok(Answer::Value(seen))) => {
-                let seen = seen.as_ref().map_or(0, |seen| self.value(seen));
-                KvMicroOp::Read(self.key(key), seen)
+                let seen = seen.as_ref().map_or(0, |seen| self.value_id(seen));
+                KvMicroOp::Read(self.key_id(key), seen)
             }
             (Operation::Write { key, value }, _) => {
-                KvMicroOp::Write(self.key(key), self.value(value))
+                KvMicroOp::Write(self.key_id(key), self.value_id(value))
             }
             (Operation::Cas { key, from, to }, _) => {
-                KvMicroOp::Cas(self.key(key), self.value(from), self.value(to))
+                KvMicroOp::Cas(self.key_id(key), self.value_id(from), self.value_id(to))
             }
             (Operation::Append { key, value }, _) => {
-                KvMicroOp::Append(self.key(key), self.element(value))
+                KvMicroOp::Append(self.key_id(key), self.element_id(value))
             }
             (Operation::Elements { key }, Outcome::Ok(Answer::Values(values))) => {
-                let key = self.key(key);
-                KvMicroOp::Read(key, self.list(key, values))
+                let key = self.key_id(key);
+                KvMicroOp::Read(key, self.list_id(key, values))
             }
             (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => {
-                return micros.iter().map(|m| self.part_of(m)).collect();
+                return micros.iter().map(|m| self.translate_micro_op(m)).collect();
             }
             (Operation::Txn { micros }, _) => {
-                // What its reads returned is unknown.
-                let changes = micros.iter().filter(|m| !matches!(m, MicroOp::Read { .. }));
-                return changes.map(|micro| self.part_of(micro)).collect();
+                // The transaction is indeterminate, so the results of its reads are unknown.
+                let mutators = micros.iter().filter(|m| !matches!(m, MicroOp::Read { .. }));
+                return mutators
+                    .map(|micro| self.translate_micro_op(micro))
+                    .collect();
             }
             _ => return Vec::new(),
         };
-        vec![part]
+        vec![micro_op]
     }
 
-    fn part_of(&mut self, micro: &'a MicroOp) -> KvMicroOp {
-        let key = self.key(micro.key());
+    fn translate_micro_op(&mut self, micro: &'a MicroOp) -> KvMicroOp {
+        let key = self.key_id(micro.key());
         match micro {
-            MicroOp::Write { value, .. } => KvMicroOp::Write(key, self.value(value)),
-            MicroOp::Append { value, .. } => KvMicroOp::Append(key, self.element(value)),
+            MicroOp::Write { value, .. } => KvMicroOp::Write(key, self.value_id(value)),
+            MicroOp::Append { value, .. } => KvMicroOp::Append(key, self.element_id(value)),
             MicroOp::Read { seen, .. } => match seen {
                 ReadObservation::Nothing => KvMicroOp::Read(key, 0),
-                ReadObservation::Value(value) => KvMicroOp::Read(key, self.value(value)),
-                ReadObservation::List(values) => KvMicroOp::Read(key, self.list(key, values)),
+                ReadObservation::Value(value) => KvMicroOp::Read(key, self.value_id(value)),
+                ReadObservation::List(values) => KvMicroOp::Read(key, self.list_id(key, values)),
             },
         }
     }
 
-    fn key(&self, key: &'a Scalar) -> u32 {
+    fn key_id(&self, key: &'a Scalar) -> u32 {
         self.keys.get(key).copied().unwrap_or_default()
     }
 
-    /// The number of a value, from 1.
-    fn value(&mut self, value: &'a Scalar) -> ContentId {
-        self.numbers.id(&value) + 1
+    /// Interns a register value, and returns its id. Ids start at 1.
+    fn value_id(&mut self, value: &'a Scalar) -> ContentId {
+        self.numbers.intern(&value) + 1
     }
 
-    /// The number of an element that is appended, from 1; [`UNSEEN`] if no read returned it.
-    fn element(&self, value: &'a Scalar) -> ElementId {
-        let element = self.numbers.added(value).saturating_add(1);
+    /// The id of an appended element, starting at 1; [`UNSEEN`] if no read returned it.
+    fn element_id(&self, value: &'a Scalar) -> ElementId {
+        let element = self.numbers.id_or_unseen(value).saturating_add(1);
         if self.seen.contains(&element) {
             element
         } else {
@@ -283,10 +312,14 @@ impl<'a> KvInterner<'a> {
         }
     }
 
-    /// The number of a list that was read at `key`.
-    fn list(&mut self, key: u32, values: &'a [Scalar]) -> ContentId {
+    /// Interns a list that was read at `key`, and returns its id.
+    fn list_id(&mut self, key: u32, values: &'a [Scalar]) -> ContentId {
         self.lists.insert(key);
-        let Self { numbers, cells, .. } = self;
-        cells.of(values.iter().map(|value| numbers.id(&value) + 1))
+        let Self {
+            numbers,
+            list_interner,
+            ..
+        } = self;
+        list_interner.intern(values.iter().map(|value| numbers.intern(&value) + 1))
     }
 }

@@ -1,7 +1,7 @@
 //! The sequential models of all data types.
 //!
-//! Each type has a file of its own: a [`Model`] with more functions ([`DataType`]), and a function
-//! that builds a [`ModelledObject`] from the calls of a [`CallGroup`].
+//! Each type has its own file. It implements [`Model`] and [`DataType`], and has a function that
+//! builds a [`ModelledObject`] from the calls of a [`CallGroup`].
 
 mod counter;
 mod groups;
@@ -24,35 +24,38 @@ use crate::checker::Budget;
 use crate::findings::contradiction::AnomalyFinding;
 use crate::judge::verify;
 use crate::linearizability::engine::{
-    LinearizationSearchOutcome, LinearizationSearchResult, search,
+    LinearizationSearchOutcome, LinearizationSearchResult, search_linearization,
 };
 use crate::linearizability::model::{self, CallStep, Model, TimedStep, ValueInterner};
 
-pub(crate) use counter::object as counter;
-pub(crate) use groups::{CallGroup, CallGroupKind, groups};
-pub(crate) use kv::object as kv;
-pub(crate) use queue::object as queue;
-pub(crate) use semaphore::object as semaphore;
-pub(crate) use set::objects as sets;
-pub(crate) use shrink::contradiction;
-pub(crate) use stack::object as stack;
-pub(crate) use text::object as text;
+pub(crate) use counter::build_counter_object;
+pub(crate) use groups::{CallGroup, CallGroupKind, group_calls};
+pub(crate) use kv::build_kv_object;
+pub(crate) use queue::build_queue_object;
+pub(crate) use semaphore::build_semaphore_object;
+pub(crate) use set::build_set_objects;
+pub(crate) use shrink::find_counterexample;
+pub(crate) use stack::build_stack_object;
+pub(crate) use text::build_text_object;
 
-/// An element or a value, by its number within one object.
+/// An id that identifies an element or a value within one object.
 pub(crate) type ElementId = u32;
 
-/// Stands for all elements that no answer contains: the search need not tell them apart.
+/// The id shared by all elements that no operation returned. The search need not distinguish such
+/// elements.
 const UNSEEN: ElementId = ElementId::MAX;
 
+/// A [`Model`] with the additional hooks that the `linearizable` checker needs.
 pub(crate) trait DataType: Model {
-    /// The most indeterminate calls that a contradiction lists.
-    const WEAK_LISTED_MAX: usize = 24;
+    /// The maximum number of indeterminate calls in a counterexample.
+    const INDETERMINATE_LISTED_MAX: usize = 24;
 
-    /// Whether the answer of this step depends on the state, so that it could contradict the model.
+    /// Whether the result of this step depends on the state, so that it could contradict the model.
     fn is_evidence(&self, step: &Self::Step) -> bool;
 
-    /// Decides whether the operations are linearizable, if that needs no search by the engine.
-    fn without_search(
+    /// Decides linearizability by an algorithm specific to this type; `None` if the general search
+    /// is needed.
+    fn decide_without_search(
         &self,
         _ops: &[TimedStep<Self::Step>],
         _budget: Budget,
@@ -60,8 +63,8 @@ pub(crate) trait DataType: Model {
         None
     }
 
-    /// Explains why `last` contradicts the calls before it, if a few of them prove that. `last` is
-    /// the first call to return without a linearization, and `name` is the object's name.
+    /// Explains why `last` contradicts the calls before it, if a rule of this type proves that.
+    /// `last` is the first call to return without a linearization, and `name` is the object's name.
     fn explain<'a>(
         &self,
         _name: &str,
@@ -71,7 +74,7 @@ pub(crate) trait DataType: Model {
         None
     }
 
-    /// Checks a linearization with code that does not use the model. An error says what is wrong.
+    /// Verifies a linearization with code that is independent of the model.
     fn replay(
         &self,
         entries: &[CallStep<'_, Self::Step>],
@@ -84,7 +87,8 @@ pub(crate) trait DataType: Model {
     }
 }
 
-/// A model that a user of this crate defines: it must replay its linearizations itself.
+/// Lets a user-defined model be used as a data type. Such a model has no independent verifier, so a
+/// linearization is verified by executing it on the model itself.
 impl<M: Model> DataType for &M {
     fn is_evidence(&self, _: &M::Step) -> bool {
         true
@@ -96,9 +100,10 @@ impl<M: Model> DataType for &M {
         order: &[usize],
         _: &Assumptions,
     ) -> Result<(), String> {
-        let fits = model::replays(*self, &ops(entries), order);
-        fits.then_some(())
-            .ok_or_else(|| "its order does not fit".into())
+        let is_valid = model::is_linearization(*self, &timed_steps(entries), order);
+        is_valid
+            .then_some(())
+            .ok_or_else(|| "the model rejects the order".into())
     }
 }
 
@@ -107,9 +112,9 @@ pub(crate) struct ModelledObject<'a, T: Model> {
     pub(crate) name: String,
     pub(crate) key: Option<Scalar>,
     pub(crate) model: T,
-    /// Operations that took effect or may have, in the order of invocation.
+    /// The operations that took effect or may have taken effect, in the order of invocation.
     pub(crate) entries: Vec<CallStep<'a, T::Step>>,
-    /// Times of entries per index of an event: see [`CallStep::new`].
+    /// The number of time units per event index: see [`CallStep::new`].
     pub(crate) scale: u64,
 }
 
@@ -129,92 +134,98 @@ impl<'a, T: DataType> ModelledObject<'a, T> {
         }
     }
 
-    /// The number of answers that could contradict the model. Without any, nothing is checked.
-    pub(crate) fn observations(&self) -> usize {
+    /// The number of results that could contradict the model. If it is 0, the check is vacuous.
+    pub(crate) fn observation_count(&self) -> usize {
         let returned = self.entries.iter().filter(|entry| entry.op.ret.is_some());
         returned
             .filter(|entry| self.model.is_evidence(&entry.op.step))
             .count()
     }
 
-    pub(crate) fn decide(&self, budget: Budget) -> LinearizationSearchResult {
-        self.decide_by(budget, search)
+    pub(crate) fn check_linearizable(&self, budget: Budget) -> LinearizationSearchResult {
+        self.check_with_search(budget, search_linearization)
     }
 
-    /// Decides the object, by `search` only if nothing else can.
-    pub(crate) fn decide_by(
+    /// Decides whether the object is linearizable. Calls `search` only if the data type's own
+    /// algorithm does not decide it.
+    pub(crate) fn check_with_search(
         &self,
         budget: Budget,
         search: LinearizationSearch<T>,
     ) -> LinearizationSearchResult {
-        let mut searched = decide(&self.model, &ops(&self.entries), budget, search);
-        match &mut searched.finding {
+        let mut result =
+            decide_linearizable(&self.model, &timed_steps(&self.entries), budget, search);
+        match &mut result.finding {
             LinearizationSearchOutcome::Exhausted(event)
             | LinearizationSearchOutcome::TooWide(event) => *event /= self.scale,
             LinearizationSearchOutcome::Linearizable | LinearizationSearchOutcome::Stuck(_) => {}
         }
-        searched
+        result
     }
 }
 
-fn ops<S: Clone>(entries: &[CallStep<'_, S>]) -> Vec<TimedStep<S>> {
+fn timed_steps<S: Clone>(entries: &[CallStep<'_, S>]) -> Vec<TimedStep<S>> {
     entries.iter().map(|entry| entry.op.clone()).collect()
 }
 
 type LinearizationSearch<M> =
     fn(&M, &[TimedStep<<M as Model>::Step>], Budget) -> LinearizationSearchResult;
 
-/// Decides whether the operations are linearizable, by `search` only if nothing else can.
-pub(crate) fn decide<T: DataType>(
+/// Decides whether the operations are linearizable. Calls `search` only if the data type's own
+/// algorithm does not decide it.
+pub(crate) fn decide_linearizable<T: DataType>(
     model: &T,
     ops: &[TimedStep<T::Step>],
     budget: Budget,
     search: LinearizationSearch<T>,
 ) -> LinearizationSearchResult {
-    let known = model.without_search(ops, budget);
-    known.unwrap_or_else(|| of_relevant(model, ops, budget, search))
+    let shortcut = model.decide_without_search(ops, budget);
+    shortcut.unwrap_or_else(|| search_relevant_ops(model, ops, budget, search))
 }
 
-/// Searches for a linearization of the operations that the model calls relevant.
-fn of_relevant<M: Model>(
+/// Runs `search` on only those operations that [`Model::relevant`] selects. The indices in the
+/// result are translated back to indices into `ops`.
+fn search_relevant_ops<M: Model>(
     model: &M,
     ops: &[TimedStep<M::Step>],
     budget: Budget,
     search: LinearizationSearch<M>,
 ) -> LinearizationSearchResult {
     let relevant = model.relevant(ops);
-    let places: Vec<usize> = (0..ops.len())
-        .filter(|&at| relevant.get(at).is_none_or(|it| *it))
+    let indices: Vec<usize> = (0..ops.len())
+        .filter(|&at| relevant.get(at).is_none_or(|is_relevant| *is_relevant))
         .collect();
-    if places.len() == ops.len() {
+    if indices.len() == ops.len() {
         return search(model, ops, budget);
     }
-    let kept: Vec<TimedStep<M::Step>> = places
+    let kept: Vec<TimedStep<M::Step>> = indices
         .iter()
         .filter_map(|&at| ops.get(at).cloned())
         .collect();
-    let mut searched = search(model, &kept, budget);
-    let place = |at: usize| places.get(at).copied().unwrap_or_default();
-    if let LinearizationSearchOutcome::Stuck(at) = searched.finding {
-        searched.finding = LinearizationSearchOutcome::Stuck(place(at));
+    let mut result = search(model, &kept, budget);
+    let original_index = |at: usize| indices.get(at).copied().unwrap_or_default();
+    if let LinearizationSearchOutcome::Stuck(at) = result.finding {
+        result.finding = LinearizationSearchOutcome::Stuck(original_index(at));
     }
-    searched.order = searched
+    result.order = result
         .order
-        .map(|order| order.into_iter().map(place).collect());
-    searched
+        .map(|order| order.into_iter().map(original_index).collect());
+    result
 }
 
-/// For each operation, whether it is relevant, for types in which an element can be removed from
-/// the history if no operation on it is certain.
-fn with_certain_elements<S>(
+/// Returns a flag for each operation that says whether the search must consider it. An
+/// indeterminate operation is skipped if no operation on the same element satisfies `is_certain`.
+fn relevance_mask_by_element<S>(
     ops: &[TimedStep<S>],
     is_certain: impl Fn(&TimedStep<S>) -> bool,
     element: impl Fn(&S) -> Option<ElementId>,
 ) -> Vec<bool> {
     let certain = ops.iter().filter(|op| is_certain(op));
     let mut known: FxHashSet<ElementId> = certain.filter_map(|op| element(&op.step)).collect();
+    // `UNSEEN` is shared by many different elements, so a completed add of one of them does not
+    // make the operations on the others relevant.
     known.remove(&UNSEEN);
-    let is_known = |op: &TimedStep<S>| element(&op.step).is_none_or(|it| known.contains(&it));
+    let is_known = |op: &TimedStep<S>| element(&op.step).is_none_or(|id| known.contains(&id));
     ops.iter()
         .map(|op| op.ret.is_some() || is_known(op))
         .collect()
@@ -223,38 +234,40 @@ fn with_certain_elements<S>(
 type ElementInterner<'a> = ValueInterner<&'a Scalar>;
 
 impl ElementInterner<'_> {
-    /// The number of an added value: [`UNSEEN`] if no answer, all numbered before, contains it.
-    fn added(&self, value: &Scalar) -> ElementId {
+    /// The id of an added value, or [`UNSEEN`] if no operation returned it. All returned values
+    /// must be interned before this is called.
+    fn id_or_unseen(&self, value: &Scalar) -> ElementId {
         self.get(&value).unwrap_or(UNSEEN)
     }
 
-    fn show(&self, element: ElementId) -> String {
+    fn format_element(&self, element: ElementId) -> String {
         let value = self.values.get(element as usize);
         value.map(ToString::to_string).unwrap_or_default()
     }
 }
 
-/// Lists by number: equal lists have equal numbers. Each list, except for the empty one, is stored
-/// as a shorter list and an element.
+/// Hash-consed lists: equal lists have equal numbers. A nonempty list is stored as a shorter list
+/// and its last element.
 #[derive(Default)]
 struct ListInterner(RefCell<ValueInterner<(u32, ElementId)>>);
 
 impl ListInterner {
     const EMPTY: u32 = 0;
-    /// Approximate bytes for one more list.
+    /// The approximate memory that interning one more list takes, in bytes.
     const WEIGHT: usize = 24;
 
     fn append(&self, list: u32, element: ElementId) -> u32 {
-        self.0.borrow_mut().id(&(list, element)) + 1
+        self.0.borrow_mut().intern(&(list, element)) + 1
     }
 
-    /// The list without its last element, and this element; `None` if the list is empty.
-    fn last(&self, list: u32) -> Option<(u32, ElementId)> {
+    /// Splits a list into the id of the list without its last element, and that last element.
+    /// Returns `None` if the list is empty.
+    fn split_last(&self, list: u32) -> Option<(u32, ElementId)> {
         let at = list.checked_sub(1)?;
         self.0.borrow().values.get(at as usize).copied()
     }
 
-    fn of(&self, elements: impl Iterator<Item = ElementId>) -> u32 {
+    fn intern(&self, elements: impl Iterator<Item = ElementId>) -> u32 {
         elements.fold(Self::EMPTY, |list, element| self.append(list, element))
     }
 }

@@ -1,14 +1,14 @@
-//! FIFO queues.
+//! The FIFO queue model.
 //!
-//! A drain is several steps: it dequeues elements one by one until the queue is empty, each at a
-//! time of its own within the call. An indeterminate drain may have dequeued any number of
+//! A drain consists of several steps: it dequeues elements one by one until the queue is empty,
+//! each at its own instant within the call. An indeterminate drain may have dequeued any number of
 //! elements.
 
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
 
 use super::queue_search::{ElementStep, RemovalOrder, find_linearization};
 use super::{
-    CallGroup, DataType, ElementId, ElementInterner, ModelledObject, with_certain_elements,
+    CallGroup, DataType, ElementId, ElementInterner, ModelledObject, relevance_mask_by_element,
 };
 use crate::checker::Budget;
 use crate::linearizability::engine::LinearizationSearchResult;
@@ -21,12 +21,13 @@ pub(crate) enum QueueStep {
     /// An indeterminate dequeue: it removed the first element, if there was one.
     TakeAny,
     Empty,
-    /// A step of a drain with concurrent calls: the drain, the number of the step, and the element
-    /// that it dequeued. `None` if it found the queue empty, which ends the drain.
+    /// One step of a drain that overlaps other calls. The fields are the id of the drain, the
+    /// position of this step within it, and the dequeued element. The element is `None` in the last
+    /// step, which finds the queue empty.
     Drain(u32, u32, Option<ElementId>),
 }
 
-/// The elements, and how many steps each unfinished drain has made.
+/// The state of a queue: its elements, and the number of steps that each unfinished drain has taken.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct QueueState {
     elements: Vec<ElementId>,
@@ -50,7 +51,7 @@ impl Model for QueueModel {
         let mut after = state.clone();
         match *step {
             QueueStep::Enqueue(element) => after.elements.push(element),
-            QueueStep::Dequeue(element) => take(&mut after, element)?,
+            QueueStep::Dequeue(element) => dequeue_expected(&mut after, element)?,
             QueueStep::TakeAny if state.elements.is_empty() => {}
             QueueStep::TakeAny => {
                 after.elements.remove(0);
@@ -58,15 +59,17 @@ impl Model for QueueModel {
             QueueStep::Empty if state.elements.is_empty() => {}
             QueueStep::Empty => return None,
             QueueStep::Drain(drain, part, taken) => {
-                let place = after.drains.binary_search_by_key(&drain, |(id, _)| *id);
-                let done = place.map_or(Some(0), |at| Some(after.drains.get(at)?.1))?;
-                if done != part || (taken.is_none() && !state.elements.is_empty()) {
+                // All steps of a drain share one interval, so the state must enforce their order.
+                let position = after.drains.binary_search_by_key(&drain, |(id, _)| *id);
+                let completed_steps =
+                    position.map_or(Some(0), |at| Some(after.drains.get(at)?.1))?;
+                if completed_steps != part || (taken.is_none() && !state.elements.is_empty()) {
                     return None;
                 }
-                match (taken, place) {
-                    (Some(element), place) => {
-                        take(&mut after, element)?;
-                        match place {
+                match (taken, position) {
+                    (Some(element), position) => {
+                        dequeue_expected(&mut after, element)?;
+                        match position {
                             Ok(at) => after.drains.get_mut(at)?.1 += 1,
                             Err(at) => after.drains.insert(at, (drain, 1)),
                         }
@@ -83,16 +86,20 @@ impl Model for QueueModel {
         matches!(step, QueueStep::Empty | QueueStep::Drain(_, 0, None))
     }
 
-    /// If no operation on an element is certain, its enqueue and dequeue are irrelevant, except for
-    /// a step of a drain, since the next step depends on it.
+    /// Lets the search skip an enqueue or dequeue if all operations on its element are
+    /// indeterminate. The steps of a drain are never skipped, since each depends on the previous
+    /// one.
     fn relevant(&self, ops: &[TimedStep<QueueStep>]) -> Vec<bool> {
-        let blind = |op: &TimedStep<QueueStep>| op.ret.is_some() && op.step == QueueStep::TakeAny;
-        if ops.iter().any(blind) {
+        // If a completed dequeue does not say which element it removed, it may need any of the
+        // enqueues, so none can be skipped.
+        let is_blind_dequeue =
+            |op: &TimedStep<QueueStep>| op.ret.is_some() && op.step == QueueStep::TakeAny;
+        if ops.iter().any(is_blind_dequeue) {
             return vec![true; ops.len()];
         }
-        let certain =
+        let is_certain =
             |op: &TimedStep<QueueStep>| op.ret.is_some() || matches!(op.step, QueueStep::Drain(..));
-        with_certain_elements(ops, certain, element)
+        relevance_mask_by_element(ops, is_certain, step_element)
     }
 
     fn weight(&self, state: &QueueState) -> usize {
@@ -100,7 +107,7 @@ impl Model for QueueModel {
     }
 }
 
-fn take(state: &mut QueueState, element: ElementId) -> Option<()> {
+fn dequeue_expected(state: &mut QueueState, element: ElementId) -> Option<()> {
     if state.elements.first() != Some(&element) {
         return None;
     }
@@ -108,7 +115,7 @@ fn take(state: &mut QueueState, element: ElementId) -> Option<()> {
     Some(())
 }
 
-const fn element(step: &QueueStep) -> Option<ElementId> {
+const fn step_element(step: &QueueStep) -> Option<ElementId> {
     match *step {
         QueueStep::Enqueue(element)
         | QueueStep::Dequeue(element)
@@ -125,7 +132,7 @@ impl DataType for QueueModel {
         )
     }
 
-    fn without_search(
+    fn decide_without_search(
         &self,
         ops: &[TimedStep<QueueStep>],
         budget: Budget,
@@ -136,6 +143,7 @@ impl DataType for QueueModel {
                 QueueStep::Dequeue(element) => ElementStep::Remove(element),
                 QueueStep::TakeAny => ElementStep::RemoveAny,
                 QueueStep::Empty => ElementStep::Empty,
+                // The specialized search does not support overlapping drains.
                 QueueStep::Drain(..) => return None,
             };
             Some(TimedStep::new(op.call, op.ret, step))
@@ -145,13 +153,14 @@ impl DataType for QueueModel {
     }
 }
 
-/// The step of a call other than a drain.
-fn step(call: &Call, numbers: &ElementInterner<'_>) -> Option<QueueStep> {
+/// Translates a call into a step of the queue model. Drains are not handled here, since they
+/// consist of several steps.
+fn to_queue_step(call: &Call, numbers: &ElementInterner<'_>) -> Option<QueueStep> {
     Some(match (&call.operation, &call.outcome) {
         (_, Outcome::Fail(_)) => return None,
-        (Operation::Enqueue { value, .. }, _) => QueueStep::Enqueue(numbers.added(value)),
+        (Operation::Enqueue { value, .. }, _) => QueueStep::Enqueue(numbers.id_or_unseen(value)),
         (Operation::Dequeue { .. }, Outcome::Ok(Answer::Value(Some(value)))) => {
-            QueueStep::Dequeue(numbers.added(value))
+            QueueStep::Dequeue(numbers.id_or_unseen(value))
         }
         (Operation::Dequeue { .. }, Outcome::Ok(Answer::Value(None))) => QueueStep::Empty,
         (Operation::Dequeue { .. }, _) => QueueStep::TakeAny,
@@ -159,50 +168,55 @@ fn step(call: &Call, numbers: &ElementInterner<'_>) -> Option<QueueStep> {
     })
 }
 
-pub(crate) fn object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, QueueModel> {
+pub(crate) fn build_queue_object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, QueueModel> {
     let mut numbers = ElementInterner::default();
     let calls = group.calls();
-    let longest = calls.iter().map(|call| taken(call).len()).max();
-    // Leaves room between events for the steps of a drain.
+    let longest = calls.iter().map(|call| removed_elements(call).len()).max();
+    // The number of time units per event. It leaves room for all steps of the longest drain between
+    // two events.
     let scale = longest.unwrap_or(0) as u64 + 2;
     let mut entries = Vec::new();
     let mut drains = 0;
+    // First intern all dequeued elements, so that elements that were never dequeued get the id
+    // `UNSEEN`.
     for call in &calls {
-        for value in taken(call) {
-            numbers.id(&value);
+        for value in removed_elements(call) {
+            numbers.intern(&value);
         }
     }
     for (at, &call) in calls.iter().enumerate() {
         match (&call.operation, &call.outcome) {
             (_, Outcome::Fail(_)) => {}
             (Operation::Drain { .. }, Outcome::Ok(Answer::Values(values))) => {
-                let taken = values.iter().map(|value| Some(numbers.id(&value)));
+                let taken = values.iter().map(|value| Some(numbers.intern(&value)));
                 let parts: Vec<Option<ElementId>> = taken.chain([None]).collect();
-                let alone = !is_overlapped(&calls, at);
+                let is_isolated = !overlaps_successful_call(&calls, at);
                 add_drain(
                     call,
                     &parts,
                     scale,
-                    (!alone).then_some(drains),
+                    (!is_isolated).then_some(drains),
                     &mut entries,
                 );
                 drains += 1;
             }
-            (Operation::Drain { .. }, _) => add_lost_drain(&calls, call, scale, &mut entries),
+            (Operation::Drain { .. }, _) => {
+                add_indeterminate_drain(&calls, call, scale, &mut entries)
+            }
             _ => {
-                let step = step(call, &numbers);
+                let step = to_queue_step(call, &numbers);
                 entries.extend(step.map(|step| CallStep::new(call, step, scale)));
             }
         }
     }
     ModelledObject {
         scale,
-        ..ModelledObject::new(group.name(), group.key(), QueueModel, entries)
+        ..ModelledObject::new(group.display_name(), group.key(), QueueModel, entries)
     }
 }
 
 /// The elements that a call certainly removed.
-fn taken(call: &Call) -> &[Scalar] {
+fn removed_elements(call: &Call) -> &[Scalar] {
     match (&call.operation, &call.outcome) {
         (Operation::Drain { .. }, Outcome::Ok(Answer::Values(values))) => values,
         (Operation::Dequeue { .. }, Outcome::Ok(Answer::Value(value))) => value.as_slice(),
@@ -210,64 +224,69 @@ fn taken(call: &Call) -> &[Scalar] {
     }
 }
 
-fn is_overlapped(calls: &[&Call], at: usize) -> bool {
+fn overlaps_successful_call(calls: &[&Call], at: usize) -> bool {
     let Some(drain) = calls.get(at) else {
         return false;
     };
     let end = drain.returned().unwrap_or(u64::MAX);
-    let live = |call: &&&Call| call.is_ok();
+    let is_ok = |call: &&&Call| call.is_ok();
     let after = calls
         .iter()
         .skip(at + 1)
         .take_while(|c| c.invoked.index < end);
     let before = calls.iter().take(at);
-    after.filter(live).count() > 0
+    after.filter(is_ok).count() > 0
         || before
-            .filter(live)
+            .filter(is_ok)
             .any(|c| c.returned() > Some(drain.invoked.index))
 }
 
-/// Adds the steps of a drain: at its return, when most indeterminate calls have begun, or else
-/// (with a `number`) at any time within the call, in their order.
+/// Appends the steps of a drain to `entries`.
+///
+/// A drain that overlaps other calls must be given a `drain_id`. Its steps may then take effect, in
+/// order, at any time during the call. The steps of any other drain take effect at its return, so
+/// that as many indeterminate calls as possible can precede them.
 fn add_drain<'a>(
     call: &'a Call,
-    parts: &[Option<ElementId>],
+    dequeued: &[Option<ElementId>],
     scale: u64,
-    number: Option<u32>,
+    drain_id: Option<u32>,
     entries: &mut Vec<CallStep<'a, QueueStep>>,
 ) {
-    for (part, &taken) in parts.iter().enumerate() {
-        let step = match (number, taken) {
+    for (part, &taken) in dequeued.iter().enumerate() {
+        let step = match (drain_id, taken) {
             (Some(drain), taken) => QueueStep::Drain(drain, part as u32, taken),
             (None, Some(element)) => QueueStep::Dequeue(element),
             (None, None) => QueueStep::Empty,
         };
         let mut entry = CallStep::new(call, step, scale);
-        if number.is_none() {
+        if drain_id.is_none() {
             let ret = entry.op.ret.unwrap_or_default();
-            let place = ret + part as u64 + 1 - parts.len() as u64;
+            // Give the steps consecutive instants that end at the return.
+            let place = ret + part as u64 + 1 - dequeued.len() as u64;
             (entry.op.call, entry.op.ret) = (place, Some(place));
         }
         entries.push(entry);
     }
 }
 
-/// Adds an indeterminate drain, which may have removed as many elements as were ever enqueued. The
-/// first such drain can also do what later ones did.
-fn add_lost_drain<'a>(
+/// Models an indeterminate drain by appending one indeterminate dequeue to `entries` for each
+/// enqueue in `calls`. This is needed only for the first indeterminate drain, since that one can
+/// have any effect that later ones can.
+fn add_indeterminate_drain<'a>(
     calls: &[&Call],
     call: &'a Call,
     scale: u64,
     entries: &mut Vec<CallStep<'a, QueueStep>>,
 ) {
-    let before = |entry: &CallStep<'_, QueueStep>| {
+    let is_indeterminate_drain = |entry: &CallStep<'_, QueueStep>| {
         matches!(entry.call.operation, Operation::Drain { .. }) && entry.op.ret.is_none()
     };
-    if entries.iter().any(before) {
+    if entries.iter().any(is_indeterminate_drain) {
         return;
     }
-    let puts = |call: &&&Call| matches!(call.operation, Operation::Enqueue { .. });
-    for _ in calls.iter().filter(puts) {
+    let is_enqueue = |call: &&&Call| matches!(call.operation, Operation::Enqueue { .. });
+    for _ in calls.iter().filter(is_enqueue) {
         entries.push(CallStep::new(call, QueueStep::TakeAny, scale));
     }
 }

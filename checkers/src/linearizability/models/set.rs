@@ -1,4 +1,4 @@
-//! Sets. Each element is an object of its own, unless the whole set was read.
+//! The set model. Each element is a separate object, unless the whole set was read.
 
 use rustc_hash::FxHashSet;
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
@@ -8,20 +8,21 @@ use crate::linearizability::model::{CallStep, Model, TimedStep};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SetStep {
-    /// An element was added. The flag is the answer, if there was one: whether the element was new.
+    /// An add. The flag is its result, if it had one: whether the element was new.
     Add(ElementId, Option<bool>),
-    /// An element was removed. The flag is the answer, if there was one: whether it was there.
+    /// A remove. The flag is its result, if it had one: whether the element was present.
     Remove(ElementId, Option<bool>),
     Contains(ElementId, bool),
     /// The whole set was read. An element that is listed twice contradicts every state.
     Members(ElementBits),
 }
 
-/// A bit for each element, without zeros at the end.
+/// A bit set of elements, without trailing zero words, so that equal sets compare equal.
 pub(crate) type ElementBits = Vec<u64>;
 
 pub(crate) struct SetModel {
-    /// Whether only one element is considered, so that a change always leads to the same state.
+    /// Whether the model tracks only one element. Then the state after an add or a remove does not
+    /// depend on the state before it.
     single: bool,
 }
 
@@ -35,13 +36,14 @@ impl Model for SetModel {
 
     fn apply(&self, state: &ElementBits, step: &SetStep) -> Option<ElementBits> {
         match step {
-            SetStep::Add(element, new) => (new.is_none_or(|new| new != has(state, *element)))
-                .then(|| with(state.clone(), *element)),
-            SetStep::Remove(element, there) => {
-                (there.is_none_or(|it| it == has(state, *element))).then(|| clear(state, *element))
-            }
-            SetStep::Contains(element, there) => {
-                (*there == has(state, *element)).then(|| state.clone())
+            SetStep::Add(element, new) => (new
+                .is_none_or(|new| new != contains_element(state, *element)))
+            .then(|| with_element(state.clone(), *element)),
+            SetStep::Remove(element, present) => (present
+                .is_none_or(|was_present| was_present == contains_element(state, *element)))
+            .then(|| without_element(state, *element)),
+            SetStep::Contains(element, present) => {
+                (*present == contains_element(state, *element)).then(|| state.clone())
             }
             SetStep::Members(members) => (members == state).then(|| state.clone()),
         }
@@ -69,12 +71,13 @@ impl Model for SetModel {
         }
     }
 
-    /// Operations on an element are irrelevant if none is certain, and no whole read has it.
+    /// Lets the search skip the operations on an element if all of them are indeterminate, and no
+    /// read of the whole set contains the element.
     fn relevant(&self, ops: &[TimedStep<SetStep>]) -> Vec<bool> {
         let mut certain: FxHashSet<ElementId> = FxHashSet::default();
         for op in ops.iter().filter(|op| op.ret.is_some()) {
             match &op.step {
-                SetStep::Members(members) => certain.extend(elements(members)),
+                SetStep::Members(members) => certain.extend(iter_elements(members)),
                 SetStep::Add(element, _)
                 | SetStep::Remove(element, _)
                 | SetStep::Contains(element, _) => {
@@ -102,17 +105,17 @@ impl DataType for SetModel {
     }
 }
 
-const fn place(element: ElementId) -> (usize, u64) {
+const fn bit_position(element: ElementId) -> (usize, u64) {
     (element as usize / 64, 1 << (element % 64))
 }
 
-fn has(bits: &ElementBits, element: ElementId) -> bool {
-    let (at, bit) = place(element);
+fn contains_element(bits: &ElementBits, element: ElementId) -> bool {
+    let (at, bit) = bit_position(element);
     bits.get(at).is_some_and(|word| word & bit != 0)
 }
 
-fn with(mut bits: ElementBits, element: ElementId) -> ElementBits {
-    let (at, bit) = place(element);
+fn with_element(mut bits: ElementBits, element: ElementId) -> ElementBits {
+    let (at, bit) = bit_position(element);
     if bits.len() <= at {
         bits.resize(at + 1, 0);
     }
@@ -123,8 +126,8 @@ fn with(mut bits: ElementBits, element: ElementId) -> ElementBits {
     bits
 }
 
-fn clear(bits: &ElementBits, element: ElementId) -> ElementBits {
-    let (at, bit) = place(element);
+fn without_element(bits: &ElementBits, element: ElementId) -> ElementBits {
+    let (at, bit) = bit_position(element);
     let mut after = bits.clone();
     after
         .iter_mut()
@@ -137,59 +140,59 @@ fn clear(bits: &ElementBits, element: ElementId) -> ElementBits {
     after
 }
 
-fn elements(bits: &ElementBits) -> impl Iterator<Item = ElementId> {
+fn iter_elements(bits: &ElementBits) -> impl Iterator<Item = ElementId> {
     let all = 0..bits.len() as ElementId * 64;
-    all.filter(|element| has(bits, *element))
+    all.filter(|element| contains_element(bits, *element))
 }
 
-/// The object of each element, or of the whole set if it was read.
-pub(crate) fn objects<'a>(group: &CallGroup<'a>) -> Vec<ModelledObject<'a, SetModel>> {
+/// Builds one object per element, or a single object if the whole set was read.
+pub(crate) fn build_set_objects<'a>(group: &CallGroup<'a>) -> Vec<ModelledObject<'a, SetModel>> {
     let mut numbers = ElementInterner::default();
     let mut steps: Vec<(ElementId, &'a Call, SetStep)> = Vec::new();
-    let mut whole = false;
+    let mut has_full_read = false;
     for call in group.calls() {
-        let Some(step) = step(call, &mut numbers) else {
+        let Some(step) = to_set_step(call, &mut numbers) else {
             continue;
         };
         let element = match step {
             SetStep::Members(_) => 0,
             SetStep::Add(e, _) | SetStep::Remove(e, _) | SetStep::Contains(e, _) => e,
         };
-        whole |= matches!(step, SetStep::Members(_));
+        has_full_read |= matches!(step, SetStep::Members(_));
         steps.push((element, call, step));
     }
-    if whole {
-        let named = (group.name(), false);
-        return vec![object(group, named, steps)];
+    if has_full_read {
+        let named = (group.display_name(), false);
+        return vec![build_object(group, named, steps)];
     }
     // The sort is stable, so calls stay in order.
     steps.sort_by_key(|(element, ..)| *element);
-    let mut objects = Vec::new();
+    let mut built = Vec::new();
     while let Some(&(element, ..)) = steps.last() {
         let from = steps.partition_point(|(other, ..)| *other < element);
         let own: Vec<_> = steps.split_off(from);
         let own = own
             .into_iter()
-            .map(|(_, call, step)| (0, call, single(step)));
-        let shown = numbers.show(element);
-        let named = (format!("{shown} in {}", group.name()), true);
-        objects.push(object(group, named, own.collect()));
+            .map(|(_, call, step)| (0, call, to_single_element(step)));
+        let shown = numbers.format_element(element);
+        let named = (format!("{shown} in {}", group.display_name()), true);
+        built.push(build_object(group, named, own.collect()));
     }
-    objects.reverse();
-    objects
+    built.reverse();
+    built
 }
 
-/// The same step for an object with only this element.
-fn single(step: SetStep) -> SetStep {
+/// Renumbers the step's element to 0, for an object that has only this element.
+fn to_single_element(step: SetStep) -> SetStep {
     match step {
         SetStep::Add(_, new) => SetStep::Add(0, new),
-        SetStep::Remove(_, there) => SetStep::Remove(0, there),
-        SetStep::Contains(_, there) => SetStep::Contains(0, there),
+        SetStep::Remove(_, present) => SetStep::Remove(0, present),
+        SetStep::Contains(_, present) => SetStep::Contains(0, present),
         members @ SetStep::Members(_) => members,
     }
 }
 
-fn object<'a>(
+fn build_object<'a>(
     group: &CallGroup<'a>,
     (name, single): (String, bool),
     steps: Vec<(ElementId, &'a Call, SetStep)>,
@@ -199,7 +202,7 @@ fn object<'a>(
     ModelledObject::new(name, group.key(), SetModel { single }, entries.collect())
 }
 
-fn step<'a>(call: &'a Call, numbers: &mut ElementInterner<'a>) -> Option<SetStep> {
+fn to_set_step<'a>(call: &'a Call, numbers: &mut ElementInterner<'a>) -> Option<SetStep> {
     if call.is_fail() {
         return None;
     }
@@ -208,27 +211,29 @@ fn step<'a>(call: &'a Call, numbers: &mut ElementInterner<'a>) -> Option<SetStep
         _ => None,
     };
     match (&call.operation, &call.outcome) {
-        (Operation::Add { value, .. }, _) => Some(SetStep::Add(numbers.id(&value), flag)),
-        (Operation::Remove { value, .. }, _) => Some(SetStep::Remove(numbers.id(&value), flag)),
+        (Operation::Add { value, .. }, _) => Some(SetStep::Add(numbers.intern(&value), flag)),
+        (Operation::Remove { value, .. }, _) => Some(SetStep::Remove(numbers.intern(&value), flag)),
         (Operation::Contains { value, .. }, _) => {
-            flag.map(|there| SetStep::Contains(numbers.id(&value), there))
+            flag.map(|present| SetStep::Contains(numbers.intern(&value), present))
         }
         (Operation::Members { .. }, Outcome::Ok(Answer::Values(values))) => {
-            Some(SetStep::Members(bits(values, numbers)))
+            Some(SetStep::Members(members_to_bits(values, numbers)))
         }
         _ => None,
     }
 }
 
-fn bits<'a>(values: &'a [Scalar], numbers: &mut ElementInterner<'a>) -> ElementBits {
+fn members_to_bits<'a>(values: &'a [Scalar], numbers: &mut ElementInterner<'a>) -> ElementBits {
     let mut bits = ElementBits::new();
-    let mut twice = false;
+    let mut has_duplicate = false;
     for value in values {
-        let element = numbers.id(&value);
-        twice |= has(&bits, element);
-        bits = with(bits, element);
+        let element = numbers.intern(&value);
+        has_duplicate |= contains_element(&bits, element);
+        bits = with_element(bits, element);
     }
-    if twice {
+    // A read with a duplicate must match no state. States never end with a zero word, so appending
+    // one ensures that.
+    if has_duplicate {
         bits.push(0);
     }
     bits

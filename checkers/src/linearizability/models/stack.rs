@@ -1,11 +1,11 @@
-//! Stacks.
+//! The stack model.
 
 use tribunal_results::{Answer, Call, Operation, Outcome};
 
 use super::queue_search::{ElementStep, RemovalOrder, find_linearization};
 use super::{
     CallGroup, DataType, ElementId, ElementInterner, ListInterner, ModelledObject,
-    with_certain_elements,
+    relevance_mask_by_element,
 };
 use crate::checker::Budget;
 use crate::linearizability::engine::LinearizationSearchResult;
@@ -20,7 +20,7 @@ pub(crate) enum StackStep {
     Empty,
 }
 
-/// The state is the number of a list whose last element is on top.
+/// A stack. Its state is the id of an interned list, whose last element is the top.
 #[derive(Default)]
 pub(crate) struct StackModel(ListInterner);
 
@@ -33,7 +33,7 @@ impl Model for StackModel {
     }
 
     fn apply(&self, state: &u32, step: &StackStep) -> Option<u32> {
-        let top = self.0.last(*state);
+        let top = self.0.split_last(*state);
         match (*step, top) {
             (StackStep::Push(element), _) => Some(self.0.append(*state, element)),
             (StackStep::Pop(wanted), Some((rest, element))) if element == wanted => Some(rest),
@@ -47,17 +47,20 @@ impl Model for StackModel {
         *step == StackStep::Empty
     }
 
-    /// If no operation on an element is certain, its push and pop are irrelevant.
+    /// Lets the search skip a push or pop if all operations on its element are indeterminate.
     fn relevant(&self, ops: &[TimedStep<StackStep>]) -> Vec<bool> {
-        let blind = |op: &TimedStep<StackStep>| op.ret.is_some() && op.step == StackStep::PopAny;
-        if ops.iter().any(blind) {
+        // If a completed pop does not say which element it removed, it may need any of the pushes,
+        // so none can be skipped.
+        let is_blind_pop =
+            |op: &TimedStep<StackStep>| op.ret.is_some() && op.step == StackStep::PopAny;
+        if ops.iter().any(is_blind_pop) {
             return vec![true; ops.len()];
         }
         let element = |step: &StackStep| match *step {
             StackStep::Push(element) | StackStep::Pop(element) => Some(element),
             StackStep::PopAny | StackStep::Empty => None,
         };
-        with_certain_elements(ops, |op| op.ret.is_some(), element)
+        relevance_mask_by_element(ops, |op| op.ret.is_some(), element)
     }
 
     fn weight(&self, _: &u32) -> usize {
@@ -70,7 +73,7 @@ impl DataType for StackModel {
         matches!(step, StackStep::Pop(_))
     }
 
-    fn without_search(
+    fn decide_without_search(
         &self,
         ops: &[TimedStep<StackStep>],
         budget: Budget,
@@ -89,12 +92,12 @@ impl DataType for StackModel {
     }
 }
 
-fn step(call: &Call, numbers: &ElementInterner<'_>) -> Option<StackStep> {
+fn to_stack_step(call: &Call, numbers: &ElementInterner<'_>) -> Option<StackStep> {
     Some(match (&call.operation, &call.outcome) {
         (_, Outcome::Fail(_)) => return None,
-        (Operation::Push { value, .. }, _) => StackStep::Push(numbers.added(value)),
+        (Operation::Push { value, .. }, _) => StackStep::Push(numbers.id_or_unseen(value)),
         (Operation::Pop { .. }, Outcome::Ok(Answer::Value(Some(value)))) => {
-            StackStep::Pop(numbers.added(value))
+            StackStep::Pop(numbers.id_or_unseen(value))
         }
         (Operation::Pop { .. }, Outcome::Ok(Answer::Value(None))) => StackStep::Empty,
         (Operation::Pop { .. }, _) => StackStep::PopAny,
@@ -102,15 +105,21 @@ fn step(call: &Call, numbers: &ElementInterner<'_>) -> Option<StackStep> {
     })
 }
 
-pub(crate) fn object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, StackModel> {
+pub(crate) fn build_stack_object<'a>(group: &CallGroup<'a>) -> ModelledObject<'a, StackModel> {
     let mut numbers = ElementInterner::default();
     let calls = group.calls();
+    // First intern all popped elements, so that elements that were never popped get the id `UNSEEN`.
     for call in &calls {
         if let Outcome::Ok(Answer::Value(Some(value))) = &call.outcome {
-            numbers.id(&value);
+            numbers.intern(&value);
         }
     }
-    let entry = |call| Some(CallStep::new(call, step(call, &numbers)?, 1));
+    let entry = |call| Some(CallStep::new(call, to_stack_step(call, &numbers)?, 1));
     let entries = calls.into_iter().filter_map(entry).collect();
-    ModelledObject::new(group.name(), group.key(), StackModel::default(), entries)
+    ModelledObject::new(
+        group.display_name(),
+        group.key(),
+        StackModel::default(),
+        entries,
+    )
 }

@@ -1,54 +1,60 @@
-//! One hold of a lock, as far as it is certain.
+//! One client's hold of a lock, and the interval in which the client certainly held it.
 
 use tribunal_results::{Call, History, Nanos, Operation};
 
-use super::{HistoryPoint, LeaseClockDrift, ended, granted, invoked};
+use super::{HistoryPoint, LeaseClockDrift, completion_point, invocation_point, token_and_lease};
 
-/// One hold of a lock by one client. Calls are given by their places in the history.
+/// One hold of a lock by one client. Calls are identified by their index in the history.
 #[derive(Clone, Debug)]
 pub(crate) struct LockHold {
     pub(crate) process: u64,
     pub(crate) token: Option<u64>,
-    /// The acquire or try-acquire that returned the token first.
+    /// The acquire or try-acquire that first returned the token.
     pub(crate) grant: usize,
-    /// Its request; `None` for a try-acquire, or if the ticket is unknown.
+    /// The call that queued the request for this hold; `None` for a try-acquire, or if the ticket
+    /// is unknown.
     pub(crate) request: Option<usize>,
-    /// Index of the request's invocation: the grant came later. `None` if it is unknown.
-    pub(crate) asked: Option<u64>,
-    /// Index of the event that acknowledged the request.
+    /// The event index of the request's invocation, which precedes the grant; `None` if unknown.
+    pub(crate) requested: Option<u64>,
+    /// The event index of the request's acknowledgement.
     pub(crate) acknowledged: Option<u64>,
     /// When the client knew that it held the lock: the completion of `grant`.
     pub(crate) from: HistoryPoint,
-    /// The earliest end of the last lease.
+    /// The earliest possible end of the last lease.
     pub(crate) leased_until: Nanos,
-    /// The latest end of the lease, by the answers so far.
-    pub(crate) spent: Nanos,
-    /// When the first release was invoked that may have ended it.
-    pub(crate) left: Option<HistoryPoint>,
-    /// Whether it certainly ended: as many releases as entries were acknowledged.
+    /// The latest possible end of the lease, according to the answers so far.
+    pub(crate) latest_expiry: Nanos,
+    /// The invocation of the first release that may have ended the hold.
+    pub(crate) release_invoked: Option<HistoryPoint>,
+    /// Whether the hold has definitely ended, because the client has an acknowledged release for
+    /// each of its acquisitions, including re-entries.
     pub(crate) released: bool,
 }
 
 impl LockHold {
-    /// Until when the hold is certain.
-    pub(crate) fn until(&self) -> HistoryPoint {
+    /// The point until which the client certainly held the lock: the invocation of its release or
+    /// the earliest possible end of its lease, whichever comes first.
+    pub(crate) fn certain_until(&self) -> HistoryPoint {
         let leased = (self.leased_until, 0);
-        self.left.map_or(leased, |left| left.min(leased))
+        self.release_invoked
+            .map_or(leased, |release| release.min(leased))
     }
 
-    /// Whether the client certainly held the lock at any instant.
+    /// Whether there is at least one instant at which the client certainly held the lock. There is
+    /// none if the lease may have expired before the grant arrived.
     pub(crate) fn is_certain(&self) -> bool {
-        self.from < self.until()
+        self.from < self.certain_until()
     }
 
-    /// The request; the try-acquire itself, or the acquire with an unknown ticket.
-    pub(crate) fn asked_by(&self) -> usize {
+    /// The call that requested the lock: the request if it is known, otherwise the granting call.
+    pub(crate) fn request_call(&self) -> usize {
         self.request.unwrap_or(self.grant)
     }
 
-    /// The calls without which the hold would have ended before `at`, or its lease by `time`: an
-    /// entry for each release until then, and a renewal of a lease that was over.
-    pub(crate) fn kept<'h>(
+    /// The calls that prove that the client still held the lock at `at`, with a lease that lasted
+    /// beyond `time`. These are one re-entry for each release invoked before `at`, and a renewal if
+    /// the original lease ended too early.
+    pub(crate) fn supporting_calls<'h>(
         &self,
         history: &'h History,
         clocks: LeaseClockDrift,
@@ -57,8 +63,8 @@ impl LockHold {
     ) -> Vec<&'h Call> {
         let mine = |call: &&'h Call| call.process == self.process;
         let lasts = |call: &&'h Call| {
-            granted(call).is_some_and(|(token, lease_ms)| {
-                token == self.token && clocks.earliest_end(call.invoked.time, lease_ms) > time
+            token_and_lease(call).is_some_and(|(token, lease_ms)| {
+                token == self.token && clocks.earliest_expiry(call.invoked.time, lease_ms) > time
             })
         };
         let calls = history.calls().get(self.grant..).unwrap_or_default();
@@ -70,27 +76,27 @@ impl LockHold {
             let of_lock = move |call: &&'h Call| call.operation.key() == lock;
             later.iter().filter(mine).filter(of_lock)
         };
-        let left = later().take_while(|call| invoked(call) < at);
-        let left = left.filter(|call| self.is_release(call)).count();
-        let entries = later().filter(|call| self.is_entry(call)).take(left);
-        let mut kept: Vec<&Call> = entries.collect();
-        if !lasts(&grant) && !kept.iter().any(lasts) {
-            kept.extend(later().find(lasts));
+        let releases = later().take_while(|call| invocation_point(call) < at);
+        let releases = releases.filter(|call| self.is_release(call)).count();
+        let entries = later().filter(|call| self.is_reentry(call)).take(releases);
+        let mut support: Vec<&Call> = entries.collect();
+        if !lasts(&grant) && !support.iter().any(lasts) {
+            support.extend(later().find(lasts));
         }
-        kept
+        support
     }
 
     fn is_release(&self, call: &Call) -> bool {
         matches!(call.operation, Operation::Release { token, .. } if Some(token) == self.token)
     }
 
-    fn is_entry(&self, call: &Call) -> bool {
+    fn is_reentry(&self, call: &Call) -> bool {
         let enters = matches!(
             call.operation,
             Operation::Acquire { .. } | Operation::TryAcquire { .. }
         );
-        granted(call).is_some_and(|(token, _)| token.is_some() && token == self.token)
+        token_and_lease(call).is_some_and(|(token, _)| token.is_some() && token == self.token)
             && enters
-            && ended(call) > self.from
+            && completion_point(call) > self.from
     }
 }

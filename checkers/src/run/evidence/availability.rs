@@ -1,27 +1,29 @@
-//! The share of operations that were answered on each side of a partition.
+//! The fraction of operations that were answered on each side of a partition.
 //!
-//! A side is a set of nodes that reach each other in both directions, perhaps through others. The
-//! side with a majority of the nodes is one; all other nodes together are the other. An operation
-//! counts for the side of its client's node.
+//! A side is a set of nodes that can reach each other in both directions, possibly through other
+//! nodes. Operations are counted separately for the majority side and for all remaining nodes,
+//! according to the node of their client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::verdict::Availability;
-use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, Outcome, Reason};
+use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, Outcome};
 
 const PARTITION: &str = "partition";
-/// Operations outstanding when the partition was healed count if they had waited for so long.
-const WAITED: Nanos = 250_000_000;
-/// Refusals that depend on the data: they count as answers.
-pub(super) const TELLING: [&str; 4] = [
+/// An operation that was still pending when the partition was healed counts as unanswered if it had
+/// been waiting for at least this long. Otherwise it is not counted.
+const UNANSWERED_AFTER: Nanos = 250_000_000;
+/// The codes of errors that result from the stored data and not from an outage. An operation that
+/// fails with one of them counts as answered.
+const DATA_DEPENDENT_ERRORS: [&str; 4] = [
     "precondition-failed",
     "key-does-not-exist",
     "key-already-exists",
     "txn-conflict",
 ];
 
-/// Counts operations during partitions, and those answered; `None` without a partition.
-pub(super) fn gather(history: &History, spans: &[FaultSpan]) -> Option<Availability> {
+/// Counts the operations during partitions, and how many were answered; `None` without a partition.
+pub(super) fn measure_availability(history: &History, spans: &[FaultSpan]) -> Option<Availability> {
     let partitions: Vec<&FaultSpan> = spans
         .iter()
         .filter(|span| span.fault == PARTITION && span.bit == Some(true))
@@ -34,53 +36,62 @@ pub(super) fn gather(history: &History, spans: &[FaultSpan]) -> Option<Availabil
         .iter()
         .filter_map(|c| c.node.as_ref())
         .collect();
-    let mut found = Availability {
+    let mut availability = Availability {
         partitions: partitions.len() as u64,
         ..Availability::default()
     };
     for span in partitions {
-        let majority = majority(&nodes, &span.links);
+        let majority = majority_side(&nodes, &span.links);
         for call in history.calls() {
-            let (Some(node), Some(answered)) = (&call.node, answered(call, span)) else {
+            let (Some(node), Some(answered)) = (&call.node, was_answered_during(call, span)) else {
                 continue;
             };
             let side = match majority.contains(node) {
-                true => &mut found.majority,
-                false => &mut found.minority,
+                true => &mut availability.majority,
+                false => &mut availability.minority,
             };
             side.asked += 1;
             side.answered += u64::from(answered);
         }
     }
-    Some(found)
+    Some(availability)
 }
 
-/// Whether an operation was answered during the partition; `None` if it does not count.
-fn answered(call: &Call, span: &FaultSpan) -> Option<bool> {
-    let over = span.to.unwrap_or(Nanos::MAX);
-    let asked = call.invoked.time;
-    if !(span.from..over).contains(&asked) {
+/// Whether an operation was answered during the partition `span`. `None` if it was invoked outside
+/// the partition, or too shortly before the heal to tell.
+fn was_answered_during(call: &Call, span: &FaultSpan) -> Option<bool> {
+    let healed = span.to.unwrap_or(Nanos::MAX);
+    let invoked = call.invoked.time;
+    if !(span.from..healed).contains(&invoked) {
         return None;
     }
-    let told = |reason: &Reason| TELLING.contains(&&*reason.code);
-    match (&call.completed, &call.outcome) {
-        (Some(end), outcome) if end.time <= over => Some(match outcome {
-            Outcome::Ok(_) => true,
-            Outcome::Fail(reason) => told(reason),
-            Outcome::Info(_) => false,
-        }),
-        _ if over.saturating_sub(asked) >= WAITED => Some(false),
+    match &call.completed {
+        Some(end) if end.time <= healed => Some(is_served(&call.outcome)),
+        _ if healed.saturating_sub(invoked) >= UNANSWERED_AFTER => Some(false),
         _ => None,
     }
 }
 
-/// The nodes of the majority side; empty if there is none.
-fn majority(nodes: &BTreeSet<&NodeId>, cut: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
-    let parted = |a: &NodeId, b: &NodeId| {
-        let mut cut = cut.iter();
-        cut.any(|(from, to)| (from == a && to == b) || (from == b && to == a))
+/// Whether the system served the operation: it succeeded, or failed because of the data.
+pub(crate) fn is_served(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Ok(_) => true,
+        Outcome::Fail(reason) => DATA_DEPENDENT_ERRORS.contains(&&*reason.code),
+        Outcome::Info(_) => false,
+    }
+}
+
+/// The nodes on the side of a partition that has a majority; empty if no side has one.
+/// `blocked_links` are the links that the partition blocks.
+fn majority_side(
+    nodes: &BTreeSet<&NodeId>,
+    blocked_links: &[(NodeId, NodeId)],
+) -> BTreeSet<NodeId> {
+    let is_blocked = |a: &NodeId, b: &NodeId| {
+        let mut blocked_links = blocked_links.iter();
+        blocked_links.any(|(from, to)| (from == a && to == b) || (from == b && to == a))
     };
-    // All nodes that a node reaches are on its side.
+    // Label the connected components.
     let mut side_of: BTreeMap<&NodeId, usize> = BTreeMap::new();
     for (number, node) in nodes.iter().enumerate() {
         let mut reached = vec![*node];
@@ -89,10 +100,10 @@ fn majority(nodes: &BTreeSet<&NodeId>, cut: &[(NodeId, NodeId)]) -> BTreeSet<Nod
                 continue;
             }
             side_of.insert(at, number);
-            reached.extend(nodes.iter().filter(|next| !parted(at, next)));
+            reached.extend(nodes.iter().filter(|next| !is_blocked(at, next)));
         }
     }
-    let size = |side: usize| side_of.values().filter(|of| **of == side).count();
+    let size = |side: usize| side_of.values().filter(|other| **other == side).count();
     let largest = (0..nodes.len()).find(|side| 2 * size(*side) > nodes.len());
     let members = side_of.iter().filter(|(_, side)| Some(**side) == largest);
     members.map(|(node, _)| NodeId::clone(node)).collect()
@@ -100,18 +111,18 @@ fn majority(nodes: &BTreeSet<&NodeId>, cut: &[(NodeId, NodeId)]) -> BTreeSet<Nod
 
 #[cfg(test)]
 mod tests {
-    use tribunal_results::{Answer, EventStamp, Operation};
+    use tribunal_results::{Answer, EventStamp, Operation, Reason};
 
     use super::*;
 
     const CUT: Nanos = 1_000_000_000;
-    const CURE: Nanos = 3_000_000_000;
+    const HEAL: Nanos = 3_000_000_000;
 
     fn span(links: &[(&str, &str)]) -> FaultSpan {
         FaultSpan {
             fault: PARTITION.into(),
             from: CUT,
-            to: Some(CURE),
+            to: Some(HEAL),
             links: links
                 .iter()
                 .map(|(a, b)| ((*a).into(), (*b).into()))
@@ -121,13 +132,13 @@ mod tests {
         }
     }
 
-    fn call(asked: Nanos, ended: Option<Nanos>, outcome: Outcome) -> Call {
+    fn call(invoked: Nanos, ended: Option<Nanos>, outcome: Outcome) -> Call {
         let stamp = |time| EventStamp { index: time, time };
         Call {
             process: 0,
             node: Some("n1".into()),
             operation: Operation::Read { key: 1.into() },
-            invoked: stamp(asked),
+            invoked: stamp(invoked),
             completed: ended.map(stamp),
             outcome,
             moved: 0,
@@ -135,29 +146,29 @@ mod tests {
     }
 
     #[test]
-    fn a_side_is_who_reaches_each_other_even_through_others() {
+    fn a_side_includes_nodes_that_are_reachable_only_through_others() {
         let names = ["n1", "n2", "n3", "n4", "n5"].map(NodeId::from);
         let nodes: BTreeSet<&NodeId> = names.iter().collect();
-        let of = |cut: &[(&str, &str)]| {
+        let majority_of = |cut: &[(&str, &str)]| {
             let span = span(cut);
-            let side = majority(&nodes, &span.links);
+            let side = majority_side(&nodes, &span.links);
             side.iter()
                 .map(ToString::to_string)
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        assert_eq!(of(&[("n1", "n2")]), "n1 n2 n3 n4 n5");
+        assert_eq!(majority_of(&[("n1", "n2")]), "n1 n2 n3 n4 n5");
         let lone = [("n1", "n2"), ("n1", "n3"), ("n4", "n1"), ("n1", "n5")];
-        assert_eq!(of(&lone), "n2 n3 n4 n5");
+        assert_eq!(majority_of(&lone), "n2 n3 n4 n5");
         let halves: Vec<(&str, &str)> = ["n1", "n2"]
             .into_iter()
             .flat_map(|a| ["n3", "n4", "n5"].map(|b| (a, b)))
             .collect();
-        assert_eq!(of(&halves), "n3 n4 n5");
+        assert_eq!(majority_of(&halves), "n3 n4 n5");
     }
 
     #[test]
-    fn what_counts_is_asked_and_answered_while_nodes_are_parted() {
+    fn only_operations_during_the_partition_count() {
         let span = span(&[]);
         let ok = || Outcome::Ok(Answer::Value(None));
         let fail = |code: &str| Outcome::Fail(Reason::new(code, ""));
@@ -172,16 +183,16 @@ mod tests {
                 call(CUT, Some(CUT + 5), fail("temporarily-unavailable")),
                 Some(false),
             ),
-            (call(CUT, Some(CURE + 5), ok()), Some(false)),
+            (call(CUT, Some(HEAL + 5), ok()), Some(false)),
             (
                 call(CUT, None, Outcome::Info(Reason::new("open", ""))),
                 Some(false),
             ),
-            (call(CURE - 5, Some(CURE + 5), ok()), None),
-            (call(CURE, Some(CURE + 5), ok()), None),
+            (call(HEAL - 5, Some(HEAL + 5), ok()), None),
+            (call(HEAL, Some(HEAL + 5), ok()), None),
         ];
         for (call, expected) in cases {
-            assert_eq!(answered(&call, &span), expected, "{call:?}");
+            assert_eq!(was_answered_during(&call, &span), expected, "{call:?}");
         }
     }
 }

@@ -1,19 +1,19 @@
-//! Faults that cannot take effect: on links between nodes that never send each other messages.
+//! Detects faults that cannot take effect, because their links carry no messages.
 
 use std::collections::BTreeSet;
 
-use tribunal_results::message::MessageAction;
+use tribunal_results::history::message::MessageAction;
 use tribunal_results::{FaultSpan, RunRecord};
 
-/// Whether the nodes at the ends of the fault's links sent each other no message in the whole run,
-/// according to the message journal. A partition does not affect nodes that only use a service.
-pub(super) fn is_moot(fault: &str, spans: &[FaultSpan], record: &RunRecord) -> bool {
+/// Whether the message journal shows no message between the nodes at the ends of the fault's links.
+/// For example, a partition does not affect nodes that only talk to a service.
+pub(super) fn targets_unused_links(fault: &str, spans: &[FaultSpan], record: &RunRecord) -> bool {
     let links = spans.iter().filter(|span| span.fault == fault);
     let links = links.flat_map(|span| &span.links);
     let ends: BTreeSet<&str> = links.flat_map(|(from, to)| [&**from, &**to]).collect();
     let journal = &record.messages;
-    let is_end = |place: u32| {
-        let node = journal.nodes.get(place as usize);
+    let is_end = |index: u32| {
+        let node = journal.nodes.get(index as usize);
         node.is_some_and(|node| ends.contains(&**node))
     };
     let mut events = journal.events.iter();
@@ -26,12 +26,13 @@ pub(super) fn is_moot(fault: &str, spans: &[FaultSpan], record: &RunRecord) -> b
 
 #[cfg(test)]
 mod tests {
-    use tribunal_results::{MessageEvent, MessageJournal, message::ClockReadings};
+    use tribunal_results::history::message::ClockReadings;
+    use tribunal_results::{MessageEvent, MessageJournal};
 
     use super::*;
 
     #[test]
-    fn only_links_between_nodes_that_never_talk_are() {
+    fn only_faults_on_unused_links_are_moot() {
         let span = FaultSpan {
             fault: "partition".into(),
             to: Some(9),
@@ -39,7 +40,7 @@ mod tests {
             bit: Some(false),
             ..FaultSpan::default()
         };
-        let of = |to: &[u32]| RunRecord {
+        let record_with = |to: &[u32]| RunRecord {
             messages: MessageJournal {
                 nodes: ["n1", "n2", "lin-kv"].map(Into::into).into(),
                 events: (to.iter().zip(0..))
@@ -59,12 +60,22 @@ mod tests {
             ..RunRecord::default()
         };
         let spans = [span];
-        assert!(is_moot("partition", &spans, &of(&[2, 2])));
-        assert!(!is_moot("partition", &spans, &of(&[2, 1])), "they talk");
+        assert!(targets_unused_links(
+            "partition",
+            &spans,
+            &record_with(&[2, 2])
+        ));
         assert!(
-            !is_moot("partition", &spans, &of(&[])),
-            "nobody recorded it"
+            !targets_unused_links("partition", &spans, &record_with(&[2, 1])),
+            "they talk"
         );
-        assert!(!is_moot("kill", &spans, &of(&[2])), "no fault of links");
+        assert!(
+            !targets_unused_links("partition", &spans, &record_with(&[])),
+            "no messages were recorded"
+        );
+        assert!(
+            !targets_unused_links("kill", &spans, &record_with(&[2])),
+            "not a link fault"
+        );
     }
 }

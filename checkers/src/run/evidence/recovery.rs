@@ -1,58 +1,66 @@
-//! How long the affected nodes took to serve again after each fault was healed.
+//! Measures how long the affected nodes took to serve again after each fault was healed.
 //!
-//! The time is measured from the healing, or from when the last of these nodes was ready again if
-//! that is later, to the first answer that a client got from one of them. Time in which no client asks
-//! does not count, and nothing is measured if another fault follows before that.
+//! The measurement starts when the fault is healed, or when the last affected node is ready again,
+//! whichever is later. It ends at the first answer from one of these nodes. Time in which no client
+//! has a request pending is excluded. If the next fault is injected before that answer, there is no
+//! measurement.
 
 use std::collections::BTreeMap;
 
 use tribunal_results::verdict::RecoveryTimes;
-use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, NodeState, Outcome};
+use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, NodeState};
 
-use super::availability::TELLING;
-use super::pace::quantile;
+use super::availability::is_served;
+use super::latency::quantile;
 
-/// The name of the clients' end of links.
+/// The placeholder that appears instead of a node name when a fault affects the link between a node
+/// and the clients.
 const CLIENTS: &str = "clients";
 
-/// The recoveries from faults that took effect, by the fault's name.
-pub(super) fn gather(history: &History, spans: &[FaultSpan]) -> BTreeMap<String, RecoveryTimes> {
-    let mut found: BTreeMap<String, Vec<Option<Nanos>>> = BTreeMap::new();
+/// The recovery times after the faults that took effect, by fault name.
+pub(super) fn measure_recovery_times(
+    history: &History,
+    spans: &[FaultSpan],
+) -> BTreeMap<String, RecoveryTimes> {
+    let mut recoveries: BTreeMap<String, Vec<Option<Nanos>>> = BTreeMap::new();
     for span in spans.iter().filter(|span| span.bit == Some(true)) {
         let Some(healed) = span.to else { continue };
-        let hit = hit(span);
-        let ready = ready_again(history, &hit, healed);
-        let from = asked_since(history, &hit, ready).unwrap_or(ready);
+        let affected = affected_nodes(span);
+        let ready = ready_time(history, &affected, healed);
+        let from = first_pending_call_time(history, &affected, ready).unwrap_or(ready);
         let next = spans.iter().filter(|other| other.skipped.is_none());
         let next = next
             .map(|other| other.from)
             .filter(|at| *at >= healed)
             .min();
-        let took = first_answer(history, &hit, from)
+        let duration = first_answer_time(history, &affected, from)
             .filter(|at| next.is_none_or(|next| *at <= next))
             .map(|at| at - from);
-        found.entry(span.fault.clone()).or_default().push(took);
+        recoveries
+            .entry(span.fault.clone())
+            .or_default()
+            .push(duration);
     }
-    found
+    recoveries
         .into_iter()
-        .map(|(fault, all)| (fault, sum_up(&all)))
+        .map(|(fault, samples)| (fault, summarize_recoveries(&samples)))
         .collect()
 }
 
-fn sum_up(all: &[Option<Nanos>]) -> RecoveryTimes {
-    let mut took: Vec<Nanos> = all.iter().copied().flatten().collect();
-    took.sort_unstable();
+fn summarize_recoveries(samples: &[Option<Nanos>]) -> RecoveryTimes {
+    let mut durations: Vec<Nanos> = samples.iter().copied().flatten().collect();
+    durations.sort_unstable();
     RecoveryTimes {
-        measured: took.len() as u64,
-        unmeasured: (all.len() - took.len()) as u64,
-        median: took.get(took.len() / 2).copied().unwrap_or(0),
-        p99: quantile(&took, 99, 100).unwrap_or(0),
-        slowest: took.last().copied().unwrap_or(0),
+        measured: durations.len() as u64,
+        unmeasured: (samples.len() - durations.len()) as u64,
+        median: durations.get(durations.len() / 2).copied().unwrap_or(0),
+        p99: quantile(&durations, 99, 100).unwrap_or(0),
+        slowest: durations.last().copied().unwrap_or(0),
     }
 }
 
 /// The nodes that a fault affected: its targets, and the ends of its links.
-fn hit(span: &FaultSpan) -> Vec<&NodeId> {
+fn affected_nodes(span: &FaultSpan) -> Vec<&NodeId> {
     let ends = span.links.iter().flat_map(|(from, to)| [from, to]);
     let mut nodes: Vec<&NodeId> = span.nodes.iter().chain(ends).collect();
     nodes.retain(|node| &***node != CLIENTS);
@@ -61,10 +69,11 @@ fn hit(span: &FaultSpan) -> Vec<&NodeId> {
     nodes
 }
 
-/// When all of these nodes were ready again, if any was not when the fault was healed.
-fn ready_again(history: &History, hit: &[&NodeId], healed: Nanos) -> Nanos {
+/// The time at which all `affected` nodes were ready again after a fault that was healed at the
+/// time `healed`. If none of them was still starting at that time, the result is `healed`.
+fn ready_time(history: &History, affected: &[&NodeId], healed: Nanos) -> Nanos {
     let mut ready = healed;
-    for node in hit {
+    for node in affected {
         let events = history.node_events().iter();
         let own: Vec<_> = events.filter(|(_, event)| event.node == **node).collect();
         let split = own.partition_point(|(time, _)| *time <= healed);
@@ -80,42 +89,36 @@ fn ready_again(history: &History, hit: &[&NodeId], healed: Nanos) -> Nanos {
     ready
 }
 
-/// The operations that clients asked these nodes for.
-fn asked<'a>(history: &'a History, nodes: &'a [&NodeId]) -> impl Iterator<Item = &'a Call> {
-    let of_nodes = move |call: &&Call| call.node.as_ref().is_some_and(|n| nodes.contains(&n));
-    history.calls().iter().filter(of_nodes)
+/// The calls that clients sent to these nodes.
+fn calls_to_nodes<'a>(
+    history: &'a History,
+    nodes: &'a [&NodeId],
+) -> impl Iterator<Item = &'a Call> {
+    let is_to_nodes = move |call: &&Call| call.node.as_ref().is_some_and(|n| nodes.contains(&n));
+    history.calls().iter().filter(is_to_nodes)
 }
 
-/// From when on, at the earliest after `from`, a client waited for one of these nodes.
-fn asked_since(history: &History, nodes: &[&NodeId], from: Nanos) -> Option<Nanos> {
+/// The earliest time at or after `from` at which a client waited for one of these nodes.
+fn first_pending_call_time(history: &History, nodes: &[&NodeId], from: Nanos) -> Option<Nanos> {
     let is_open = |call: &&Call| call.completed.is_none_or(|end| end.time >= from);
-    let unanswered = asked(history, nodes).filter(is_open);
+    let unanswered = calls_to_nodes(history, nodes).filter(is_open);
     unanswered.map(|call| call.invoked.time.max(from)).min()
 }
 
-/// When a client first got an answer from one of these nodes.
-fn first_answer(history: &History, nodes: &[&NodeId], from: Nanos) -> Option<Nanos> {
-    let answers = asked(history, nodes).filter(|call| is_answer(&call.outcome));
+/// The time of the first answer from one of these nodes at or after `from`.
+fn first_answer_time(history: &History, nodes: &[&NodeId], from: Nanos) -> Option<Nanos> {
+    let answers = calls_to_nodes(history, nodes).filter(|call| is_served(&call.outcome));
     let times = answers.filter_map(|call| Some(call.completed?.time));
     times.filter(|time| *time >= from).min()
-}
-
-/// Whether an operation ended as it does when the system works.
-pub(crate) fn is_answer(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Ok(_) => true,
-        Outcome::Fail(reason) => TELLING.contains(&&*reason.code),
-        Outcome::Info(_) => false,
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tribunal_results::journal;
+    use tribunal_results::history::journal;
 
-    /// n1 is killed at 1 s, healed at 2 s, ready at 2.2 s, and answers at 2.5 s; what n2 answers
-    /// before, and what n1 had answered before, does not count. Then n2 is paused until the end.
+    /// n1 is killed at 1 s, healed at 2 s, ready at 2.2 s, and answers at 2.5 s. The earlier answer
+    /// from n2 does not count. Then n2 is paused, and receives no request afterwards.
     const HISTORY: &str = r#"{"format":"tribunal-history","version":1,"nodes":["n1","n2"]}
 {"index":0,"time":1000000000,"process":"nemesis","type":"invoke","f":"kill","value":{"id":0,"phase":"inject","nodes":["n1"]}}
 {"index":1,"time":1010000000,"process":"nemesis","type":"info","f":"kill","value":{"id":0,"phase":"injected","nodes":["n1"]}}
@@ -136,15 +139,15 @@ mod tests {
     #[test]
     fn recovery_counts_from_readiness_to_the_first_answer_of_a_node_that_was_hit() {
         let history = journal::read(HISTORY.as_bytes()).unwrap().history;
-        let found = gather(&history, &history.fault_spans());
-        let kill = found["kill"];
+        let recoveries = measure_recovery_times(&history, &history.fault_spans());
+        let kill = recoveries["kill"];
         assert_eq!((kill.measured, kill.unmeasured), (1, 0));
         assert_eq!((kill.median, kill.slowest), (300_000_000, 300_000_000));
-        let pause = found["pause"];
+        let pause = recoveries["pause"];
         assert_eq!(
             (pause.measured, pause.unmeasured),
             (0, 1),
-            "nobody asked n2 any more"
+            "n2 received no further request"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The reads of a history that came after all faults and writes, by object.
+//! Collects the final reads of each object: those that came after all faults and all writes.
 
 use std::collections::BTreeMap;
 
@@ -8,28 +8,29 @@ use super::ledger::{ReadAttempt, ReadBackGoal, WriteLedger, WrittenObject};
 use crate::findings::explain;
 use crate::run::recovery;
 
-/// A final read, and what it showed of one object.
+/// A final read, with its result for one object.
 pub(crate) type FinalRead<'h> = (&'h Call, ReadAttempt);
 
 /// The final reads of every object with an acknowledged write.
 pub(crate) struct FinalReads<'h> {
     history: &'h History,
     ledger: WriteLedger,
-    /// By the index of the object, in the order of completion.
+    /// For each object, its reads in order of completion.
     reads: Vec<Vec<FinalRead<'h>>>,
 }
 
 impl<'h> FinalReads<'h> {
-    /// `None` if a fault was never healed or a node never came back: the system then owes no answer,
-    /// and the checker `recovery` reports it.
-    pub(crate) fn of(history: &'h History, goal: ReadBackGoal) -> Option<Self> {
-        recovery::healed(history)?;
+    /// Collects the final reads. Returns `None` if a fault was never healed or a node never came
+    /// back. The system then need not respond, and the checker `recovery` reports the problem.
+    pub(crate) fn from_history(history: &'h History, goal: ReadBackGoal) -> Option<Self> {
+        recovery::last_heal_time(history)?;
         let mut states = history.node_events().iter().map(|(_, event)| event.state);
         if states.any(|state| matches!(state, NodeState::Died | NodeState::Unresponsive)) {
             return None;
         }
-        let recovered = recovery::whole(history).unwrap_or(0);
+        let recovered = recovery::all_ready_time(history).unwrap_or(0);
         let mut calls: Vec<&Call> = history.calls().iter().filter(|c| c.is_recorded()).collect();
+        // The ledger expects operations in order of completion.
         calls.sort_by_key(|call| call.completed.map_or(u64::MAX, |stamp| stamp.index));
 
         let mut ledger = WriteLedger::new(goal);
@@ -71,26 +72,27 @@ impl<'h> FinalReads<'h> {
         self.ledger.objects().iter().zip(reads)
     }
 
-    /// `p1's write k7 = 5 was acknowledged at 11.980 s (n1)`.
+    /// Describes an acknowledged write by its client, operation, time and node, for example `p1's
+    /// write k7 = 5 was acknowledged at 11.980 s (n1)`.
     pub(crate) fn describe_write(&self, write: u64) -> String {
         let call = self.history.call_at(write);
-        call.map(explain::acknowledged).unwrap_or_default()
+        call.map(explain::describe_ack).unwrap_or_default()
     }
 }
 
 /// The verdict if the record has no final reads to judge.
-pub(crate) fn without_final_reads(checker: &str, record: &RunRecord) -> Verdict {
+pub(crate) fn no_final_reads_verdict(checker: &str, record: &RunRecord) -> Verdict {
     match record.recovery {
         Some(_) => Verdict::valid(checker, "nothing to check: see the checker `recovery`"),
         None => Verdict::unknown(
             checker,
             "vacuous",
-            "only a run has a time limit for recovery",
+            "this check needs a recovery time limit, which is unknown if only a history is given",
         ),
     }
 }
 
-pub(crate) fn by_node<'h>(reads: &[FinalRead<'h>]) -> BTreeMap<&'h str, Vec<FinalRead<'h>>> {
+pub(crate) fn group_by_node<'h>(reads: &[FinalRead<'h>]) -> BTreeMap<&'h str, Vec<FinalRead<'h>>> {
     let mut nodes: BTreeMap<&str, Vec<FinalRead<'h>>> = BTreeMap::new();
     for read in reads {
         let node = read.0.node.as_deref().unwrap_or_default();
@@ -99,8 +101,9 @@ pub(crate) fn by_node<'h>(reads: &[FinalRead<'h>]) -> BTreeMap<&'h str, Vec<Fina
     nodes
 }
 
-/// Whether the time limit for recovery passed within a span, not counting stalls of this machine.
-pub(crate) fn exceeds_limit(record: &RunRecord, (from, to): (Nanos, Nanos)) -> bool {
+/// Whether the time from `from` to `to` reaches the time limit for recovery. Periods in which the
+/// machine that ran the test was stalled are not counted.
+pub(crate) fn exceeds_recovery_limit(record: &RunRecord, (from, to): (Nanos, Nanos)) -> bool {
     let waited = to.saturating_sub(from);
     let waited = waited.saturating_sub(record.history.stood_still(from, to));
     record.recovery.is_some_and(|limit| waited >= limit)

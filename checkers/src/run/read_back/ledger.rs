@@ -1,7 +1,7 @@
 //! The objects with acknowledged writes, and what a final read of each has to show.
 //!
-//! The generator of final reads and the checkers that judge them share this ledger, so that both
-//! agree on which reads are still due.
+//! Both the workload, which generates the final reads, and the checkers, which judge them, use this
+//! ledger. So they agree on which objects still have to be read.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,28 +12,30 @@ use tribunal_results::{Answer, MicroOp, Operation, Outcome, ReadObservation, Sca
 
 use crate::collections::log::LogOperation;
 
-/// The codes of failures that did not come from the system, and so say nothing about a lock.
+/// The error codes that mean that a request never reached the system. Such a failure does not show
+/// whether a lock is usable.
 const UNREACHED: [&str; 4] = ["no-connection", "not-sent", "refused", "no-adapter"];
 
-/// What the final reads have to show.
+/// What the reads at the end of a run have to show for the run to pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadBackGoal {
     /// Every object can be read. The workload's own checkers notice if the answer lacks a write.
     Readable,
     /// Every node that answers also shows the acknowledged writes. This is for consistency models
-    /// that allow a read to be arbitrarily stale, and so cannot tell stale data from lost data.
+    /// that allow a read to be arbitrarily stale, and so cannot distinguish stale from lost data.
     Visible,
 }
 
 /// Identifies a write. The caller of [`WriteLedger::record`] chooses it.
 pub type WriteId = u64;
 
-/// What one attempt to read an object showed.
+/// The result of one attempt to read an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadAttempt {
-    /// The answer meets the goal.
+    /// The read returned everything that the [`ReadBackGoal`] requires.
     Complete,
-    /// A poll of a log is right so far, and has to be continued at this offset.
+    /// A poll of a log skipped no acknowledged message, but did not reach the end of the log. The
+    /// next poll must start at this offset.
     Partial(u64),
     /// The answer lacks this acknowledged write.
     Lacks(WriteId),
@@ -82,7 +84,7 @@ impl fmt::Display for WrittenObject {
 }
 
 impl WrittenObject {
-    /// The object's name.
+    /// The object's key.
     pub const fn key(&self) -> &Scalar {
         &self.key
     }
@@ -92,7 +94,8 @@ impl WrittenObject {
         self.last_write
     }
 
-    /// Whether it is a lock or semaphore. These cannot be read, so they are probed by an acquisition.
+    /// Whether the object is a lock or a semaphore. These cannot be read, so the final check tries
+    /// to acquire them instead.
     pub const fn is_lock(&self) -> bool {
         matches!(
             self.kind,
@@ -100,7 +103,8 @@ impl WrittenObject {
         )
     }
 
-    /// The operation that reads it; a log is polled from `offset`.
+    /// The operation that reads this object. If the object is a log, the operation polls it from
+    /// `offset`.
     pub fn read(&self, offset: u64) -> Operation {
         let key = self.key.clone();
         match self.kind {
@@ -129,10 +133,10 @@ impl WrittenObject {
     }
 }
 
-/// What is known of the final content of an object, whatever the order of concurrent writes.
+/// Constraints on the final content of an object that hold in every order of concurrent writes.
 #[derive(Debug, Default)]
 struct ExpectedContent {
-    /// The acknowledged elements of a list, or rows of a class.
+    /// Maps each acknowledged list element or table row to the write that added it.
     elements: BTreeMap<Scalar, WriteId>,
     /// The rows that may have been deleted.
     deleted: FxHashSet<Scalar>,
@@ -140,46 +144,50 @@ struct ExpectedContent {
     offsets: BTreeMap<u64, WriteId>,
     /// How often each value may have been written to a register.
     times_written: FxHashMap<Scalar, u32>,
-    /// The values of a register that a causally later write replaced, each with that write.
+    /// Maps each register value that is known to be overwritten to the causally later write that
+    /// replaced it.
     overwritten: FxHashMap<Scalar, WriteId>,
     /// The value that each process wrote last outside of transactions.
     last_of_process: FxHashMap<u64, Scalar>,
 }
 
 impl ExpectedContent {
-    fn missing_element(&self, seen: &[Scalar]) -> Option<WriteId> {
+    fn write_of_missing_element(&self, seen: &[Scalar]) -> Option<WriteId> {
         let seen: FxHashSet<&Scalar> = seen.iter().collect();
         let mut elements = self.elements.iter();
         let missing = elements.find(|(it, _)| !seen.contains(it) && !self.deleted.contains(*it));
         missing.map(|(_, write)| *write)
     }
 
-    fn overwriter_of(&self, value: &Scalar) -> Option<WriteId> {
-        // A value that was written twice may have come back.
+    fn overwriting_write(&self, value: &Scalar) -> Option<WriteId> {
+        // A value that was written twice may have been restored by the second write.
         let is_unique = self.times_written.get(value) == Some(&1);
         self.overwritten.get(value).copied().filter(|_| is_unique)
     }
 
     fn assess_poll(&self, from: u64, seen: &FxHashSet<u64>) -> ReadAttempt {
-        // Messages of indeterminate sends may fill a whole answer.
+        // A poll has not skipped an acknowledged offset if it stopped before reaching it. That can
+        // happen if it returned only messages whose sends had an unknown outcome.
         let is_before = |due: u64| from < due && seen.iter().max().is_some_and(|last| *last < due);
         let mut due = self.offsets.range(from..).enumerate();
         match due.find(|(_, (offset, _))| !seen.contains(offset)) {
             None => ReadAttempt::Complete,
             Some((0, (offset, write))) if !is_before(*offset) => ReadAttempt::Lacks(*write),
-            // A poll may return any number of messages.
+            // A poll may stop before the end of the log, so the next poll has to continue at the
+            // first missing offset.
             Some((_, (offset, _))) => ReadAttempt::Partial(*offset),
         }
     }
 }
 
-/// The objects with acknowledged writes, in the order of their first one.
+/// The objects with acknowledged writes, in order of their first acknowledgement.
 #[derive(Debug)]
 pub struct WriteLedger {
     goal: ReadBackGoal,
     objects: Vec<WrittenObject>,
     indexes: FxHashMap<(ObjectKind, Scalar), usize>,
-    /// Empty unless the goal is [`ReadBackGoal::Visible`].
+    /// The expected content of each object, by key. Empty unless the goal is
+    /// [`ReadBackGoal::Visible`].
     contents: FxHashMap<Scalar, ExpectedContent>,
 }
 
@@ -209,10 +217,10 @@ impl WriteLedger {
         outcome: &Outcome,
     ) -> bool {
         let written = written_objects(operation, outcome);
-        let writes_data = !written.is_empty() && lock_of(operation).is_none();
+        let writes_data = !written.is_empty() && requested_lock(operation).is_none();
         if matches!(outcome, Outcome::Ok(_)) {
             for (kind, key) in written {
-                self.acknowledge(id, kind, key);
+                self.record_acknowledged_write(id, kind, key);
             }
         }
         if self.goal == ReadBackGoal::Visible && !matches!(outcome, Outcome::Fail(_)) {
@@ -221,7 +229,7 @@ impl WriteLedger {
         writes_data
     }
 
-    fn acknowledge(&mut self, last_write: WriteId, kind: ObjectKind, key: Scalar) {
+    fn record_acknowledged_write(&mut self, last_write: WriteId, kind: ObjectKind, key: Scalar) {
         let next = self.objects.len();
         let index = *self.indexes.entry((kind, key.clone())).or_insert(next);
         match self.objects.get_mut(index) {
@@ -234,7 +242,7 @@ impl WriteLedger {
         }
     }
 
-    fn content(&mut self, key: &Scalar) -> &mut ExpectedContent {
+    fn expected_content_mut(&mut self, key: &Scalar) -> &mut ExpectedContent {
         self.contents.entry(key.clone()).or_default()
     }
 
@@ -242,8 +250,10 @@ impl WriteLedger {
         let is_ok = matches!(outcome, Outcome::Ok(_));
         match (op, outcome) {
             (Operation::Write { key, value } | Operation::Cas { key, to: value, .. }, _) => {
-                let content = self.content(key);
+                let content = self.expected_content_mut(key);
                 *content.times_written.entry(value.clone()).or_default() += 1;
+                // Outside of transactions, a write is only known to overwrite the previous write of
+                // the same process.
                 if is_ok && let Some(old) = content.last_of_process.insert(process, value.clone()) {
                     content.overwritten.insert(old, id);
                 }
@@ -256,10 +266,12 @@ impl WriteLedger {
                 for step in steps {
                     match step {
                         TableStep::Insert { class, row } if is_ok => {
-                            self.content(class).elements.insert(row.clone(), id);
+                            self.expected_content_mut(class)
+                                .elements
+                                .insert(row.clone(), id);
                         }
                         TableStep::Delete { class, row } => {
-                            self.content(class).deleted.insert(row.clone());
+                            self.expected_content_mut(class).deleted.insert(row.clone());
                         }
                         _ => {}
                     }
@@ -270,16 +282,17 @@ impl WriteLedger {
                     LogOperation::parse(op, outcome)
                 {
                     let acknowledged = offset.map(|offset| (offset, id));
-                    self.content(&key).offsets.extend(acknowledged);
+                    self.expected_content_mut(&key).offsets.extend(acknowledged);
                 }
             }
         }
     }
 
-    /// `committed` is `None` if the outcome is indeterminate.
+    /// Records the writes of a transaction. `committed` is the transaction's write ID if it
+    /// committed, and `None` if its outcome is indeterminate.
     fn record_transaction(&mut self, committed: Option<WriteId>, micros: &[MicroOp]) {
-        // A write replaces the version that its transaction read or wrote before, at every level
-        // that forbids G1c.
+        // A write overwrites the version of its key that the same transaction last read or wrote.
+        // This holds at every isolation level that forbids G1c.
         let mut current: FxHashMap<&Scalar, &Scalar> = FxHashMap::default();
         for micro in micros {
             match micro {
@@ -292,10 +305,10 @@ impl WriteLedger {
                 MicroOp::Read { .. } => {}
                 MicroOp::Append { key, value } => {
                     let acknowledged = committed.map(|id| (value.clone(), id));
-                    self.content(key).elements.extend(acknowledged);
+                    self.expected_content_mut(key).elements.extend(acknowledged);
                 }
                 MicroOp::Write { key, value } => {
-                    let content = self.content(key);
+                    let content = self.expected_content_mut(key);
                     *content.times_written.entry(value.clone()).or_default() += 1;
                     let replaced = current.insert(key, value).cloned();
                     content.overwritten.extend(replaced.zip(committed));
@@ -304,23 +317,30 @@ impl WriteLedger {
         }
     }
 
-    /// What an operation showed of each object that it tried to read, by the object's index.
+    /// Judges an operation as an attempt to read back written objects. For each written object that
+    /// it reads, returns the object's index in [`Self::objects`] and the result of the attempt.
     pub fn assess(&self, operation: &Operation, outcome: &Outcome) -> Vec<(usize, ReadAttempt)> {
         let assess = |(kind, key): (ObjectKind, Scalar)| {
             let index = *self.indexes.get(&(kind, key))?;
             Some((
                 index,
-                self.attempt(self.objects.get(index)?, operation, outcome),
+                self.assess_object(self.objects.get(index)?, operation, outcome),
             ))
         };
         let objects = read_objects(operation).into_iter();
         objects.filter_map(assess).collect()
     }
 
-    fn attempt(&self, object: &WrittenObject, op: &Operation, outcome: &Outcome) -> ReadAttempt {
+    fn assess_object(
+        &self,
+        object: &WrittenObject,
+        op: &Operation,
+        outcome: &Outcome,
+    ) -> ReadAttempt {
         let answer = match outcome {
             Outcome::Ok(answer) => answer,
-            // A client that is gone may hold a lock for ever: a refusal or a wait proves nothing.
+            // A crashed client may hold a lock forever. So a refusal or a timeout counts as a
+            // successful probe, provided that the request reached the system.
             Outcome::Fail(reason) if object.is_lock() && !UNREACHED.contains(&&*reason.code) => {
                 return ReadAttempt::Complete;
             }
@@ -334,18 +354,18 @@ impl WriteLedger {
         };
         let missing = match (object.kind, answer) {
             (ObjectKind::Register, Answer::Value(None)) => Some(object.last_write),
-            (ObjectKind::Register, Answer::Value(Some(value))) => content.overwriter_of(value),
+            (ObjectKind::Register, Answer::Value(Some(value))) => content.overwriting_write(value),
             (_, Answer::Txn(micros)) => micros.iter().find_map(|micro| match micro {
                 MicroOp::Read { key, seen } if *key == object.key => match seen {
                     ReadObservation::Nothing => Some(object.last_write),
-                    ReadObservation::Value(value) => content.overwriter_of(value),
-                    ReadObservation::List(list) => content.missing_element(list),
+                    ReadObservation::Value(value) => content.overwriting_write(value),
+                    ReadObservation::List(list) => content.write_of_missing_element(list),
                 },
                 _ => None,
             }),
             (_, Answer::TableTxn(steps)) => steps.iter().find_map(|step| match step {
                 TableStep::Select { class, rows } if *class == object.key => {
-                    content.missing_element(rows.as_deref().unwrap_or_default())
+                    content.write_of_missing_element(rows.as_deref().unwrap_or_default())
                 }
                 _ => None,
             }),
@@ -371,7 +391,7 @@ fn assess_poll(
     content.assess_poll(from.unwrap_or(0), &messages.map(|it| it.0).collect())
 }
 
-fn lock_of(operation: &Operation) -> Option<(ObjectKind, Scalar)> {
+fn requested_lock(operation: &Operation) -> Option<(ObjectKind, Scalar)> {
     match operation {
         Operation::TryAcquire { lock } => Some((ObjectKind::Lock, lock.clone())),
         Operation::Request { lock } => Some((ObjectKind::QueuedLock, lock.clone())),
@@ -381,12 +401,14 @@ fn lock_of(operation: &Operation) -> Option<(ObjectKind, Scalar)> {
 }
 
 fn written_objects(operation: &Operation, outcome: &Outcome) -> Vec<(ObjectKind, Scalar)> {
-    let one = |kind, key: &Scalar| vec![(kind, key.clone())];
+    let single = |kind, key: &Scalar| vec![(kind, key.clone())];
     match operation {
-        Operation::Write { key, .. } | Operation::Cas { key, .. } => one(ObjectKind::Register, key),
-        Operation::Add { key, .. } | Operation::Remove { key, .. } => one(ObjectKind::Set, key),
-        Operation::Increment { key, .. } => one(ObjectKind::Counter, key),
-        Operation::Transfer { key, .. } => one(ObjectKind::Bank, key),
+        Operation::Write { key, .. } | Operation::Cas { key, .. } => {
+            single(ObjectKind::Register, key)
+        }
+        Operation::Add { key, .. } | Operation::Remove { key, .. } => single(ObjectKind::Set, key),
+        Operation::Increment { key, .. } => single(ObjectKind::Counter, key),
+        Operation::Transfer { key, .. } => single(ObjectKind::Bank, key),
         Operation::Txn { micros } => {
             let writes = micros.iter().filter_map(|micro| match micro {
                 MicroOp::Write { key, .. } => {
@@ -412,18 +434,18 @@ fn written_objects(operation: &Operation, outcome: &Outcome) -> Vec<(ObjectKind,
                 _ => Vec::new(),
             }
         }
-        _ => lock_of(operation).into_iter().collect(),
+        _ => requested_lock(operation).into_iter().collect(),
     }
 }
 
-/// The objects that an operation may read. A read in a transaction does not tell the kind of its key.
+/// The objects that an operation may read. A transactional read may be of a register or of a list.
 fn read_objects(operation: &Operation) -> Vec<(ObjectKind, Scalar)> {
-    let one = |kind, key: &Scalar| vec![(kind, key.clone())];
+    let single = |kind, key: &Scalar| vec![(kind, key.clone())];
     match operation {
-        Operation::Read { key } => one(ObjectKind::Register, key),
-        Operation::Members { key } => one(ObjectKind::Set, key),
-        Operation::Count { key } => one(ObjectKind::Counter, key),
-        Operation::Balances { key } => one(ObjectKind::Bank, key),
+        Operation::Read { key } => single(ObjectKind::Register, key),
+        Operation::Members { key } => single(ObjectKind::Set, key),
+        Operation::Count { key } => single(ObjectKind::Counter, key),
+        Operation::Balances { key } => single(ObjectKind::Bank, key),
         Operation::Txn { micros } => {
             let keys = micros.iter().filter_map(|micro| match micro {
                 MicroOp::Read { key, .. } => Some(key),
@@ -447,6 +469,6 @@ fn read_objects(operation: &Operation) -> Vec<(ObjectKind, Scalar)> {
             let keys = LogOperation::polled_offsets(operation).into_keys();
             keys.map(|key| (ObjectKind::Log, key)).collect()
         }
-        _ => lock_of(operation).into_iter().collect(),
+        _ => requested_lock(operation).into_iter().collect(),
     }
 }

@@ -11,7 +11,9 @@ mod ledger;
 use tribunal_results::record::CAVEAT;
 use tribunal_results::{Anomaly, Call, Outcome, RunRecord, Verdict};
 
-use self::final_reads::{FinalRead, FinalReads, by_node, exceeds_limit, without_final_reads};
+use self::final_reads::{
+    FinalRead, FinalReads, exceeds_recovery_limit, group_by_node, no_final_reads_verdict,
+};
 pub use self::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -21,7 +23,7 @@ define_checker! {
     about: "after all faults are healed, every object with an acknowledged write can be read \
         (liveness)",
     anomalies: &["unreadable"],
-    blind_to: "whether the answers are correct; objects outside the sample of a very long run",
+    blind_to: "whether the results are correct; objects that were not read, since a very long run reads back only a sample",
     check: check_record,
 }
 
@@ -29,24 +31,24 @@ define_checker! {
 struct ReadBackCounts {
     written: usize,
     read: usize,
-    /// Objects that were read at one node, while another one failed.
+    /// The number of objects that could be read at one node, but not at another.
     partly_read: usize,
-    /// The first such failure.
+    /// A description of the first failed read of an object that could be read at another node.
     first_failure: Option<String>,
-    /// Objects whose reads all failed.
+    /// The number of objects whose final reads all failed.
     failing: usize,
 }
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let reads = FinalReads::of(&record.history, ReadBackGoal::Readable);
+    let reads = FinalReads::from_history(&record.history, ReadBackGoal::Readable);
     let Some(reads) = reads.filter(|_| record.recovery.is_some()) else {
-        return without_final_reads(NAME, record);
+        return no_final_reads_verdict(NAME, record);
     };
     let mut counts = ReadBackCounts::default();
     let (mut unreadable, mut undecided) = (Vec::new(), None);
     for (object, attempts) in reads.objects() {
         counts.written += 1;
-        let nodes = by_node(attempts);
+        let nodes = group_by_node(attempts);
         let has_failed = |reads: &&Vec<FinalRead<'_>>| reads.last().is_some_and(is_failure);
         let failing_nodes = nodes.values().filter(has_failed).count();
         if failing_nodes < nodes.len() {
@@ -57,26 +59,28 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
                 counts.first_failure = failed.and_then(|(call, _)| {
                     Some(format!(
                         "{object}{}: {}",
-                        explain::place(call),
-                        error_of(call)?
+                        explain::node_suffix(call),
+                        error_text(call)?
                     ))
                 });
             }
             continue;
         }
+        // Measure how long the object was unreadable from the failures since the last successful
+        // read only.
         let failures = attempts.rsplit(|read| !is_failure(read)).next();
         let failures = failures.unwrap_or_default();
-        let Some(anomaly) = describe(&reads, object, failures) else {
+        let Some(anomaly) = describe_failures(&reads, object, failures) else {
             continue;
         };
         counts.failing += 1;
-        if exceeds_limit(record, anomaly.span) {
+        if exceeds_recovery_limit(record, anomaly.span) {
             unreadable.push(anomaly);
         } else if failures.len() > 1 {
             undecided.get_or_insert(anomaly);
         }
     }
-    verdict(&counts, unreadable, undecided)
+    build_verdict(&counts, unreadable, undecided)
         .figure("objects-written", counts.written)
         .figure("objects-read", counts.read)
         .figure("objects-failing", counts.failing)
@@ -87,12 +91,12 @@ fn is_failure(read: &FinalRead<'_>) -> bool {
     read.1 == ReadAttempt::Failed
 }
 
-fn verdict(
+fn build_verdict(
     counts: &ReadBackCounts,
     mut unreadable: Vec<Anomaly>,
     undecided: Option<Anomaly>,
 ) -> Verdict {
-    let written = explain::count(counts.written, "written object");
+    let written = explain::pluralize(counts.written, "written object");
     if let Some(first) = unreadable.first_mut() {
         let fact = format!(
             "The final reads failed for {} of {written}.",
@@ -104,8 +108,8 @@ fn verdict(
     }
     if let Some(anomaly) = undecided {
         let text = format!(
-            "the reads ended before the time limit for recovery had passed; until then, {}",
-            anomaly.sentence
+            "the reads ended before the time limit for recovery had passed; until then, {symptom}",
+            symptom = anomaly.sentence,
         );
         return Verdict::unknown(NAME, "not-answering", text);
     }
@@ -115,9 +119,9 @@ fn verdict(
         caveats.push(format!("only {summary}"));
     }
     if let Some(first) = &counts.first_failure {
-        let objects = explain::count(counts.partly_read, "object");
+        let objects = explain::pluralize(counts.partly_read, "object");
         caveats.push(format!(
-            "the final reads of {objects} failed at some nodes, first {first}"
+            "the final reads of {objects} failed at some nodes; the first failure was {first}"
         ));
     }
     let verdict = Verdict::valid(NAME, summary);
@@ -128,7 +132,7 @@ fn verdict(
     }
 }
 
-fn error_of(call: &Call) -> Option<String> {
+fn error_text(call: &Call) -> Option<String> {
     let (Outcome::Fail(error) | Outcome::Info(error)) = &call.outcome else {
         return None;
     };
@@ -142,15 +146,15 @@ fn error_of(call: &Call) -> Option<String> {
 }
 
 /// Describes consecutive failed reads of an object; `None` if there are none.
-fn describe(
+fn describe_failures(
     reads: &FinalReads<'_>,
     object: &WrittenObject,
     failures: &[FinalRead<'_>],
 ) -> Option<Anomaly> {
     let (last, _) = failures.last()?;
-    let error = error_of(last)?;
+    let error = error_text(last)?;
     let since = failures.iter().map(|(call, _)| call.invoked.time).min()?;
-    let until = explain::ended(last);
+    let until = explain::end_time(last);
     let state = if object.is_lock() {
         "unusable"
     } else {
@@ -159,19 +163,19 @@ fn describe(
     Some(Anomaly {
         name: "unreadable".into(),
         sentence: format!(
-            "{object} stayed {state} after all faults were healed, although {}; {} in {} failed, \
-             the last{} with {error}",
-            reads.describe_write(object.last_write()),
-            explain::count(failures.len(), "attempt"),
-            explain::seconds(until - since),
-            explain::place(last),
+            "{object} stayed {state} after all faults were healed, although {write_acknowledged}; \
+             {attempts} in {duration} failed, the last{at_node} with {error}",
+            write_acknowledged = reads.describe_write(object.last_write()),
+            attempts = explain::pluralize(failures.len(), "attempt"),
+            duration = explain::format_seconds(until - since),
+            at_node = explain::node_suffix(last),
         ),
         key: Some(object.key().clone()),
         calls: Vec::new(),
         facts: vec![format!(
             "The attempts lasted from {} to {}, and all nodes were ready.",
-            explain::seconds(since),
-            explain::seconds(until)
+            explain::format_seconds(since),
+            explain::format_seconds(until)
         )],
         span: (since, until),
     })

@@ -1,5 +1,6 @@
-//! Which transfers, each seen by half, explain a wrong total: the smallest set, by meeting in the
-//! middle (Horowitz & Sahni 1974).
+//! Finds the smallest set of *half-visible* transfers that explains a wrong total: transfers of
+//! which a read saw only the debit or only the credit. It uses the meet-in-the-middle algorithm for
+//! subset sums (Horowitz & Sahni 1974).
 
 use std::collections::BTreeMap;
 
@@ -7,39 +8,39 @@ use tribunal_results::{Call, Operation, Outcome};
 
 use crate::findings::{explain, tally};
 
-/// The most transfers that are combined: those that were invoked last.
+/// The maximum number of pending transfers whose subsets are searched. If there are more, only the
+/// latest ones are considered.
 const TRANSFERS_MAX: usize = 20;
 
-/// A transfer of which a read saw one side only.
+/// A half-visible transfer: a read saw either its debit or its credit, but not both.
 pub(super) struct HalfSeenTransfer<'a> {
     pub(super) transfer: &'a Call,
-    /// Whether it saw the money arrive; else it saw it leave.
+    /// Whether the read saw only the credit; otherwise it saw only the debit.
     pub(super) arrived: bool,
 }
 
 impl HalfSeenTransfer<'_> {
-    pub(super) fn sentence(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let side = if self.arrived {
-            "arrived without leaving"
+            "was credited but not debited"
         } else {
-            "left without arriving"
+            "was debited but not credited"
         };
         let end = match self.transfer.outcome {
             Outcome::Info(_) => "its outcome is unknown".to_owned(),
             Outcome::Fail(_) => "was refused".to_owned(),
             Outcome::Ok(_) => format!(
                 "returned at {}",
-                explain::seconds(explain::ended(self.transfer))
+                explain::format_seconds(explain::end_time(self.transfer))
             ),
         };
-        format!(
-            "{} and {end}: the total is explained if its money {side}",
-            explain::invoked(self.transfer)
-        )
+        let invocation = explain::describe_invoke(self.transfer);
+        format!("{invocation} and {end}: the total is explained if its amount {side}")
     }
 }
 
-/// Which transfers of one half of the candidates are seen by half: two bits for each.
+/// A set of transfers that a read saw only half of. It stores their number, a bit set of those
+/// whose debit was seen, and a bit set of those whose credit was seen.
 #[derive(Clone, Copy)]
 struct TransferSubset {
     transfers: u32,
@@ -47,74 +48,80 @@ struct TransferSubset {
     arrived: u32,
 }
 
-/// The smallest set of transfers, under way during the read, that make up the difference; `None`
-/// if none of those tried does. One of unknown outcome is under way for good.
-pub(super) fn explain<'a>(
+/// Finds the smallest set of pending transfers that explains why the total of `read` is off by
+/// `difference`, if the read saw only the debit or only the credit of each. Returns `None` if no
+/// such set is found. An indeterminate transfer counts as pending forever.
+pub(super) fn find_half_seen_transfers<'a>(
     read: &Call,
     calls: &[&'a Call],
     difference: i128,
 ) -> Option<Vec<HalfSeenTransfer<'a>>> {
-    explain_until(read, calls, difference, tally::end)
+    find_half_seen_until(read, calls, difference, tally::effect_deadline)
 }
 
-/// The same, where `end` is the event up to which a transfer is under way.
-pub(super) fn explain_until<'a>(
+/// Like [`find_half_seen_transfers`], but the caller decides how long a transfer counts as pending:
+/// `pending_until` returns the index of the event at which that period ends.
+pub(super) fn find_half_seen_until<'a>(
     read: &Call,
     calls: &[&'a Call],
     difference: i128,
-    end: fn(&Call) -> u64,
+    pending_until: fn(&Call) -> u64,
 ) -> Option<Vec<HalfSeenTransfer<'a>>> {
     let mut candidates: Vec<(i128, &Call)> = Vec::new();
     for &call in calls {
         let Operation::Transfer { amount, .. } = call.operation else {
             continue;
         };
-        let under_way = call.invoked.index < tally::end(read)
-            && end(call) > read.invoked.index
+        let is_pending = call.invoked.index < tally::effect_deadline(read)
+            && pending_until(call) > read.invoked.index
             && !call.is_fail();
-        if under_way && amount != 0 {
+        if is_pending && amount != 0 {
             candidates.push((i128::from(amount), call));
         }
     }
     let skipped = candidates.len().saturating_sub(TRANSFERS_MAX);
     let candidates = candidates.get(skipped..)?;
-    let (one, other) = candidates.split_at(candidates.len() / 2);
-    let (firsts, seconds) = (sums(one), sums(other));
+    // The read saw only the credit of a transfer, only its debit, or a net amount of zero, so n
+    // transfers give 3^n cases. To reduce that to 3^(n/2), split the transfers into two lists,
+    // enumerate the sums of each list, and find two sums that add up to `difference`.
+    let (front, back) = candidates.split_at(candidates.len() / 2);
+    let (firsts, seconds) = (subset_sums(front), subset_sums(back));
     let best = firsts
         .iter()
         .filter_map(|(sum, first)| Some((*first, *seconds.get(&(difference - sum))?)))
         .min_by_key(|(first, second)| first.transfers + second.transfers)?;
-    let mut halves = chosen(one, best.0);
-    halves.extend(chosen(other, best.1));
+    let mut halves = decode_subset(front, best.0);
+    halves.extend(decode_subset(back, best.1));
     Some(halves)
 }
 
-/// For each difference that some of the transfers make, the smallest set that does.
-fn sums(transfers: &[(i128, &Call)]) -> BTreeMap<i128, TransferSubset> {
-    let nothing = TransferSubset {
+/// Maps each possible error in the total to the smallest subset of `transfers` that causes that
+/// error, if a read sees only the debit or only the credit of each transfer in the subset.
+fn subset_sums(transfers: &[(i128, &Call)]) -> BTreeMap<i128, TransferSubset> {
+    let empty = TransferSubset {
         transfers: 0,
         left: 0,
         arrived: 0,
     };
-    let mut sums = BTreeMap::from([(0, nothing)]);
-    for (at, (amount, _)) in transfers.iter().enumerate() {
+    let mut sums = BTreeMap::from([(0, empty)]);
+    for (index, (amount, _)) in transfers.iter().enumerate() {
         let before: Vec<(i128, TransferSubset)> =
-            sums.iter().map(|(sum, choice)| (*sum, *choice)).collect();
-        for (sum, choice) in before {
+            sums.iter().map(|(sum, subset)| (*sum, *subset)).collect();
+        for (sum, subset) in before {
             let left = TransferSubset {
-                transfers: choice.transfers + 1,
-                left: choice.left | 1 << at,
-                ..choice
+                transfers: subset.transfers + 1,
+                left: subset.left | 1 << index,
+                ..subset
             };
             let arrived = TransferSubset {
-                transfers: choice.transfers + 1,
-                arrived: choice.arrived | 1 << at,
-                ..choice
+                transfers: subset.transfers + 1,
+                arrived: subset.arrived | 1 << index,
+                ..subset
             };
-            for (sum, choice) in [(sum - amount, left), (sum + amount, arrived)] {
-                let best = sums.entry(sum).or_insert(choice);
-                if choice.transfers < best.transfers {
-                    *best = choice;
+            for (sum, subset) in [(sum - amount, left), (sum + amount, arrived)] {
+                let best = sums.entry(sum).or_insert(subset);
+                if subset.transfers < best.transfers {
+                    *best = subset;
                 }
             }
         }
@@ -122,11 +129,14 @@ fn sums(transfers: &[(i128, &Call)]) -> BTreeMap<i128, TransferSubset> {
     sums
 }
 
-fn chosen<'a>(transfers: &[(i128, &'a Call)], choice: TransferSubset) -> Vec<HalfSeenTransfer<'a>> {
+fn decode_subset<'a>(
+    transfers: &[(i128, &'a Call)],
+    subset: TransferSubset,
+) -> Vec<HalfSeenTransfer<'a>> {
     let mut halves = Vec::new();
-    for (at, &(_, transfer)) in transfers.iter().enumerate() {
-        let arrived = choice.arrived >> at & 1 == 1;
-        if arrived || choice.left >> at & 1 == 1 {
+    for (index, &(_, transfer)) in transfers.iter().enumerate() {
+        let arrived = subset.arrived >> index & 1 == 1;
+        if arrived || subset.left >> index & 1 == 1 {
             halves.push(HalfSeenTransfer { transfer, arrived });
         }
     }

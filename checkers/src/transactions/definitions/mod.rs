@@ -1,9 +1,10 @@
-//! Decides isolation levels by their definitions, if no faster checker exists.
+//! Checks an isolation level directly against its definition. This is the fallback for levels that
+//! have no faster checker.
 //!
-//! A level holds if the versions of all objects can be ordered so that nothing happens that the
+//! A level holds if the versions of all objects can be ordered without any phenomenon that the
 //! level forbids (Adya, *Weak Consistency*, 1999; Cerone, Gotsman & Yang, *Algebraic Laws for Weak
-//! Consistency*, 2017). [`search`] looks for such an order. A history holds only reads of single
-//! objects, so levels that differ in predicate reads coincide here: repeatable read is
+//! Consistency*, 2017). [`search`] looks for such an order. A history has only reads of single
+//! objects, so levels that differ only in predicate reads coincide here: repeatable read is
 //! serializability, and consistent view is parallel snapshot isolation.
 
 mod search;
@@ -12,49 +13,55 @@ use tribunal_results::{Anomaly, Call, History, Verdict};
 
 use crate::checker::Budget;
 use crate::findings::contradiction::AnomalyFinding;
-use crate::findings::explain::{self, name};
+use crate::findings::explain::{self, call_name};
 use crate::history::normal::TransactionHistory;
 use crate::transactions::dependencies::tabled;
 use crate::transactions::levels;
 use crate::transactions::verdict;
-use search::{Search, Searched};
+use search::{DefinitionOutcome, Search};
 
-/// The most transactions that a contradiction names.
+/// The maximum number of transactions in a counterexample.
 const NAMED_MAX: usize = 24;
 
 /// The writes that a transaction must not miss, from the weakest rule to the strongest. A
 /// transaction *misses* a write if it read an older version of the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
-    /// None; but the writes must have an order.
+    /// A transaction may miss any write, but the write-write dependencies must be acyclic.
     Writes,
-    /// None; but the writes and the reads of them must have an order.
+    /// A transaction may miss any write, but the write-write and write-read dependencies must be
+    /// acyclic.
     Committed,
-    /// Those between a version that it read and its own version that replaced it.
+    /// A transaction must not miss writes between a version that it read and its own write of that
+    /// object.
     Cursors,
-    /// Those of transactions that its earlier reads saw.
+    /// A read must not miss the writes of transactions that earlier reads of the same transaction
+    /// saw.
     MonotonicAtomicView,
-    /// Those of transactions that its earlier reads saw, or on which these depend.
+    /// Like [`Rule::MonotonicAtomicView`], and also the writes of transactions on which those depend.
     MonotonicView,
-    /// Those of transactions that it read from.
+    /// A transaction must not miss any write of a transaction that it read from.
     Atomic,
-    /// Those of [`Rule::Atomic`] and of [`Rule::Cursors`].
+    /// Both [`Rule::Atomic`] and [`Rule::Cursors`] apply.
     AtomicCursors,
-    /// Those of transactions that precede it by a chain of reads.
+    /// A transaction must not miss the writes of transactions that precede it by a chain of reads.
     Causal,
-    /// Those committed before a transaction that it saw.
+    /// A transaction that saw the writes of a transaction `T` must also see all writes that were
+    /// committed before `T`.
     Prefix,
-    /// Those of transactions that it depends on in any way.
+    /// A transaction must not miss the writes of transactions that it depends on in any way.
     Consistent,
-    /// All that were committed before its snapshot. Later ones must not overwrite the same objects.
+    /// A transaction must not miss writes committed before its snapshot. Concurrent transactions
+    /// must write distinct objects.
     Snapshot,
-    /// Those committed before it, but each read-only transaction may see an order of its own.
+    /// Like [`Rule::Serial`], but each read-only transaction may see a different serial order.
     Updates,
-    /// All that were committed before it.
+    /// A transaction must not miss any write that was committed before it.
     Serial,
 }
 
-/// The order that transactions keep, whatever they read.
+/// The order between transactions (none, session order or real-time order) that an isolation level
+/// requires in addition to their data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KeptOrder {
     None,
@@ -62,8 +69,9 @@ enum KeptOrder {
     RealTime,
 }
 
-/// The rule and the order of a level; `None` if the level is unknown.
-fn definition(level: &str) -> Option<(Rule, KeptOrder)> {
+/// Returns which writes a level forbids transactions to miss, and which order of transactions it
+/// preserves; `None` if the level is unknown.
+fn level_definition(level: &str) -> Option<(Rule, KeptOrder)> {
     let level = tabled(level);
     let session = level.strip_prefix("strong-session-");
     let (base, order) = match (session, level.strip_prefix("strong-")) {
@@ -93,66 +101,74 @@ fn definition(level: &str) -> Option<(Rule, KeptOrder)> {
     Some((rule, order))
 }
 
-/// Decides whether a history satisfies a level, whatever reads contradict every version order.
-pub(crate) fn judge(checker: &str, history: &History, level: &str, budget: Budget) -> Verdict {
-    let Some((rule, order)) = definition(level) else {
-        let text = format!("{level} has no definition here");
+/// Judges whether a history satisfies an isolation level. Reads that no version order could
+/// explain, such as reads of aborted writes, are ignored here.
+pub(crate) fn judge_by_definition(
+    checker: &str,
+    history: &History,
+    level: &str,
+    budget: Budget,
+) -> Verdict {
+    let Some((rule, order)) = level_definition(level) else {
+        let text = format!("the isolation level {level} is not supported");
         return Verdict::unknown(checker, "unsupported", text);
     };
-    let txns = TransactionHistory::of(history);
-    let sessions = levels::sessions(&txns);
-    let searched = match sessions.versions.disputed {
-        None => Search::new(&sessions, rule, order, budget).decide(),
-        Some(_) => Searched::Unknown,
+    let txns = TransactionHistory::from_history(history);
+    let sessions = levels::group_by_session(&txns);
+    let outcome = match sessions.versions.disputed {
+        None => Search::new(&sessions, rule, order, budget).check_level(),
+        Some(_) => DefinitionOutcome::Unknown,
     };
-    match (searched, txns.written_twice()) {
-        (Searched::Violated(few), _) if few.len() <= NAMED_MAX => {
-            let calls = few.iter().filter_map(|txn| txns.call(*txn)).collect();
-            Verdict::invalid(checker, vec![contradiction(level, order, calls)], 1)
+    match (outcome, txns.first_duplicate_write()) {
+        (DefinitionOutcome::Violated(witnesses), _) if witnesses.len() <= NAMED_MAX => {
+            let calls = witnesses.iter().filter_map(|txn| txns.call(*txn)).collect();
+            Verdict::invalid(checker, vec![describe_violation(level, order, calls)], 1)
         }
-        // The read value may be that of another writer.
-        (Searched::Satisfied, Some(twice)) => verdict::not_unique(checker, twice),
-        (Searched::Satisfied, None) => Verdict::valid(checker, format!("{level} holds")),
+        // Reads of a value that was written twice were ignored, so finding no violation does not
+        // prove that the level holds.
+        (DefinitionOutcome::Satisfied, Some(twice)) => verdict::not_unique_verdict(checker, twice),
+        (DefinitionOutcome::Satisfied, None) => Verdict::valid(checker, format!("{level} holds")),
         _ => {
-            let count = explain::count(txns.len() as usize, "transaction");
+            let count = explain::pluralize(txns.len() as usize, "transaction");
             let text = format!(
-                "there are too many orders of the writes of {count} to decide whether one satisfies \
-                 {level}"
+                "cannot decide whether {level} holds: the writes of {count} have too many possible \
+                 orders"
             );
             Verdict::unknown(checker, "budget", text)
         }
     }
 }
 
-/// No version order satisfies the level, so the transactions are not serializable, either.
-fn contradiction(level: &str, order: KeptOrder, calls: Vec<&Call>) -> Anomaly {
-    let of = match order {
+/// Builds the anomaly for `calls` that violate `level` under every version order. Such calls are
+/// not serializable either, so the anomaly is named `not-serializable`, with a suffix for `order`.
+fn describe_violation(level: &str, order: KeptOrder, calls: Vec<&Call>) -> Anomaly {
+    let anomaly_name = match order {
         KeptOrder::None => "not-serializable",
         KeptOrder::Sessions => "not-serializable-process",
         KeptOrder::RealTime => "not-serializable-realtime",
     };
-    let names: Vec<String> = calls.iter().map(|call| name(call)).collect();
+    let names: Vec<String> = calls.iter().map(|call| call_name(call)).collect();
     let finding = AnomalyFinding {
-        name: of,
+        name: anomaly_name,
         sentence: format!(
-            "{} contradict {level}, whatever the order of their writes",
+            "{} violate {level} under every order of their writes",
             names.join(", ")
         ),
         calls,
         remarks: Vec::new(),
     };
-    finding.about(None)
+    finding.into_anomaly(None)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::definition;
+    use super::level_definition;
     use crate::transactions::dependencies::levels;
 
     #[test]
     fn every_level_has_a_definition() {
         for level in levels() {
-            assert!(definition(&level).is_some(), "{level}");
+            assert!(level_definition(&level).is_some(), "{level}");
         }
     }
 }

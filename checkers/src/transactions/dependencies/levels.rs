@@ -1,34 +1,35 @@
-//! Isolation levels by name: those of the table of models, those between them, and what other
-//! tools call them.
+//! Resolves the names of isolation levels. A name is a consistency model from the table in
+//! [`super::models`], an intermediate level that lies between two of those models, or an alias.
 //!
-//! Names are those of Adya (*Weak Consistency*, 1999: `PL-1` to `PL-3`, `PL-SS`), of Bailis et al.
-//! (*Highly Available Transactions*, 2013), of Liu et al. (*ROLA*, 2019) and those that Elle takes.
+//! The names are those of Adya (*Weak Consistency*, 1999: `PL-1` to `PL-3`, `PL-SS`), Bailis et al.
+//! (*Highly Available Transactions*, 2013), Liu et al. (*ROLA*, 2019) and Elle.
 
 use super::models;
 
-/// How a level stands to what was found.
+/// Whether an isolation level allows an anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LevelStance {
-    /// No history with it satisfies the level.
+    /// No history with the anomaly satisfies the level.
     Forbids,
-    /// Some histories with it satisfy the level and others do not.
+    /// Some histories with the anomaly satisfy the level, and others do not.
     Depends,
-    /// It says nothing against the level.
+    /// The anomaly does not violate the level.
     Allows,
 }
 
-/// A level that no model of the table is.
+/// An isolation level that is not in the table of consistency models, but lies between two that are.
 struct IntermediateLevel {
     name: &'static str,
-    /// The strongest model of the table that it implies.
+    /// The strongest model in the table of consistency models that this level implies.
     implies: &'static str,
-    /// The weakest model of the table that implies it.
+    /// The weakest model in the table of consistency models that implies this level.
     implied_by: &'static str,
-    /// What it forbids besides.
+    /// The anomalies that this level forbids, in addition to those that the weaker model `implies`
+    /// forbids.
     forbids: &'static [&'static str],
 }
 
-const BETWEEN: [IntermediateLevel; 7] = [
+const INTERMEDIATE: [IntermediateLevel; 7] = [
     IntermediateLevel {
         name: "cursor-stability",
         implies: "read-committed",
@@ -53,7 +54,7 @@ const BETWEEN: [IntermediateLevel; 7] = [
         implied_by: "parallel-snapshot-isolation",
         forbids: &["lost-update"],
     },
-    // Without reads by predicate these two are parallel snapshot isolation.
+    // Without predicate reads, the next two levels are equivalent to parallel snapshot isolation.
     IntermediateLevel {
         name: "consistent-view",
         implies: "parallel-snapshot-isolation",
@@ -74,8 +75,9 @@ const BETWEEN: [IntermediateLevel; 7] = [
     },
 ];
 
-/// Other names. One-copy, view and conflict serializability look the same to clients.
-const ALSO: [(&str, &str); 29] = [
+/// Maps each alias to the canonical name of its level. One-copy, view and conflict serializability
+/// are treated as one level, because clients cannot tell them apart.
+const ALIASES: [(&str, &str); 29] = [
     ("PL-1", "read-uncommitted"),
     ("PL-2", "read-committed"),
     ("PL-CS", "cursor-stability"),
@@ -107,9 +109,10 @@ const ALSO: [(&str, &str); 29] = [
     ("prefix-consistency", "prefix"),
 ];
 
-/// What the weaker levels of the table forbid in some forms only: a cycle with anti-dependencies
-/// each of which follows a read of what was written, for example, shows half of a transaction.
-const SOMETIMES: [(&str, &str); 5] = [
+/// Anomalies of which a weak level forbids some instances but not all. For example, a level that
+/// requires atomic visibility forbids a cycle with anti-dependencies only if the cycle shows that a
+/// transaction was partly visible.
+const PARTLY_FORBIDDEN: [(&str, &str); 5] = [
     ("monotonic-atomic-view", "G-single"),
     ("read-atomic", "G-single"),
     ("transactional-causal", "G-single"),
@@ -117,27 +120,30 @@ const SOMETIMES: [(&str, &str); 5] = [
     ("prefix", "G-nonadjacent"),
 ];
 
-/// The names of all levels that are judged: those of the table of models, and others.
+/// The names of all supported isolation levels.
 pub fn levels() -> impl Iterator<Item = String> {
-    let between = BETWEEN.iter().map(|level| level.name.to_owned());
-    models::names().chain(between)
+    let between = INTERMEDIATE.iter().map(|level| level.name.to_owned());
+    models::model_names().chain(between)
 }
 
-/// What other tools and papers call levels, each with its name here.
+/// The names that other tools and papers use for levels, each with its canonical name.
 pub fn other_names() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ALSO.into_iter()
+    ALIASES.into_iter()
 }
 
-/// The name here of a level, whatever it is called elsewhere; `None` if there is no such level.
+/// Resolves a name or an alias to the canonical name of a level; `None` if it is unknown.
 pub fn level_called(name: &str) -> Option<String> {
+    // Elle's names are Clojure keywords.
     let name = name.strip_prefix(':').unwrap_or(name);
-    let mut also = ALSO.iter();
-    let other = also.find(|(other, _)| other.eq_ignore_ascii_case(name));
-    let name = other.map_or(name, |(_, here)| here);
+    let mut aliases = ALIASES.iter();
+    let alias = aliases.find(|(alias, _)| alias.eq_ignore_ascii_case(name));
+    let name = alias.map_or(name, |(_, canonical)| canonical);
     levels().find(|level| level.eq_ignore_ascii_case(name))
 }
 
-/// What the table of models calls a level. Causality goes by the order of sessions.
+/// Returns the name under which the table of consistency models lists `level`. This is `level`
+/// itself, except for `transactional-causal`, which maps to the model that also preserves session
+/// order.
 pub fn tabled(level: &str) -> &str {
     match level {
         "transactional-causal" => "strong-session-transactional-causal",
@@ -145,15 +151,18 @@ pub fn tabled(level: &str) -> &str {
     }
 }
 
-/// How a level, by its name here, stands to an anomaly; `None` if either name is unknown.
+/// Returns whether a level forbids or allows an anomaly; `None` if either is unknown. `level` must
+/// be a canonical name.
 pub fn stance(level: &str, anomaly: &str) -> Option<LevelStance> {
-    let Some(between) = BETWEEN.iter().find(|between| between.name == level) else {
-        return match models::forbids(level, anomaly)? {
+    let Some(between) = INTERMEDIATE.iter().find(|between| between.name == level) else {
+        return match models::model_forbids(level, anomaly)? {
             true => Some(LevelStance::Forbids),
-            false if depends(level, anomaly) => Some(LevelStance::Depends),
+            false if is_partly_forbidden(level, anomaly) => Some(LevelStance::Depends),
             false => Some(LevelStance::Allows),
         };
     };
+    // An intermediate level lies between a weaker and a stronger model. It forbids every anomaly
+    // that the weaker one forbids, and allows every anomaly that the stronger one allows.
     let weaker = stance(between.implies, anomaly)?;
     let stronger = stance(between.implied_by, anomaly)?;
     Some(match (weaker, stronger) {
@@ -169,25 +178,28 @@ pub fn forbids(level: &str, anomaly: &str) -> Option<bool> {
     stance(level, anomaly).map(|stance| stance == LevelStance::Forbids)
 }
 
-/// Whether a model of the table forbids the anomaly in some forms.
-fn depends(level: &str, anomaly: &str) -> bool {
+/// Whether `level` forbids some instances of the anomaly but not all: see [`PARTLY_FORBIDDEN`].
+fn is_partly_forbidden(level: &str, anomaly: &str) -> bool {
     let (strength, base) = models::split_level(level);
     let (needed, name) = models::split_anomaly(anomaly);
-    strength >= needed && SOMETIMES.contains(&(base, name))
+    strength >= needed && PARTLY_FORBIDDEN.contains(&(base, name))
 }
 
 #[cfg(test)]
 mod tests {
     use super::LevelStance::{Allows, Depends, Forbids};
-    use super::{ALSO, BETWEEN, level_called, levels, stance};
+    use super::{ALIASES, INTERMEDIATE, level_called, levels, stance};
 
-    /// Every name that Elle takes for a level of isolation.
+    /// Covers every name that Elle accepts for an isolation level.
     #[test]
-    fn every_level_has_its_other_names() {
-        for (other, here) in ALSO {
-            assert!(levels().any(|level| level == here), "{here}");
-            assert_eq!(level_called(other).as_deref(), Some(here));
-            assert_eq!(level_called(&other.to_lowercase()).as_deref(), Some(here));
+    fn every_alias_resolves() {
+        for (alias, canonical) in ALIASES {
+            assert!(levels().any(|level| level == canonical), "{canonical}");
+            assert_eq!(level_called(alias).as_deref(), Some(canonical));
+            assert_eq!(
+                level_called(&alias.to_lowercase()).as_deref(),
+                Some(canonical)
+            );
         }
         for name in [
             "consistent-view",
@@ -204,14 +216,14 @@ mod tests {
     }
 
     #[test]
-    fn a_level_between_two_stands_between_them() {
+    fn an_intermediate_level_lies_between_its_bounds() {
         let weight = |level: &str, anomaly: &str| match stance(level, anomaly) {
             Some(Forbids) => 2,
             Some(Depends) => 1,
             Some(Allows) => 0,
             None => panic!("{level}, {anomaly}"),
         };
-        for between in &BETWEEN {
+        for between in &INTERMEDIATE {
             for anomaly in ["G0", "G1a", "G1c", "internal", "lost-update", "G-single"]
                 .into_iter()
                 .chain([
@@ -223,7 +235,7 @@ mod tests {
             {
                 let [weaker, own, stronger] = [between.implies, between.name, between.implied_by]
                     .map(|level| weight(level, anomaly));
-                // What a stronger level says depends on it may be forbidden by no weaker one.
+                // A weaker level is never stricter about an anomaly than a stronger one.
                 assert!(
                     weaker <= own && (own <= stronger),
                     "{} {anomaly}",
@@ -234,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_of_adya_forbid_what_he_says() {
+    fn levels_forbid_what_adya_defines() {
         for (level, anomaly, expected) in [
             ("consistent-view", "G-single", Forbids),
             ("consistent-view", "G-nonadjacent", Allows),

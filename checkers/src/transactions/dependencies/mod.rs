@@ -1,9 +1,9 @@
-//! Dependencies between transactions, and what cycles of them rule out.
+//! Dependencies between transactions, and the isolation levels that their cycles rule out.
 //!
-//! The nodes of the graph are transactions, and after them the barriers of
-//! [real time](crate::graph::real_time). Each edge says why one comes before the other ([`DependencySet`]); a
-//! cycle is a contradiction, and which edges it needs tells which isolation it rules out (Adya,
-//! *Weak Consistency*, 1999).
+//! The nodes of the graph are transactions, plus auxiliary *barrier* nodes that encode the
+//! [real-time order](crate::graph::add_real_time_edges). Each edge holds the reasons why its source
+//! precedes its target ([`DependencySet`]). A cycle is an anomaly, and the kinds of its edges
+//! determine which isolation levels it rules out (Adya, *Weak Consistency*, 1999).
 
 mod cycles;
 mod levels;
@@ -11,65 +11,67 @@ mod models;
 
 use crate::graph::{Edge, Graph};
 
-pub(crate) use cycles::{Cycle, search, with_cycles};
+pub(crate) use cycles::{Cycle, search_cycles, with_cycle_names};
 pub use levels::{LevelStance, forbids, level_called, levels, other_names, stance, tabled};
-pub(crate) use models::{models_left, weakest_that_forbid};
+pub(crate) use models::{strongest_models_left, weakest_models_ruled_out};
 
-/// Why one transaction comes before another: a set of reasons.
+/// The set of reasons why one transaction, the source, precedes another, the target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DependencySet(pub(crate) u16);
 
 impl DependencySet {
-    /// Wrote a version of which the other wrote the next one.
+    /// Write-write: the target overwrote a version that the source wrote.
     pub(crate) const WW: Self = Self(1);
-    /// Wrote what the other read.
+    /// Write-read: the target read a version that the source wrote.
     pub(crate) const WR: Self = Self(2);
-    /// Read a version that the other overwrote.
+    /// Anti-dependency: the target overwrote a version that the source read.
     pub(crate) const RW: Self = Self(4);
-    /// Was called earlier by the same client.
+    /// Process order: one process ran the source transaction and later the target transaction.
     pub(crate) const PROCESS: Self = Self(8);
-    /// Ended before the other began.
+    /// The source completed before the target was invoked.
     pub(crate) const REALTIME: Self = Self(16);
-    /// Read a version that the other overwrote, if versions follow real time.
+    /// An anti-dependency that was inferred by assuming that the version order follows real time.
     pub(crate) const RW_REALTIME: Self = Self(32);
-    /// Read a version that the other overwrote, if versions follow the order of each process.
+    /// An anti-dependency that was inferred by assuming that the version order follows process order.
     pub(crate) const RW_PROCESS: Self = Self(64);
-    /// Wrote an earlier version than the other, if versions follow the order of each process.
+    /// A write-write dependency that was inferred by assuming that the version order follows
+    /// process order.
     pub(crate) const WW_PROCESS: Self = Self(128);
-    /// Wrote an earlier version than the other, if versions follow real time.
+    /// A write-write dependency that was inferred by assuming that the version order follows real
+    /// time.
     pub(crate) const WW_REALTIME: Self = Self(256);
     /// Every kind of anti-dependency.
     pub(crate) const ANTI: Self = Self(4 | 32 | 64);
     /// Every kind of dependency between writes.
     pub(crate) const WRITES: Self = Self(1 | 128 | 256);
-    /// What counts only where the order of each process does.
+    /// The kinds of dependencies that apply only if the consistency model preserves process order.
     pub(crate) const OF_PROCESS: Self = Self(8 | 64 | 128);
-    /// What counts only where real time does.
+    /// The kinds of dependencies that apply only if the consistency model preserves real-time order.
     pub(crate) const OF_REALTIME: Self = Self(16 | 32 | 256);
 
-    pub(crate) const fn or(self, other: Self) -> Self {
+    pub(crate) const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    pub(crate) const fn and(self, other: Self) -> Self {
+    pub(crate) const fn intersection(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
-    pub(crate) const fn meets(self, other: Self) -> bool {
+    pub(crate) const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
 
-/// The graph of these edges. Reasons for the same edge are united; loops are dropped.
-pub(crate) fn graph(nodes: u32, mut edges: Vec<Edge<DependencySet>>) -> Graph<DependencySet> {
+/// Builds the dependency graph. Merges the reasons of parallel edges, and drops self-loops.
+pub(crate) fn build_graph(nodes: u32, mut edges: Vec<Edge<DependencySet>>) -> Graph<DependencySet> {
     edges.retain(|edge| edge.from != edge.to);
     edges.sort_unstable_by_key(|edge| (edge.from, edge.to));
     edges.dedup_by(|next, kept| {
-        let same = (next.from, next.to) == (kept.from, kept.to);
-        if same {
-            kept.why = kept.why.or(next.why);
+        let is_same = (next.from, next.to) == (kept.from, kept.to);
+        if is_same {
+            kept.reason = kept.reason.union(next.reason);
         }
-        same
+        is_same
     });
     Graph::new(nodes, edges.iter().copied())
 }

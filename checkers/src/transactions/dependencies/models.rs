@@ -1,6 +1,9 @@
-//! Which models each anomaly rules out (Adya 1999; Bailis et al. 2013; Cerone & Gotsman 2018).
+//! Determines which consistency models each anomaly rules out (Adya 1999; Bailis et al. 2013;
+//! Cerone & Gotsman 2018).
 
-/// The models without session or real-time order, each with those that it implies.
+/// Lists the base consistency models, which require neither session order nor real-time order. Each
+/// comes with a bit set of the models that it implies, where bit `i` stands for entry `i` of this
+/// list.
 const BASE: [(&str, u16); 10] = [
     ("read-uncommitted", READ_UNCOMMITTED),
     ("read-committed", 0b00_0000_0011),
@@ -13,7 +16,8 @@ const BASE: [(&str, u16); 10] = [
     ("repeatable-read", 0b01_0000_0111),
     ("serializable", 0b11_1111_1111),
 ];
-/// What a model also respects, from nothing to the order of real time.
+/// The *strengths* of a model, as prefixes of its name. They mean that the model requires no order
+/// between transactions, session order, or real-time order, respectively.
 const STRENGTHS: [&str; 3] = ["", "strong-session-", "strong-"];
 
 const READ_UNCOMMITTED: u16 = 1;
@@ -26,11 +30,13 @@ const SNAPSHOT_ISOLATION: u16 = 1 << 7;
 const REPEATABLE_READ: u16 = 1 << 8;
 const SERIALIZABLE: u16 = 1 << 9;
 
-/// Each anomaly with the weakest models that forbid it.
+/// Maps each anomaly to a bit set of the weakest consistency models that forbid it.
 ///
-/// A transaction sees its own last write, and none that it has yet to make, in any history (Adya
-/// 1999, section 4.2). Those of the levels below snapshot isolation stand in [`OF_SESSIONS`]: they may rest on the
-/// order of sessions.
+/// Adya (1999, section 4.2) assumes of every history that a transaction sees its own last write,
+/// and none of its future writes. So even the weakest model forbids violations of these rules.
+///
+/// Anomalies of the levels below snapshot isolation are listed in [`FORBIDDEN_WITH_SESSIONS`]
+/// instead, because they may depend on session order.
 const FORBIDDEN_BY: [(&str, u16); 24] = [
     ("internal", READ_ATOMIC | REPEATABLE_READ),
     ("duplicate-elements", READ_UNCOMMITTED),
@@ -58,56 +64,63 @@ const FORBIDDEN_BY: [(&str, u16); 24] = [
     ("not-serializable", REPEATABLE_READ),
 ];
 
-/// The same for anomalies that may rest on the order of sessions.
-const OF_SESSIONS: [(&str, u16); 4] = [
+/// Like [`FORBIDDEN_BY`], for anomalies that may depend on session order.
+const FORBIDDEN_WITH_SESSIONS: [(&str, u16); 4] = [
     ("cyclic-causality", READ_COMMITTED),
     ("non-monotonic-read", MONOTONIC_ATOMIC_VIEW),
     ("fractured-read", READ_ATOMIC | REPEATABLE_READ),
     ("causality-violation", CAUSAL | REPEATABLE_READ),
 ];
 
-/// A set of models: for each strength ten bits, those of [`BASE`].
+/// A bit set of consistency models, with one bit for each combination of a prefix in [`STRENGTHS`]
+/// and a model in [`BASE`].
 pub(crate) type ModelSet = u32;
 
-/// The names of all models, of each strength the weakest first.
-pub(super) fn names() -> impl Iterator<Item = String> {
-    models().map(name)
+/// Returns the names of all consistency models: first the base models, then those with session
+/// order, then those with real-time order. Each group starts with its weakest model.
+pub(super) fn model_names() -> impl Iterator<Item = String> {
+    all_models().map(model_name)
 }
 
 /// Whether an anomaly contradicts this model; `None` if either name is unknown.
-pub(super) fn forbids(level: &str, anomaly: &str) -> Option<bool> {
-    let bit = names().position(|name| name == level)?;
-    let out = ruled_out(anomaly);
-    (out != 0).then_some(out & (1 << bit) != 0)
+pub(super) fn model_forbids(level: &str, anomaly: &str) -> Option<bool> {
+    let bit = model_names().position(|name| name == level)?;
+    let excluded = ruled_out_models(anomaly);
+    (excluded != 0).then_some(excluded & (1 << bit) != 0)
 }
 
-/// The strength that a model's name tells, as its place in [`STRENGTHS`], and the rest of it.
+/// Splits a model's name into its prefix, such as `strong-session-`, and its base name. The prefix
+/// is returned as an index into [`STRENGTHS`].
 pub(super) fn split_level(level: &str) -> (usize, &str) {
     let session = level.strip_prefix("strong-session-").map(|base| (1, base));
     let strong = || level.strip_prefix("strong-").map(|base| (2, base));
     session.or_else(strong).unwrap_or((0, level))
 }
 
-/// The strength of the models that an anomaly rules out, and the rest of its name.
+/// Splits off the suffix `-process` or `-realtime` of an anomaly's name. Returns the order that the
+/// suffix stands for, as an index into [`STRENGTHS`], and the rest of the name.
 pub(super) fn split_anomaly(anomaly: &str) -> (usize, &str) {
     let session = anomaly.strip_suffix("-process").map(|name| (1, name));
     let strong = || anomaly.strip_suffix("-realtime").map(|name| (2, name));
     session.or_else(strong).unwrap_or((0, anomaly))
 }
 
-/// The models that a history with this anomaly does not satisfy; none for an unknown name.
-pub(crate) fn ruled_out(anomaly: &str) -> ModelSet {
+/// Returns the consistency models that a history with this anomaly violates. The set is empty if
+/// the anomaly's name is unknown.
+pub(crate) fn ruled_out_models(anomaly: &str) -> ModelSet {
     let (strength, name) = split_anomaly(anomaly);
-    let of = |table: &[(&str, u16)]| {
+    let find_in = |table: &[(&str, u16)]| {
         let mut rows = table.iter();
         rows.find(|(known, _)| *known == name).map(|row| row.1)
     };
-    let (weakest, strength) = match (of(&FORBIDDEN_BY), of(&OF_SESSIONS)) {
+    let (weakest, strength) = match (find_in(&FORBIDDEN_BY), find_in(&FORBIDDEN_WITH_SESSIONS)) {
         (Some(weakest), _) => (weakest, strength),
         (_, Some(weakest)) => (weakest, strength.max(1)),
         _ => (0, strength),
     };
     let mut models = 0;
+    // A model is ruled out if it implies a model that forbids the anomaly, and preserves at least
+    // the order (session or real-time) that the anomaly depends on.
     for (bit, (_, implied)) in BASE.iter().enumerate() {
         if implied & weakest != 0 {
             for level in strength..STRENGTHS.len() {
@@ -119,49 +132,57 @@ pub(crate) fn ruled_out(anomaly: &str) -> ModelSet {
 }
 
 /// The strongest models that none of the anomalies rules out.
-pub(crate) fn models_left<'a>(anomalies: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let out = anomalies
+pub(crate) fn strongest_models_left<'a>(
+    anomalies: impl IntoIterator<Item = &'a str>,
+) -> Vec<String> {
+    let excluded = anomalies
         .into_iter()
-        .fold(0, |out, anomaly| out | ruled_out(anomaly));
-    let left = |model: &ModelIndex| out & bit(*model) == 0;
-    let surpassed = |model: &ModelIndex| {
-        let mut others = models().filter(left);
-        others.any(|stronger| stronger != *model && implies(stronger, *model))
+        .fold(0, |excluded, anomaly| excluded | ruled_out_models(anomaly));
+    let is_possible = |model: &ModelIndex| excluded & model_bit(*model) == 0;
+    let has_stronger = |model: &ModelIndex| {
+        let mut others = all_models().filter(is_possible);
+        others.any(|stronger| stronger != *model && model_implies(stronger, *model))
     };
-    let strongest = models().filter(left).filter(|model| !surpassed(model));
-    strongest.map(name).collect()
+    let strongest = all_models()
+        .filter(is_possible)
+        .filter(|model| !has_stronger(model));
+    strongest.map(model_name).collect()
 }
 
-/// The weakest models that an anomaly rules out; none for an unknown name.
-pub(crate) fn weakest_that_forbid(anomaly: &str) -> Vec<String> {
-    let out = ruled_out(anomaly);
-    let forbids = |model: &ModelIndex| out & bit(*model) != 0;
-    let follows = |model: &ModelIndex| {
-        let mut others = models().filter(forbids);
-        others.any(|weaker| weaker != *model && implies(*model, weaker))
+/// Returns the names of the weakest consistency models that an anomaly rules out. The list is empty
+/// if the anomaly's name is unknown.
+pub(crate) fn weakest_models_ruled_out(anomaly: &str) -> Vec<String> {
+    let excluded = ruled_out_models(anomaly);
+    let forbids = |model: &ModelIndex| excluded & model_bit(*model) != 0;
+    let has_weaker = |model: &ModelIndex| {
+        let mut others = all_models().filter(forbids);
+        others.any(|weaker| weaker != *model && model_implies(*model, weaker))
     };
-    let weakest = models().filter(forbids).filter(|model| !follows(model));
-    weakest.map(name).collect()
+    let weakest = all_models()
+        .filter(forbids)
+        .filter(|model| !has_weaker(model));
+    weakest.map(model_name).collect()
 }
 
-/// A strength and a base.
+/// Identifies a consistency model by the index of its name prefix in [`STRENGTHS`], and the index
+/// of its base model in [`BASE`].
 type ModelIndex = (usize, usize);
 
-fn models() -> impl Iterator<Item = ModelIndex> {
+fn all_models() -> impl Iterator<Item = ModelIndex> {
     (0..STRENGTHS.len()).flat_map(|s| (0..BASE.len()).map(move |b| (s, b)))
 }
 
-fn bit((strength, base): ModelIndex) -> ModelSet {
+fn model_bit((strength, base): ModelIndex) -> ModelSet {
     1 << (strength * BASE.len() + base)
 }
 
-/// Whether what satisfies the first satisfies the second.
-fn implies((s, b): ModelIndex, (t, c): ModelIndex) -> bool {
+/// Whether every history that satisfies the first model satisfies the second.
+fn model_implies((s, b): ModelIndex, (t, c): ModelIndex) -> bool {
     let base = BASE.get(b);
     s >= t && base.is_some_and(|(_, implied)| implied & (1 << c) != 0)
 }
 
-fn name((strength, base): ModelIndex) -> String {
+fn model_name((strength, base): ModelIndex) -> String {
     let prefix = STRENGTHS.get(strength).copied().unwrap_or_default();
     let base = BASE.get(base).map(|(name, _)| *name).unwrap_or_default();
     match (prefix, base) {
@@ -172,13 +193,19 @@ fn name((strength, base): ModelIndex) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
+    #![allow(
+        clippy::unwrap_used,
+        reason = "tests may use `unwrap`: a panic only fails the test"
+    )]
 
-    use super::{BASE, FORBIDDEN_BY, OF_SESSIONS, forbids, models_left, names, ruled_out};
+    use super::{
+        BASE, FORBIDDEN_BY, FORBIDDEN_WITH_SESSIONS, model_forbids, model_names, ruled_out_models,
+        strongest_models_left,
+    };
 
     /// The models and how they imply each other, without strengths.
     #[test]
-    fn models_imply_what_they_should() {
+    fn stronger_models_imply_weaker_ones() {
         let chains = [
             &[
                 "serializable",
@@ -210,26 +237,29 @@ mod tests {
     }
 
     #[test]
-    fn a_level_forbids_what_rules_it_out() {
-        assert_eq!(names().count(), 30);
-        assert_eq!(forbids("serializable", "G2-item"), Some(true));
-        assert_eq!(forbids("serializable", "G2-item-realtime"), Some(false));
+    fn levels_forbid_their_anomalies() {
+        assert_eq!(model_names().count(), 30);
+        assert_eq!(model_forbids("serializable", "G2-item"), Some(true));
         assert_eq!(
-            forbids("strict-serializable", "G2-item-realtime"),
+            model_forbids("serializable", "G2-item-realtime"),
+            Some(false)
+        );
+        assert_eq!(
+            model_forbids("strict-serializable", "G2-item-realtime"),
             Some(true)
         );
-        assert_eq!(forbids("snapshot-isolation", "G2-item"), Some(false));
+        assert_eq!(model_forbids("snapshot-isolation", "G2-item"), Some(false));
         assert_eq!(
-            forbids("strong-session-serializable", "G0-process"),
+            model_forbids("strong-session-serializable", "G0-process"),
             Some(true)
         );
-        assert_eq!(forbids("serializable", "no-such"), None);
-        assert_eq!(forbids("no-such", "G0"), None);
+        assert_eq!(model_forbids("serializable", "no-such"), None);
+        assert_eq!(model_forbids("no-such", "G0"), None);
     }
 
-    /// Names of what Elle finds, but for predicates (Kingsbury & Alvaro 2020).
+    /// Covers Elle's anomalies, except those of predicates (Kingsbury & Alvaro 2020).
     #[test]
-    fn every_name_of_elles_is_known() {
+    fn knows_every_anomaly_of_elle() {
         for name in [
             "internal",
             "future-read",
@@ -241,11 +271,15 @@ mod tests {
             "lost-update",
             "cyclic-versions",
         ] {
-            assert_eq!(forbids("strict-serializable", name), Some(true), "{name}");
-            assert_eq!(forbids("serializable", name), Some(true), "{name}");
+            assert_eq!(
+                model_forbids("strict-serializable", name),
+                Some(true),
+                "{name}"
+            );
+            assert_eq!(model_forbids("serializable", name), Some(true), "{name}");
         }
-        // What each cycle rules out first, and what it leaves.
-        for (cycle, out, left) in [
+        // For each cycle: the weakest model that it rules out, and one that it does not.
+        for (cycle, excluded, left) in [
             ("G0", "read-uncommitted", None),
             ("G1c", "read-committed", Some("read-uncommitted")),
             ("G-single", "snapshot-isolation", Some("read-committed")),
@@ -257,17 +291,17 @@ mod tests {
             ),
             ("G2-item", "repeatable-read", Some("snapshot-isolation")),
         ] {
-            assert_eq!(forbids(out, cycle), Some(true), "{cycle}");
+            assert_eq!(model_forbids(excluded, cycle), Some(true), "{cycle}");
             if let Some(left) = left {
-                assert_eq!(forbids(left, cycle), Some(false), "{cycle}");
+                assert_eq!(model_forbids(left, cycle), Some(false), "{cycle}");
             }
             for (suffix, level) in [
                 ("-process", "strong-session-serializable"),
                 ("-realtime", "strict-serializable"),
             ] {
                 let name = format!("{cycle}{suffix}");
-                assert_eq!(forbids(level, &name), Some(true), "{name}");
-                assert_eq!(forbids("serializable", &name), Some(false), "{name}");
+                assert_eq!(model_forbids(level, &name), Some(true), "{name}");
+                assert_eq!(model_forbids("serializable", &name), Some(false), "{name}");
             }
         }
     }
@@ -285,20 +319,20 @@ mod tests {
         ]
         .concat();
         for anomaly in &all {
-            assert_ne!(ruled_out(anomaly), 0, "{anomaly}");
-            let left = models_left([*anomaly]);
+            assert_ne!(ruled_out_models(anomaly), 0, "{anomaly}");
+            let left = strongest_models_left([*anomaly]);
             assert!(
                 !left.contains(&"strict-serializable".to_owned()),
                 "{anomaly}"
             );
         }
-        for (known, _) in FORBIDDEN_BY.iter().chain(&OF_SESSIONS) {
+        for (known, _) in FORBIDDEN_BY.iter().chain(&FORBIDDEN_WITH_SESSIONS) {
             assert!(all.contains(known), "nothing finds {known}");
         }
         for unknown in ["no-such", "G1-predicate", "G-single-predicate"] {
-            assert_eq!(ruled_out(unknown), 0, "{unknown}");
+            assert_eq!(ruled_out_models(unknown), 0, "{unknown}");
         }
-        assert_eq!(models_left([]), ["strict-serializable"]);
+        assert_eq!(strongest_models_left([]), ["strict-serializable"]);
     }
 
     #[test]
@@ -372,7 +406,7 @@ mod tests {
             ),
         ];
         for (anomaly, left) in cases {
-            assert_eq!(models_left([*anomaly]), *left, "{anomaly}");
+            assert_eq!(strongest_models_left([*anomaly]), *left, "{anomaly}");
         }
     }
 }

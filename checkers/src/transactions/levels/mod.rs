@@ -1,19 +1,21 @@
-//! Levels of isolation below snapshot isolation, decided exactly for transactions on registers
-//! and lists whose values are unique: read committed, monotonic atomic view, read atomic and
-//! transactional causal consistency. Only the last keeps the order of sessions (which are
-//! processes).
+//! Exact checkers of the isolation levels below snapshot isolation, for transactions on registers
+//! and lists with unique values: read committed, monotonic atomic view, read atomic and
+//! transactional causal consistency. Only the last preserves session order (a session is a
+//! process).
 //!
-//! Read committed forbids G0 and G1 and no more (Adya, 1999). The axioms of the others are those of
-//! Biswas & Enea (*On the Complexity of Checking Transactional Consistency*, 2019), who call the
-//! monotonic atomic view of Bailis et al. (2013) "read committed". The algorithms are those of
-//! *AWDIT* (Møldrup & Pavlogiannis, 2025), without recursion. Both papers keep the order of sessions
-//! at every level; without it every serializable history satisfies the weaker levels.
+//! Read committed forbids only G0 and G1 (Adya, 1999). The other levels are defined by the axioms
+//! of Biswas & Enea (*On the Complexity of Checking Transactional Consistency*, 2019). Their "read
+//! committed" is the monotonic atomic view of Bailis et al. (2013). The algorithms are iterative
+//! versions of those in *AWDIT* (Møldrup & Pavlogiannis, 2025).
+//!
+//! Biswas & Enea and AWDIT require session order at every level. We require it only for causal
+//! consistency, so that every serializable history satisfies the three weaker levels.
 
+mod describe;
 mod lists;
 mod order;
 mod saturate;
 mod sessions;
-mod tell;
 
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, RunRecord, Verdict};
@@ -23,26 +25,28 @@ use crate::findings::explain;
 use crate::history::normal::TransactionHistory;
 use crate::transactions::dependencies;
 use crate::transactions::verdict;
+use describe::WeakIsolationExplainer;
 use saturate::CommitOrderPairs;
-pub(crate) use sessions::{NONE, SessionTransactions, sessions};
-use tell::WeakIsolationExplainer;
+pub(crate) use sessions::{NONE, SessionTransactions, group_by_session};
 
-/// A level; each includes those before it.
+/// An isolation level below snapshot isolation. The variants are ordered from weakest to strongest,
+/// so each implies all earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WeakIsolationLevel {
-    /// Reads see committed transactions.
+    /// Reads return only values that committed transactions wrote.
     ReadCommitted,
-    /// Once a transaction is seen, later reads miss none of its writes.
+    /// Once a transaction has seen a write of `T`, its later reads see all writes of `T`.
     MonotonicAtomicView,
-    /// A transaction is seen as a whole or not at all.
+    /// A transaction sees either all writes of another transaction, or none of them.
     ReadAtomic,
-    /// What is seen includes all that came before it.
+    /// A transaction that sees another also sees everything that causally precedes it.
     TransactionalCausal,
 }
 
 impl WeakIsolationLevel {
-    /// Whether a client's own transactions were committed as it called them, and see each other.
-    fn keeps_sessions(self) -> bool {
+    /// Whether this level requires each client's transactions to commit in the order of their
+    /// invocation, and to see the writes of that client's earlier transactions.
+    fn preserves_session_order(self) -> bool {
         self >= Self::TransactionalCausal
     }
 }
@@ -67,14 +71,14 @@ impl WeakIsolationFindings {
 
 impl CheckerRule for WeakIsolationLevel {
     fn judge(row: &CheckerEntry<Self>, record: &RunRecord, budget: Budget) -> Verdict {
-        let txns = TransactionHistory::of(&record.history);
+        let txns = TransactionHistory::from_history(&record.history);
         row.rule
             .judge_transactions(row.name, row.anomalies, &txns, budget)
     }
 }
 
 impl WeakIsolationLevel {
-    /// The verdict of a checker whose anomalies are ranked.
+    /// Judges transactions at this level. `ranked` gives the order in which anomalies are listed.
     pub(crate) fn judge_transactions(
         self,
         checker: &str,
@@ -82,134 +86,152 @@ impl WeakIsolationLevel {
         txns: &TransactionHistory<'_>,
         budget: Budget,
     ) -> Verdict {
-        let sessions = sessions(txns);
-        let mut found = find(&sessions, self, budget);
+        let sessions = group_by_session(txns);
+        let mut findings = find_anomalies(&sessions, self, budget);
         let rank = |anomaly: &Anomaly| ranked.iter().position(|name| *name == anomaly.name);
-        found
+        findings
             .anomalies
             .sort_by_key(|a| (rank(a), a.calls.len(), a.span.1, a.calls.first().copied()));
-        let verdict = if found.anomalies.is_empty() {
-            clean(checker, &sessions, found.exhausted)
+        let verdict = if findings.anomalies.is_empty() {
+            verdict_without_anomalies(checker, &sessions, findings.exhausted)
         } else {
-            let names = found.anomalies.iter().map(|a| a.name.as_str());
-            let left = dependencies::models_left(names);
-            Verdict::invalid(checker, found.anomalies, found.total)
+            let names = findings.anomalies.iter().map(|a| a.name.as_str());
+            let left = dependencies::strongest_models_left(names);
+            Verdict::invalid(checker, findings.anomalies, findings.total)
                 .figure("models-not-ruled-out", left)
         };
         verdict
             .figure("transactions", sessions.sessions.items().len())
             .figure("sessions", sessions.sessions.len())
             .figure("observations", sessions.observations)
-            .figure("edges", found.pairs)
-            .figure("steps", found.steps)
+            .figure("edges", findings.pairs)
+            .figure("steps", findings.steps)
     }
 }
 
-fn clean(checker: &str, sessions: &SessionTransactions<'_, '_>, exhausted: bool) -> Verdict {
+fn verdict_without_anomalies(
+    checker: &str,
+    sessions: &SessionTransactions<'_, '_>,
+    exhausted: bool,
+) -> Verdict {
     let transactions = sessions.sessions.items().len();
     if sessions.observations == 0 {
-        verdict::vacuous(checker)
+        verdict::vacuous_verdict(checker)
     } else if exhausted {
-        verdict::exhausted(checker, transactions)
-    } else if let Some(twice) = sessions.txns.written_twice() {
-        verdict::not_unique(checker, twice)
+        verdict::exhausted_verdict(checker, transactions)
+    } else if let Some(twice) = sessions.txns.first_duplicate_write() {
+        verdict::not_unique_verdict(checker, twice)
     } else if let Some(key) = sessions.versions.disputed {
         let key = sessions.txns.key(key).map(ToString::to_string);
         let text = format!(
-            "reads of {} show its elements in different orders (list-append judges that)",
+            "reads of the list {} disagree on the order of its elements, which this checker cannot judge; use the `list-append` checker",
             key.unwrap_or_default()
         );
         Verdict::unknown(checker, "unsupported", text)
     } else {
-        let count = explain::count(transactions, "transaction");
-        let sessions = explain::count(sessions.sessions.len() as usize, "session");
-        let text = format!("{count} of {sessions} satisfy {}", checker);
+        let count = explain::pluralize(transactions, "transaction");
+        let sessions = explain::pluralize(sessions.sessions.len() as usize, "session");
+        let text = format!("{count} in {sessions} satisfy {}", checker);
         Verdict::valid(checker, text)
     }
 }
 
-fn find(
+fn find_anomalies(
     sessions: &SessionTransactions<'_, '_>,
     level: WeakIsolationLevel,
     budget: Budget,
 ) -> WeakIsolationFindings {
-    let mut found = WeakIsolationFindings::default();
-    let topological = order::topological(sessions, level.keeps_sessions());
+    let mut findings = WeakIsolationFindings::default();
+    let topological = order::sort_topologically(sessions, level.preserves_session_order());
     let saturated = match (level, &topological) {
         (WeakIsolationLevel::ReadCommitted, _) => CommitOrderPairs::default(),
-        (WeakIsolationLevel::MonotonicAtomicView, _) => saturate::monotonic(sessions, budget),
-        (WeakIsolationLevel::ReadAtomic, _) => saturate::atomic(sessions, budget),
-        (WeakIsolationLevel::TransactionalCausal, Some(order)) => {
-            saturate::causal(sessions, order, budget)
+        (WeakIsolationLevel::MonotonicAtomicView, _) => {
+            saturate::infer_monotonic_pairs(sessions, budget)
         }
+        (WeakIsolationLevel::ReadAtomic, _) => saturate::infer_read_atomic_pairs(sessions, budget),
+        (WeakIsolationLevel::TransactionalCausal, Some(order)) => {
+            saturate::infer_causal_pairs(sessions, order, budget)
+        }
+        // Session order and write-read order already form a cycle, which is reported below, so
+        // there is no need to infer more edges.
         (WeakIsolationLevel::TransactionalCausal, None) => CommitOrderPairs::default(),
     };
-    let order = order::commits(sessions, level.keeps_sessions(), &saturated.pairs);
-    let spent = saturated.steps() + order.size() as u64;
-    let (cycles, steps) = order.cycles(|_| true, budget.steps.saturating_sub(spent));
-    found.pairs = order.size();
-    found.steps = spent + steps;
-    found.exhausted = saturated.exhausted;
+    let order =
+        order::commit_order_graph(sessions, level.preserves_session_order(), &saturated.pairs);
+    let spent = saturated.steps() + order.edge_count() as u64;
+    let (cycles, steps) = order.find_short_cycles(|_| true, budget.steps.saturating_sub(spent));
+    findings.pairs = order.edge_count();
+    findings.steps = spent + steps;
+    findings.exhausted = saturated.exhausted;
     drop(order);
+    // Each inferred pair says that one transaction committed before another. If a pair places a
+    // transaction before the initial state, it is a violation even without a cycle.
     let mut initial: Vec<_> = saturated.pairs;
     initial.retain(|pair| pair.to == NONE);
+    // Read atomic forbids non-repeatable reads. They need a separate check, because the inference
+    // of commit order assumes that a transaction reads each register from one writer.
     let repeats = if level >= WeakIsolationLevel::ReadAtomic {
-        unrepeatable(sessions)
+        find_non_repeatable_reads(sessions)
     } else {
         Vec::new()
     };
-    let found_none = cycles.is_empty() && initial.is_empty() && repeats.is_empty();
-    if found_none && topological.is_some() && sessions.odd.is_empty() {
-        return found;
+    let is_clean = cycles.is_empty() && initial.is_empty() && repeats.is_empty();
+    if is_clean && topological.is_some() && sessions.unexplained.is_empty() {
+        return findings;
     }
-    let given = order::given(sessions, level.keeps_sessions());
-    let teller = WeakIsolationExplainer {
+    let observed = order::observed_order_graph(sessions, level.preserves_session_order());
+    let explainer = WeakIsolationExplainer {
         sessions,
-        given: &given,
+        observed: &observed,
     };
-    found
-        .anomalies
-        .extend(sessions.odd.iter().filter_map(|odd| teller.odd(odd)));
-    found.total = sessions.odd_total;
-    for (txn, one, other) in repeats {
-        found.add(|| teller.unrepeatable(txn, one, other));
+    findings.anomalies.extend(
+        sessions
+            .unexplained
+            .iter()
+            .filter_map(|read| explainer.describe_unexplained_read(read)),
+    );
+    findings.total = sessions.unexplained_total;
+    for (txn, first, other) in repeats {
+        findings.add(|| explainer.describe_non_repeatable_read(txn, first, other));
     }
-    // A cycle of sessions and reads alone is clearer than one with what follows from them.
-    let (bare, _) = given.cycles(|_| true, budget.steps);
-    let cycles = if bare.is_empty() { cycles } else { bare };
+    // Prefer a cycle without inferred edges, because it is easier to understand in a report.
+    let (direct, _) = observed.find_short_cycles(|_| true, budget.steps);
+    let cycles = if direct.is_empty() { cycles } else { direct };
     for cycle in &cycles {
-        found.add(|| teller.cycle(cycle));
+        findings.add(|| explainer.describe_cycle(cycle));
     }
-    initial.dedup_by_key(|pair| pair.by);
+    initial.dedup_by_key(|pair| pair.reader);
     for pair in initial {
-        found.add(|| teller.initial(pair));
+        findings.add(|| explainer.describe_stale_initial_read(pair));
     }
-    found
+    findings
 }
 
-/// Transactions that read a register twice and differently, with the first two such reads.
-fn unrepeatable(
+/// Finds transactions that read two different versions of one register. Returns each such
+/// transaction with its first two conflicting reads.
+fn find_non_repeatable_reads(
     sessions: &SessionTransactions<'_, '_>,
 ) -> Vec<(u32, sessions::ExternalRead, sessions::ExternalRead)> {
-    let mut found = Vec::new();
-    // Of each register, who read it last and from whom.
-    let mut last = vec![(NONE, NONE); sessions.txns.keys() as usize];
+    let mut findings = Vec::new();
+    // Maps each register to the last transaction that read it, and to the writer of the version
+    // that this transaction saw.
+    let mut last = vec![(NONE, NONE); sessions.txns.key_count() as usize];
     for txn in 0..sessions.len() {
-        let mut told = false;
+        let mut is_reported = false;
         for read in sessions.reads.row(txn) {
             let Some(last) = last.get_mut(read.key as usize) else {
                 continue;
             };
-            if last.0 == txn && last.1 != read.from && !told {
-                let one = sessions::ExternalRead {
+            if last.0 == txn && last.1 != read.from && !is_reported {
+                let first = sessions::ExternalRead {
                     key: read.key,
                     from: last.1,
                 };
-                found.push((txn, one, *read));
-                told = true;
+                findings.push((txn, first, *read));
+                is_reported = true;
             }
             *last = (txn, read.from);
         }
     }
-    found
+    findings
 }

@@ -1,52 +1,66 @@
-//! The commit order by sessions, reads from writes and what follows from them; its cycles.
+//! Builds the graph of which transactions must commit before which others. Its edges are session
+//! order, write-read dependencies, and the orderings that an isolation level infers from reads.
 
-use super::saturate::{CommitPair, sources};
+use super::saturate::{CommitPair, writers_read_by};
 use super::sessions::{NONE, SessionTransactions};
-use crate::graph::{Edge, Graph, components, is_cyclic};
+use crate::graph::{Edge, Graph, is_cyclic, strong_components};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitOrderReason {
-    /// Its session called it first.
+    /// The source precedes the target in their session.
     Session,
-    /// The other read what it wrote.
+    /// The target read from the source.
     Read,
-    /// This transaction saw that it was.
+    /// The reads of the transaction with this number imply that the source committed before the
+    /// target.
     Seen(u32),
-    /// It appended to a list first.
+    /// The source appended to a list before the target.
     Version,
 }
 
-/// The order of reads from writes alone; and that of sessions, if the level keeps it.
-pub(crate) fn given(
+/// Builds the graph of write-read dependencies. With `with_session_order`, it also has the edges of
+/// session order.
+pub(crate) fn observed_order_graph(
     sessions: &SessionTransactions<'_, '_>,
-    keeps_sessions: bool,
+    with_session_order: bool,
 ) -> Graph<CommitOrderReason> {
-    order(sessions, keeps_sessions, &[], &[])
+    build_graph(sessions, with_session_order, &[], &[])
 }
 
-/// The order of reads, of the versions of lists, of these pairs, and perhaps of sessions.
-pub(crate) fn commits(
+/// Builds the [`observed_order_graph`], and adds edges for the order of appends to lists and for
+/// the inferred commit orders in `pairs`.
+pub(crate) fn commit_order_graph(
     sessions: &SessionTransactions<'_, '_>,
-    keeps_sessions: bool,
+    with_session_order: bool,
     pairs: &[CommitPair],
 ) -> Graph<CommitOrderReason> {
-    order(sessions, keeps_sessions, pairs, &sessions.versions.pairs)
+    build_graph(
+        sessions,
+        with_session_order,
+        pairs,
+        &sessions.versions.pairs,
+    )
 }
 
-fn order(
+fn build_graph(
     sessions: &SessionTransactions<'_, '_>,
-    keeps_sessions: bool,
+    with_session_order: bool,
     pairs: &[CommitPair],
     versions: &[(u32, u32)],
 ) -> Graph<CommitOrderReason> {
     let session = |txn| {
-        let before = sessions.before(txn).filter(|_| keeps_sessions)?;
+        let before = sessions
+            .session_predecessor(txn)
+            .filter(|_| with_session_order)?;
         Some(Edge::new(before, txn, CommitOrderReason::Session))
     };
-    let reads =
-        |txn| sources(sessions, txn).map(move |from| Edge::new(from, txn, CommitOrderReason::Read));
+    let reads = |txn| {
+        writers_read_by(sessions, txn)
+            .map(move |from| Edge::new(from, txn, CommitOrderReason::Read))
+    };
     let pairs = pairs.iter().filter(|pair| pair.to != NONE);
-    let seen = pairs.map(|pair| Edge::new(pair.from, pair.to, CommitOrderReason::Seen(pair.by)));
+    let seen =
+        pairs.map(|pair| Edge::new(pair.from, pair.to, CommitOrderReason::Seen(pair.reader)));
     let versions = versions.iter();
     let versions = versions.map(|(old, new)| Edge::new(*old, *new, CommitOrderReason::Version));
     let txns = 0..sessions.len();
@@ -54,25 +68,28 @@ fn order(
     Graph::new(sessions.len(), given.chain(seen).chain(versions))
 }
 
-/// The transactions, each after those that it read from, and after those that it follows in its
-/// session, if the level keeps that order; `None` if there is no such order.
-pub(crate) fn topological(
+/// Sorts the transactions by the [`observed_order_graph`]; `None` if that graph has a cycle.
+pub(crate) fn sort_topologically(
     sessions: &SessionTransactions<'_, '_>,
-    keeps_sessions: bool,
+    with_session_order: bool,
 ) -> Option<Vec<u32>> {
-    // Along edges that lead back in time, so that what came first has a smaller number.
-    let places = components(sessions.len(), |txn, nth| {
+    // Compute strongly connected components on the reversed edges, so that they are numbered in
+    // topological order. If the graph is acyclic, each transaction is its own component, and the
+    // component's number is the transaction's position in the order.
+    let ranks = strong_components(sessions.len(), |txn, nth| {
         let before = match nth.checked_sub(1) {
-            None => sessions.before(txn).filter(|_| keeps_sessions),
+            None => sessions
+                .session_predecessor(txn)
+                .filter(|_| with_session_order),
             Some(nth) => Some(sessions.reads.row(txn).get(nth)?.from),
         };
         Some(before.filter(|before| *before != NONE).unwrap_or(txn))
     });
-    let mut order = vec![NONE; places.len()];
-    for (txn, place) in (0..).zip(&places) {
-        if let Some(slot) = order.get_mut(*place as usize) {
+    let mut order = vec![NONE; ranks.len()];
+    for (txn, rank) in (0..).zip(&ranks) {
+        if let Some(slot) = order.get_mut(*rank as usize) {
             *slot = txn;
         }
     }
-    (!is_cyclic(&places)).then_some(order)
+    (!is_cyclic(&ranks)).then_some(order)
 }

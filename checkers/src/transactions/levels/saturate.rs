@@ -1,26 +1,28 @@
-//! What the commit order must contain at each level, beyond the order of sessions and of reads
-//! from writes (Møldrup & Pavlogiannis, *AWDIT: An Optimal Weak Database Isolation Tester*, 2025).
+//! Infers the commit-order edges that each level requires beyond session order and write-read order
+//! (Møldrup & Pavlogiannis, *AWDIT: An Optimal Weak Database Isolation Tester*, 2025).
 //!
 //! Each level has one axiom (Biswas & Enea, *On the Complexity of Checking Transactional
-//! Consistency*, 2019): if a transaction reads a register from `T1` although `T2`, which wrote it
-//! too, comes before it in the level's sense, then `T2` was committed before `T1`. It is enough to
-//! add some of these pairs, such that the rest follow; then the level holds exactly if all of it
-//! has no cycle.
+//! Consistency*, 2019): if a transaction reads a register from `T1`, and `T2` also wrote that
+//! register and is visible to the reader in the level's sense, then `T2` committed before `T1`. It
+//! is enough to add a subset of these pairs that implies the rest. The level holds if and only if
+//! the resulting graph is acyclic.
 
 use super::sessions::{NONE, SessionTransactions};
 use crate::checker::Budget;
 use crate::graph::{JaggedArray, SessionClocks};
 
-/// Numbers that are compared at the cost of one step of a search.
+/// The number of key comparisons that are charged to the checker's budget as one search step.
 const COMPARISONS_PER_STEP: u64 = 16;
 
-/// `from` was committed before `to`, because of what `by` read.
+/// An inferred edge of the commit order: the reads of transaction `reader` imply that transaction
+/// `from` committed before transaction `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CommitPair {
     pub(crate) from: u32,
-    /// [`NONE`] for the initial state, which is before everything: a contradiction.
+    /// The later transaction, or [`NONE`] for the initial state. Nothing can commit before the
+    /// initial state, so a pair with [`NONE`] is a violation.
     pub(crate) to: u32,
-    pub(crate) by: u32,
+    pub(crate) reader: u32,
 }
 
 #[derive(Debug, Default)]
@@ -32,114 +34,124 @@ pub(crate) struct CommitOrderPairs {
 }
 
 impl CommitOrderPairs {
-    fn add(&mut self, from: u32, to: u32, by: u32) {
-        let pair = CommitPair { from, to, by };
+    fn add_pair(&mut self, from: u32, to: u32, reader: u32) {
+        let pair = CommitPair { from, to, reader };
         if from != to && self.pairs.last() != Some(&pair) {
             self.pairs.push(pair);
         }
     }
 
-    /// What it cost, in steps of a search.
+    /// The cost so far, in search steps.
     pub(crate) const fn steps(&self) -> u64 {
         self.comparisons / COMPARISONS_PER_STEP
     }
 
-    /// Whether no more may be spent, with so many bytes besides the pairs.
-    fn exceeds(&mut self, budget: Budget, bytes: usize) -> bool {
-        let bytes = bytes + self.pairs.len() * size_of::<CommitPair>();
+    /// Records and returns whether the budget is exceeded. `other_bytes` is the memory that the
+    /// caller uses in addition to the pairs.
+    fn exceeds_budget(&mut self, budget: Budget, other_bytes: usize) -> bool {
+        let bytes = other_bytes + self.pairs.len() * size_of::<CommitPair>();
         self.exhausted = self.steps() > budget.steps || bytes as u64 > budget.bytes;
         self.exhausted
     }
 }
 
-/// Of the transaction that is looked at, for each register the writers of its next reads.
+/// Records which versions of one register the transaction `reader` reads after the current read. It
+/// holds the writers of the next two distinct versions.
 #[derive(Clone, Copy)]
 struct NextWriters {
-    by: u32,
+    reader: u32,
     writers: [u32; 2],
 }
 
-/// *Monotonic atomic view*: who reads from `T2` and afterwards a register from `T1` that `T2` wrote
-/// too, has seen that `T2` came first. Time O(n^1.5).
-pub(crate) fn monotonic(
+/// *Monotonic atomic view*: if a transaction reads from `T2`, and later reads from `T1` a register
+/// that `T2` also wrote, then `T2` committed before `T1`. Takes O(n^1.5) time.
+pub(crate) fn infer_monotonic_pairs(
     sessions: &SessionTransactions<'_, '_>,
     budget: Budget,
 ) -> CommitOrderPairs {
-    let mut found = CommitOrderPairs::default();
-    let fresh = NextWriters {
-        by: NONE,
+    let mut result = CommitOrderPairs::default();
+    let unset = NextWriters {
+        reader: NONE,
         writers: [NONE; 2],
     };
-    let mut next = vec![fresh; sessions.txns.keys() as usize];
-    // Of each writer, the last reader that was looked at, and the first of its reads from it.
+    let mut next = vec![unset; sessions.txns.key_count() as usize];
+    // Maps each writer to its latest reader, and to the index of that reader's first read from it.
     let mut first: Vec<(u32, u32)> = vec![(NONE, 0); sessions.txns.len() as usize];
-    let mut met: Vec<u32> = Vec::new();
-    for by in 0..sessions.len() {
-        let reads = sessions.reads.row(by);
+    let mut later_keys: Vec<u32> = Vec::new();
+    for reader in 0..sessions.len() {
+        let reads = sessions.reads.row(reader);
         for (at, read) in (0..).zip(reads) {
             if let Some(first) = first.get_mut(read.from as usize)
-                && first.0 != by
+                && first.0 != reader
             {
-                *first = (by, at);
+                *first = (reader, at);
             }
         }
-        met.clear();
+        later_keys.clear();
+        // Scan backward, so that `next` describes the reads after the current one.
         for (at, read) in (0..reads.len() as u32).zip(reads).rev() {
-            if first.get(read.from as usize) == Some(&(by, at)) {
+            if first.get(read.from as usize) == Some(&(reader, at)) {
                 let writes = sessions.writes.row(read.from);
-                let both = if writes.len() <= met.len() {
+                // Iterating over the smaller of the two key sets bounds the time by O(n^1.5).
+                let keys = if writes.len() <= later_keys.len() {
                     writes
                 } else {
-                    met.as_slice()
+                    later_keys.as_slice()
                 };
-                found.comparisons += both.len() as u64;
-                for &key in both {
-                    let next = next.get(key as usize).filter(|next| next.by == by);
+                result.comparisons += keys.len() as u64;
+                for &key in keys {
+                    let next = next.get(key as usize).filter(|next| next.reader == reader);
                     let Some(&NextWriters { writers, .. }) = next else {
                         continue;
                     };
-                    if !std::ptr::eq(both, writes) && !sessions.wrote(read.from, key) {
+                    if !std::ptr::eq(keys, writes) && !sessions.has_written(read.from, key) {
                         continue;
                     }
-                    let [one, other] = writers;
-                    if one != read.from {
-                        found.add(read.from, one, by);
+                    // Link only to the key's next other writer; transitivity covers later ones.
+                    let [nearest, other] = writers;
+                    if nearest != read.from {
+                        result.add_pair(read.from, nearest, reader);
                     } else if other != read.from {
-                        found.add(read.from, other, by);
+                        result.add_pair(read.from, other, reader);
                     }
                 }
             }
             let Some(next) = next.get_mut(read.key as usize) else {
                 continue;
             };
-            if next.by != by {
-                met.push(read.key);
+            if next.reader != reader {
+                later_keys.push(read.key);
                 *next = NextWriters {
-                    by,
+                    reader,
                     writers: [read.from; 2],
                 };
             } else if next.writers[0] != read.from {
                 next.writers = [read.from, next.writers[0]];
             }
         }
-        if found.exceeds(budget, 0) {
+        if result.exceeds_budget(budget, 0) {
             break;
         }
     }
-    found
+    result
 }
 
-/// *Read atomic*: who reads from `T2` sees all that it wrote. Time O(n^1.5).
-pub(crate) fn atomic(sessions: &SessionTransactions<'_, '_>, budget: Budget) -> CommitOrderPairs {
-    let mut found = CommitOrderPairs::default();
-    // Of each register, the transaction that is looked at and whom it read it from.
-    let mut from = vec![(NONE, NONE); sessions.txns.keys() as usize];
+/// Infers the commit order that *read atomic* requires: a transaction that reads from `T2` must see
+/// all writes of `T2`. Takes O(n^1.5) time.
+pub(crate) fn infer_read_atomic_pairs(
+    sessions: &SessionTransactions<'_, '_>,
+    budget: Budget,
+) -> CommitOrderPairs {
+    let mut result = CommitOrderPairs::default();
+    // Maps each register to the latest transaction that read it, and to the writer of the version
+    // that this transaction saw.
+    let mut from = vec![(NONE, NONE); sessions.txns.key_count() as usize];
     let mut read_from: Vec<u32> = Vec::new();
-    for by in 0..sessions.len() {
+    for reader in 0..sessions.len() {
         read_from.clear();
-        for read in sessions.reads.row(by) {
+        for read in sessions.reads.row(reader) {
             if let Some(from) = from.get_mut(read.key as usize) {
-                *from = (by, read.from);
+                *from = (reader, read.from);
             }
             if read.from != NONE {
                 read_from.push(read.from);
@@ -148,54 +160,59 @@ pub(crate) fn atomic(sessions: &SessionTransactions<'_, '_>, budget: Budget) -> 
         read_from.sort_unstable();
         read_from.dedup();
         for &writer in &read_from {
-            fractured(sessions, &from, by, writer, &mut found);
+            add_fractured_pairs(sessions, &from, reader, writer, &mut result);
         }
-        if found.exceeds(budget, 0) {
+        if result.exceeds_budget(budget, 0) {
             break;
         }
     }
-    found
+    result
 }
 
-/// Registers that `writer` wrote and `by` read from others.
-fn fractured(
+/// Infers that `writer` committed before each other transaction from which `reader` read a register
+/// that `writer` also wrote. Otherwise `reader` would have seen only some of the writes of
+/// `writer`.
+fn add_fractured_pairs(
     sessions: &SessionTransactions<'_, '_>,
     from: &[(u32, u32)],
-    by: u32,
+    reader: u32,
     writer: u32,
-    found: &mut CommitOrderPairs,
+    result: &mut CommitOrderPairs,
 ) {
-    let (reads, writes) = (sessions.reads.row(by), sessions.writes.row(writer));
+    let (reads, writes) = (sessions.reads.row(reader), sessions.writes.row(writer));
+    // Iterate over the smaller of the two key sets to intersect them. This gives the O(n^1.5) time
+    // bound.
     if writes.len() <= reads.len() {
-        found.comparisons += writes.len() as u64;
+        result.comparisons += writes.len() as u64;
         for &key in writes {
-            let from = from.get(key as usize).filter(|from| from.0 == by);
+            let from = from.get(key as usize).filter(|from| from.0 == reader);
             if let Some(&(_, other)) = from {
-                found.add(writer, other, by);
+                result.add_pair(writer, other, reader);
             }
         }
     } else {
-        found.comparisons += reads.len() as u64;
+        result.comparisons += reads.len() as u64;
         for read in reads {
-            if read.from != writer && sessions.wrote(writer, read.key) {
-                found.add(writer, read.from, by);
+            if read.from != writer && sessions.has_written(writer, read.key) {
+                result.add_pair(writer, read.from, reader);
             }
         }
     }
 }
 
-/// The writers of a register in one session, in its order.
+/// The writers of a register in one session, in session order.
 #[derive(Clone, Copy)]
 struct SessionWriters {
     session: u32,
-    /// Where they are among all writers by register.
+    /// The index at which this session's writers begin in the list that [`writers_by_register`]
+    /// returns.
     from: u32,
     to: u32,
 }
 
 impl SessionWriters {
     /// The last writer whose position in the session is above `low` and at most `high`.
-    fn last_between(&self, writers: &[(u32, u32)], low: u32, high: u32) -> Option<u32> {
+    fn last_writer_between(&self, writers: &[(u32, u32)], low: u32, high: u32) -> Option<u32> {
         let own = writers.get(self.from as usize..self.to as usize)?;
         let end = own.partition_point(|(position, _)| *position <= high);
         let &(position, writer) = own.get(end.checked_sub(1)?)?;
@@ -203,80 +220,85 @@ impl SessionWriters {
     }
 }
 
-/// *Transactional causal consistency*: who comes after `T2` in any way sees what it wrote or
-/// something later. `order` is a topological one of sessions and reads. Time O(n k) for k sessions.
-pub(crate) fn causal(
+/// Infers the commit order that *transactional causal consistency* requires: a transaction that
+/// causally follows `T2` must see the writes of `T2`, or newer ones. `order` must be a topological
+/// order of the session-order and write-read edges. Takes O(n k) time for k sessions.
+///
+/// For each read, an edge is added only from the last visible writer of each session. The edges
+/// from earlier writers follow by session order.
+pub(crate) fn infer_causal_pairs(
     sessions: &SessionTransactions<'_, '_>,
     order: &[u32],
     budget: Budget,
 ) -> CommitOrderPairs {
-    let mut found = CommitOrderPairs::default();
-    let (writers, groups) = by_register(sessions);
+    let mut result = CommitOrderPairs::default();
+    let (writers, groups) = writers_by_register(sessions);
     let width = sessions.sessions.len() as usize;
     let mut clocks = SessionClocks::new(sessions.len() as usize, width, 0);
-    let mut now = vec![0_u32; width];
+    let mut clock = vec![0_u32; width];
     let before = |txn| {
         sessions
-            .before(txn)
+            .session_predecessor(txn)
             .into_iter()
-            .chain(sources(sessions, txn))
+            .chain(writers_read_by(sessions, txn))
     };
-    // Of each transaction, how many after it were not looked at: until then its clock is needed.
-    let mut awaited = vec![0_u32; sessions.len() as usize];
+    // For each transaction, the number of its successors that are not processed yet. Its vector
+    // clock is freed when that number reaches zero.
+    let mut pending = vec![0_u32; sessions.len() as usize];
     for txn in (0..sessions.len()).flat_map(before) {
-        if let Some(count) = awaited.get_mut(txn as usize) {
+        if let Some(count) = pending.get_mut(txn as usize) {
             *count += 1;
         }
     }
-    for &by in order {
-        let reads = sessions.reads.row(by);
-        now.fill(0);
-        for txn in before(by) {
-            clocks.join(txn, &mut now);
+    for &reader in order {
+        let reads = sessions.reads.row(reader);
+        clock.fill(0);
+        for txn in before(reader) {
+            clocks.merge_into(txn, &mut clock);
         }
         for read in reads {
-            let then = clocks.of(read.from);
+            let source_clock = clocks.node_clock(read.from);
             let groups = groups.row(read.key);
-            found.comparisons += groups.len() as u64;
+            result.comparisons += groups.len() as u64;
             for group in groups {
                 let at = group.session as usize;
-                let high = now.get(at).copied().unwrap_or(0);
-                // What came before the writer is before it anyway.
-                let low = then.get(at).copied().unwrap_or(0);
+                let high = clock.get(at).copied().unwrap_or(0);
+                // Skip writers that are already known to precede the writer that was read from.
+                let low = source_clock.get(at).copied().unwrap_or(0);
                 if high <= low {
                     continue;
                 }
-                if let Some(writer) = group.last_between(&writers, low, high) {
-                    found.add(writer, read.from, by);
+                if let Some(writer) = group.last_writer_between(&writers, low, high) {
+                    result.add_pair(writer, read.from, reader);
                 }
             }
         }
-        for txn in before(by) {
-            if let Some(count) = awaited.get_mut(txn as usize) {
+        for txn in before(reader) {
+            if let Some(count) = pending.get_mut(txn as usize) {
                 *count = count.saturating_sub(1);
                 if *count == 0 {
-                    clocks.forget(txn);
+                    clocks.free_clock(txn);
                 }
             }
         }
-        if let Some((session, place)) = sessions.at(by)
-            && awaited.get(by as usize).is_some_and(|count| *count > 0)
+        if let Some((session, place)) = sessions.session_and_position(reader)
+            && pending.get(reader as usize).is_some_and(|count| *count > 0)
         {
-            if let Some(own) = now.get_mut(session as usize) {
+            if let Some(own) = clock.get_mut(session as usize) {
                 *own = place;
             }
-            clocks.keep(by, &now);
+            clocks.store_clock(reader, &clock);
         }
-        found.comparisons += now.len() as u64;
-        if found.exceeds(budget, clocks.bytes()) {
+        result.comparisons += clock.len() as u64;
+        if result.exceeds_budget(budget, clocks.memory_bytes()) {
             break;
         }
     }
-    found
+    result
 }
 
-/// The transactions that it read from, as often as it did.
-pub(crate) fn sources<'s>(
+/// Returns the writer of the version that each read of `txn` saw. A writer may occur several times.
+pub(crate) fn writers_read_by<'s>(
     sessions: &'s SessionTransactions<'_, '_>,
     txn: u32,
 ) -> impl Iterator<Item = u32> + Clone + 's {
@@ -284,22 +306,27 @@ pub(crate) fn sources<'s>(
     reads.filter(|from| *from != NONE)
 }
 
-/// All writers by register, each as its place in its session and its number, and where each begins.
-fn by_register(
+/// Indexes the writers of each register by session. The first result lists all writers as
+/// `(position in session, transaction)`, sorted by register and then by session. The second gives,
+/// for each register, the range of that list that belongs to each session.
+fn writers_by_register(
     sessions: &SessionTransactions<'_, '_>,
 ) -> (Vec<(u32, u32)>, JaggedArray<SessionWriters>) {
     let written = sessions.sessions.items().iter().flat_map(|txn| {
         let keys = sessions.writes.row(*txn).iter();
         keys.map(move |key| (*key, *txn))
     });
-    let by_key = JaggedArray::sorted(sessions.txns.keys(), written);
+    let by_key = JaggedArray::from_row_items(sessions.txns.key_count(), written);
     let mut groups: JaggedArray<SessionWriters> = JaggedArray::new();
     let mut from = 0;
     for key in 0..by_key.len() {
-        let of = |txn: &u32| sessions.session.get(*txn as usize);
-        for group in by_key.row(key).chunk_by(|a, b| of(a) == of(b)) {
+        let session_of = |txn: &u32| sessions.session.get(*txn as usize);
+        for group in by_key
+            .row(key)
+            .chunk_by(|a, b| session_of(a) == session_of(b))
+        {
             let to = from + group.len() as u32;
-            let session = group.first().and_then(of).copied().unwrap_or(NONE);
+            let session = group.first().and_then(session_of).copied().unwrap_or(NONE);
             groups.push(SessionWriters { session, from, to });
             from = to;
         }

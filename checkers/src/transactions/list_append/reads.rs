@@ -1,57 +1,57 @@
-//! What transactions appended to each list and what they read of it.
+//! Collects the appends and reads of each list.
 
 use crate::history::normal::{
     MicroOpKind, NumberedMicroOp, ReadOrigin, TransactionHistory, TransactionOutcome,
 };
-use crate::transactions::registers::contradicts_itself;
+use crate::transactions::registers::describe_internal_anomaly;
 use crate::transactions::verdict::BoundedAnomalies;
 
-/// In place of a list: none.
+/// Marks a key that has no list.
 const NONE: u32 = u32::MAX;
 
-/// A read of a list, the first of its transaction.
+/// A transaction's first read of a list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ListRead<'t> {
     pub(super) txn: u32,
     pub(super) seen: &'t [u32],
-    /// How much of that was there before the transaction's own appends.
+    /// The length of the list before the transaction's own appends.
     pub(super) before: usize,
 }
 
 #[derive(Debug)]
 pub(super) struct ListHistory<'t> {
     pub(super) key: u32,
-    /// Transactions that appended to it, and what: in the order of their steps.
+    /// Each append, as its transaction and element, in the order of the micro-operations.
     pub(super) appends: Vec<(u32, u32)>,
     pub(super) reads: Vec<ListRead<'t>>,
-    /// The longest read: the order of the list's elements.
+    /// The elements that the longest read returned. They define the list's version order.
     pub(super) order: &'t [u32],
-    /// Whether the order tells nothing: reads contradict, or an element was appended twice.
-    pub(super) broken: bool,
+    /// Whether the order is unusable, because reads disagree or an element was appended twice.
+    pub(super) is_unordered: bool,
 }
 
 struct KnownList<'t> {
     key: u32,
     last: Option<&'t [u32]>,
-    /// Its own appends since, or from its beginning.
+    /// The transaction's own appends since its last read, or since it began.
     own: Vec<u32>,
 }
 
 #[derive(Debug)]
 pub(super) struct ListHistories<'t, 'a> {
     txns: &'t TransactionHistory<'a>,
-    /// Of each key, where its list is; [`NONE`] if it is of none.
-    at: Vec<u32>,
+    /// For each key, the index of its list, or [`NONE`].
+    index_of_key: Vec<u32>,
     pub(super) lists: Vec<ListHistory<'t>>,
     pub(super) anomalies: BoundedAnomalies,
     pub(super) observations: usize,
 }
 
-/// Sorts appends and reads by list; a transaction that contradicts itself is told at once.
-pub(super) fn lists<'t, 'a>(txns: &'t TransactionHistory<'a>) -> ListHistories<'t, 'a> {
+/// Groups appends and reads by list, and reports transactions that contradict themselves.
+pub(super) fn collect_lists<'t, 'a>(txns: &'t TransactionHistory<'a>) -> ListHistories<'t, 'a> {
     let mut lists = ListHistories {
         txns,
-        at: vec![NONE; txns.keys() as usize],
+        index_of_key: vec![NONE; txns.key_count() as usize],
         lists: Vec::new(),
         anomalies: BoundedAnomalies::default(),
         observations: 0,
@@ -61,20 +61,21 @@ pub(super) fn lists<'t, 'a>(txns: &'t TransactionHistory<'a>) -> ListHistories<'
             .steps(txn)
             .filter(|step| step.did == MicroOpKind::Appended)
         {
-            let twice = txns.writer(step.key, step.value).is_none();
-            if let Some(list) = lists.list(step.key) {
+            let is_repeated = txns.unique_writer(step.key, step.value).is_none();
+            if let Some(list) = lists.list_mut(step.key) {
                 list.appends.push((txn, step.value));
-                list.broken |= twice;
+                list.is_unordered |= is_repeated;
             }
         }
     }
-    for txn in (0..txns.len()).filter(|txn| txns.ended(*txn) == TransactionOutcome::Ok) {
-        lists.replay(txn);
+    for txn in (0..txns.len()).filter(|txn| txns.outcome(*txn) == TransactionOutcome::Ok) {
+        lists.replay_transaction(txn);
     }
-    // A list that is not appended to, beside others, can only be empty: its readers saw it all.
-    let untouched = |list: &&ListHistory<'_>| list.appends.is_empty() && !list.reads.is_empty();
+    // If the history has appends, a read of a list that was never appended to also counts as an
+    // observation, since the read must return an empty list.
+    let is_untouched = |list: &&ListHistory<'_>| list.appends.is_empty() && !list.reads.is_empty();
     if lists.lists.iter().any(|list| !list.appends.is_empty()) {
-        lists.observations += lists.lists.iter().filter(untouched).count();
+        lists.observations += lists.lists.iter().filter(is_untouched).count();
     }
     for list in &mut lists.lists {
         let seen = list.reads.iter().map(|read| read.seen);
@@ -84,8 +85,8 @@ pub(super) fn lists<'t, 'a>(txns: &'t TransactionHistory<'a>) -> ListHistories<'
 }
 
 impl<'t> ListHistories<'t, '_> {
-    fn list(&mut self, key: u32) -> Option<&mut ListHistory<'t>> {
-        let at = self.at.get_mut(key as usize)?;
+    fn list_mut(&mut self, key: u32) -> Option<&mut ListHistory<'t>> {
+        let at = self.index_of_key.get_mut(key as usize)?;
         if *at == NONE {
             *at = self.lists.len() as u32;
             self.lists.push(ListHistory {
@@ -93,19 +94,21 @@ impl<'t> ListHistories<'t, '_> {
                 appends: Vec::new(),
                 reads: Vec::new(),
                 order: &[],
-                broken: false,
+                is_unordered: false,
             });
         }
         self.lists.get_mut(*at as usize)
     }
 
-    fn replay(&mut self, txn: u32) {
+    /// Records a transaction's first read of each list, and reports a read that contradicts the
+    /// transaction's own earlier reads or appends.
+    fn replay_transaction(&mut self, txn: u32) {
         let txns = self.txns;
         let mut known: Vec<KnownList<'t>> = Vec::new();
-        for (at, step) in txns.numbered(txn) {
+        for (at, step) in txns.numbered_steps(txn) {
             let key = step.key;
-            let place = known.iter().position(|known| known.key == key);
-            let place = place.unwrap_or_else(|| {
+            let index = known.iter().position(|known| known.key == key);
+            let index = index.unwrap_or_else(|| {
                 known.push(KnownList {
                     key,
                     last: None,
@@ -113,7 +116,7 @@ impl<'t> ListHistories<'t, '_> {
                 });
                 known.len() - 1
             });
-            let Some(KnownList { last, own, .. }) = known.get_mut(place) else {
+            let Some(KnownList { last, own, .. }) = known.get_mut(index) else {
                 continue;
             };
             let seen = match step.did {
@@ -121,29 +124,34 @@ impl<'t> ListHistories<'t, '_> {
                     own.push(step.value);
                     continue;
                 }
-                MicroOpKind::SawNothing | MicroOpKind::SawList => txns.elements(step),
+                MicroOpKind::SawNothing | MicroOpKind::SawList => txns.list_elements(step),
                 _ => continue,
             };
-            // What it appended itself tells nothing of the others.
+            // Count the read only if it saw another transaction's append. The transaction's own
+            // appends say nothing about isolation.
             self.observations += usize::from(seen.len() > own.len());
+            // A read must return what the transaction's previous read of the list returned, if
+            // there was one, followed by the transaction's own appends since then.
             let before = seen.len().checked_sub(own.len());
             let (head, tail) = seen.split_at(before.unwrap_or(0));
-            let follows = last.is_none_or(|last| last == head);
-            let contradiction = if self.is_early(txn, (at, step)) {
+            let is_repeatable = last.is_none_or(|last| last == head);
+            let contradiction = if self.reads_future_append(txn, (at, step)) {
                 Some("future-read")
             } else if before.is_none() || tail != own.as_slice() {
                 Some("not-own-write")
             } else {
-                (!follows).then_some("internal")
+                (!is_repeatable).then_some("internal")
             };
             if let Some(name) = contradiction {
                 self.anomalies
-                    .extend(contradicts_itself(txns, (txn, at), name));
+                    .extend(describe_internal_anomaly(txns, (txn, at), name));
                 return;
             }
+            // Record only the transaction's first read of the list. Its later reads follow from the
+            // first read and its own appends, so they add no dependencies.
             if last.is_none() {
                 let before = head.len();
-                if let Some(list) = self.list(key) {
+                if let Some(list) = self.list_mut(key) {
                     list.reads.push(ListRead { txn, seen, before });
                 }
             }
@@ -152,15 +160,15 @@ impl<'t> ListHistories<'t, '_> {
         }
     }
 
-    /// Whether a step read what the transaction appended only later.
-    fn is_early(&self, txn: u32, (at, read): (u32, NumberedMicroOp)) -> bool {
-        let mut steps = self.txns.numbered(txn);
+    /// Whether a read contains an element that its own transaction appended only later.
+    fn reads_future_append(&self, txn: u32, (at, read): (u32, NumberedMicroOp)) -> bool {
+        let mut steps = self.txns.numbered_steps(txn);
         steps.any(|(later, step)| {
             let value = Some(step.value);
             later > at
                 && (step.did, step.key) == (MicroOpKind::Appended, read.key)
-                && self.txns.origin(txn, step.key, value) == ReadOrigin::Own
-                && self.txns.elements(read).contains(&step.value)
+                && self.txns.read_origin(txn, step.key, value) == ReadOrigin::Own
+                && self.txns.list_elements(read).contains(&step.value)
         })
     }
 }

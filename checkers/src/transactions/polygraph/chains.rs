@@ -1,44 +1,49 @@
-//! The order that has to be kept, as chains of transactions and edges between them.
+//! Partitions transactions into chains (sequences in which each precedes the next), and builds the
+//! edges of the session or real-time order that the isolation level requires.
 
 use super::problem::{INITIAL, RequiredOrder, StrongIsolation, Transactions};
 
-/// Nodes in chains, and the edges that the required order gives.
+/// The order that is known before any read is considered. It consists of a partition of the nodes
+/// into chains (sequences in which each node precedes the next), and the edges of the required
+/// session or real-time order.
 pub(super) struct BaseOrder {
     pub(super) chains: Vec<Vec<u32>>,
-    /// The nodes right after each node, the next one of its chain among them.
+    /// The direct successors of each node, including the next node of its chain.
     pub(super) after: Vec<Vec<u32>>,
 }
 
-/// The chains and edges of all transactions.
-pub(super) fn base(
+/// Builds the chains and edges that hold before any read is considered.
+pub(super) fn build_base_order(
     txns: &Transactions,
     order: RequiredOrder,
     isolation: StrongIsolation,
 ) -> BaseOrder {
     let members = match order {
-        RequiredOrder::Any => by_reads(txns),
-        RequiredOrder::Session => by_session(txns),
-        RequiredOrder::RealTime => by_time(txns),
+        RequiredOrder::Any => write_read_chains(txns),
+        RequiredOrder::Session => session_chains(txns),
+        RequiredOrder::RealTime => real_time_chains(txns),
     };
     let count = txns.members.len() as u32;
-    let nodes = isolation.start(count) as usize;
+    let nodes = isolation.start_node(count) as usize;
     let mut after = vec![Vec::new(); nodes];
+    // Under snapshot isolation, each transaction has a start node and a commit node, and the start
+    // precedes the commit.
     if isolation == StrongIsolation::Snapshot {
         for txn in 0..count {
-            after[isolation.start(txn) as usize].push(isolation.commit(txn));
+            after[isolation.start_node(txn) as usize].push(isolation.commit_node(txn));
         }
     }
-    let mut link = |one: u32, next: u32| {
-        after[isolation.commit(one) as usize].push(isolation.start(next));
+    let mut link = |first: u32, next: u32| {
+        after[isolation.commit_node(first) as usize].push(isolation.start_node(next));
     };
     for pair in members.iter().flat_map(|chain| chain.windows(2)) {
         link(pair[0], pair[1]);
     }
     if order == RequiredOrder::RealTime {
-        real_time(txns, &members, link);
+        link_real_time_chains(txns, &members, link);
     }
-    let points = |txn: &u32| {
-        let (start, commit) = (isolation.start(*txn), isolation.commit(*txn));
+    let nodes_of = |txn: &u32| {
+        let (start, commit) = (isolation.start_node(*txn), isolation.commit_node(*txn));
         [start, commit]
             .into_iter()
             .take(1 + usize::from(start != commit))
@@ -46,24 +51,25 @@ pub(super) fn base(
     BaseOrder {
         chains: members
             .iter()
-            .map(|chain| chain.iter().flat_map(points).collect())
+            .map(|chain| chain.iter().flat_map(nodes_of).collect())
             .collect(),
         after,
     }
 }
 
-fn by_session(txns: &Transactions) -> Vec<Vec<u32>> {
+fn session_chains(txns: &Transactions) -> Vec<Vec<u32>> {
     let mut order: Vec<u32> = (0..txns.members.len() as u32).collect();
     let session = |txn: &u32| txns.members[*txn as usize].session;
     order.sort_by_key(session);
     order
-        .chunk_by(|one, next| session(one) == session(next))
+        .chunk_by(|first, next| session(first) == session(next))
         .map(<[u32]>::to_vec)
         .collect()
 }
 
-/// Each transaction in the first chain whose last one had ended when it was invoked.
-fn by_time(txns: &Transactions) -> Vec<Vec<u32>> {
+/// Partitions the transactions into chains that follow real-time order. Each transaction joins the
+/// first chain whose last member completed before the transaction was invoked.
+fn real_time_chains(txns: &Transactions) -> Vec<Vec<u32>> {
     let mut chains: Vec<Vec<u32>> = Vec::new();
     let mut ends: Vec<Option<u32>> = Vec::new();
     for (txn, member) in (0..).zip(&txns.members) {
@@ -84,16 +90,19 @@ fn by_time(txns: &Transactions) -> Vec<Vec<u32>> {
     chains
 }
 
-/// What had ended in one chain when a transaction of another began, unless that is known.
-fn real_time(txns: &Transactions, chains: &[Vec<u32>], mut link: impl FnMut(u32, u32)) {
+/// Adds the real-time edges between chains by calling `link`. A transaction gets an edge from the
+/// last member of each other chain that completed before the transaction was invoked.
+fn link_real_time_chains(txns: &Transactions, chains: &[Vec<u32>], mut link: impl FnMut(u32, u32)) {
     let member = |txn: u32| txns.members[txn as usize];
     for chain in chains {
         let mut known = vec![0; chains.len()];
         for &txn in chain {
             for (other, known) in chains.iter().zip(&mut known) {
                 let invoked = member(txn).invoked;
-                let ended = |it: &u32| member(*it).ret.is_some_and(|ret| ret < invoked);
+                // A chain's members are sorted by completion, so binary search applies.
+                let ended = |entry: &u32| member(*entry).ret.is_some_and(|ret| ret < invoked);
                 let before = other.partition_point(ended);
+                // Skip the edge if an earlier transaction of this chain already implies it.
                 if before > *known && !std::ptr::eq(other, chain) {
                     link(other[before - 1], txn);
                     *known = before;
@@ -103,22 +112,24 @@ fn real_time(txns: &Transactions, chains: &[Vec<u32>], mut link: impl FnMut(u32,
     }
 }
 
-/// Without an order between clients, each transaction comes after one that it read from.
-fn by_reads(txns: &Transactions) -> Vec<Vec<u32>> {
+/// Partitions the transactions into chains in which each transaction read from the previous one.
+/// This is used for levels that require neither session order nor real-time order.
+fn write_read_chains(txns: &Transactions) -> Vec<Vec<u32>> {
     let mut writers: Vec<_> = txns
         .writes
         .iter()
-        .map(|it| (it.key, it.value, it.txn))
+        .map(|entry| (entry.key, entry.value, entry.txn))
         .collect();
     writers.sort_unstable();
+    // Only a read with a single possible writer gives an edge that holds in every order.
     let source = |key: u32, value: u32, reader: u32| {
-        let from = writers.partition_point(|it| (it.0, it.1) < (key, value));
+        let from = writers.partition_point(|entry| (entry.0, entry.1) < (key, value));
         let mut same = writers[from..]
             .iter()
-            .take_while(|it| (it.0, it.1) == (key, value));
+            .take_while(|entry| (entry.0, entry.1) == (key, value));
         let only = same
             .next()
-            .filter(|it| value != INITIAL && it.2 != reader)?;
+            .filter(|entry| value != INITIAL && entry.2 != reader)?;
         same.next().is_none().then_some(only.2)
     };
     let mut sources = vec![Vec::new(); txns.members.len()];
@@ -130,14 +141,16 @@ fn by_reads(txns: &Transactions) -> Vec<Vec<u32>> {
         }
     }
     let mut chains: Vec<Vec<u32>> = Vec::new();
-    // The chain of which a transaction is the last.
+    // Maps each transaction to the chain whose last member it currently is, if there is one.
     let mut last: Vec<Option<usize>> = vec![None; txns.members.len()];
-    let mut is_alone = vec![true; txns.members.len()];
-    for txn in super::search::topological(&after) {
-        is_alone[txn as usize] = false;
+    let mut is_unplaced = vec![true; txns.members.len()];
+    for txn in sort_topologically(&after) {
+        is_unplaced[txn as usize] = false;
+        // Append the transaction to a chain whose last member it read from. If there is no such
+        // chain, start a new one.
         let before = sources[txn as usize]
             .iter()
-            .find(|it| last[**it as usize].is_some());
+            .find(|entry| last[**entry as usize].is_some());
         let chain = match before {
             Some(before) => last[*before as usize].take(),
             None => None,
@@ -149,8 +162,32 @@ fn by_reads(txns: &Transactions) -> Vec<Vec<u32>> {
         chains[chain].push(txn);
         last[txn as usize] = Some(chain);
     }
-    // Transactions on cycles of reads are alone: the search finds the cycle.
-    let alone = (0..).zip(&is_alone).filter(|(_, is_alone)| **is_alone);
-    chains.extend(alone.map(|(txn, _)| vec![txn]));
+    // Transactions that are on a write-read cycle, or reachable from one, each get their own chain.
+    // The search reports the cycle later.
+    let unplaced = (0..)
+        .zip(&is_unplaced)
+        .filter(|(_, is_unplaced)| **is_unplaced);
+    chains.extend(unplaced.map(|(txn, _)| vec![txn]));
     chains
+}
+
+/// A topological order (Kahn 1962). It omits nodes that are on a cycle or reachable from one.
+pub(super) fn sort_topologically(successors: &[Vec<u32>]) -> Vec<u32> {
+    let mut entering = vec![0_u32; successors.len()];
+    for to in successors.iter().flatten() {
+        entering[*to as usize] += 1;
+    }
+    let free = (0..).zip(&entering).filter(|(_, count)| **count == 0);
+    let mut order: Vec<u32> = free.map(|(node, _)| node).collect();
+    let mut next = 0;
+    while let Some(&node) = order.get(next) {
+        next += 1;
+        for &to in &successors[node as usize] {
+            entering[to as usize] -= 1;
+            if entering[to as usize] == 0 {
+                order.push(to);
+            }
+        }
+    }
+    order
 }

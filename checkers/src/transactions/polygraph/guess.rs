@@ -1,44 +1,54 @@
-//! Guesses a serial order: by running the transactions again, or by when versions were first seen.
+//! Guesses a serial order of the transactions, with one of two heuristics. The first executes the
+//! transactions one by one on simulated registers. The second orders the versions of each register
+//! by when they were first observed.
+//!
+//! A guess may be wrong. That is safe, because the caller verifies every guess.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use rustc_hash::FxHashMap;
 
+use super::chains;
 use super::problem::{INITIAL, Member, RequiredOrder, StrongIsolation, Transactions, ValueRead};
-use super::{chains, search};
 use crate::graph::JaggedArray;
 
-/// A serial order that keeps that of real time. Each transaction runs as soon as registers hold what
-/// it read, and nobody needs any more what it replaces; of several, the one that ended first.
+/// Guesses a serial order that respects real time, by executing the transactions one by one on
+/// simulated registers. A transaction can run once the registers hold the values that it read, and
+/// no other transaction still has to read a version that it overwrites. If several can run, the one
+/// that completed first is chosen.
 ///
-/// Where all wait for each other, a version came too early, and its readers wait for others: the
-/// run goes back to before it was written, and lets those go first.
-pub(super) fn by_time(txns: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
+/// If no transaction can run, some version was written too early: it cannot be overwritten until
+/// its readers have run, and those wait for other transactions. The simulation then backtracks to
+/// before that write, and runs the other transactions first.
+pub(super) fn order_by_replay(txns: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
     let mut run = GreedyRun::new(txns);
-    // Every transaction may run some times again before the search proper is worth more.
-    let mut left = 100_000 + 64 * txns.members.len() as u64;
+    // Limit the number of attempts in proportion to the number of transactions. Beyond that limit,
+    // the full search is likely to be faster.
+    let mut attempts = 100_000 + 64 * txns.members.len() as u64;
     while run.left > 0 {
-        left = left.checked_sub(1)?;
+        attempts = attempts.checked_sub(1)?;
         *steps = steps.checked_sub(1)?;
-        if let Some(next) = run.next() {
-            run.perform(next);
+        if let Some(next) = run.next_runnable() {
+            run.run_transaction(next);
             continue;
         }
-        let (early, late) = run.deadlock()?;
-        run.rules.entry(early).or_default().push(late);
-        run.undo(early);
+        // No transaction can run. Record which writer ran too early and which transaction must
+        // precede it, so that the next attempt avoids this deadlock.
+        let (early, late) = run.find_deadlock_cause()?;
+        run.must_follow.entry(early).or_default().push(late);
+        run.undo_through(early);
     }
     Some(run.done.into_iter().map(|done| done.txn).collect())
 }
 
-/// A serial order that keeps that of sessions, and in which the versions of each register follow each other as they were first known
-/// to be there. This suits replicas that apply all writes in one order, and lag behind.
-pub(super) fn by_versions(txns: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
+/// Guesses a serial order that respects sessions, and orders the versions of each register by when
+/// they were first observed. This suits lagging replicas that apply all writes in one order.
+pub(super) fn order_by_versions(txns: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
     *steps = steps.checked_sub((txns.reads.len() + txns.writes.len()) as u64)?;
     let versions = Versions::new(txns);
     let serial = StrongIsolation::Serializable;
-    let mut after = chains::base(txns, RequiredOrder::Session, serial).after;
+    let mut after = chains::build_base_order(txns, RequiredOrder::Session, serial).after;
     let ret = |txn: u32| txns.members[txn as usize].ret.unwrap_or(u32::MAX);
     let known_at = |write: u32| {
         let readers = versions.readers.row(write).iter().map(|txn| ret(*txn));
@@ -49,9 +59,12 @@ pub(super) fn by_versions(txns: &Transactions, steps: &mut u64) -> Option<Vec<u3
         .map(|(at, write)| (write.key, known_at(at), at))
         .collect();
     sorted.sort_unstable();
-    for of_key in sorted.chunk_by(|one, next| one.0 == next.0) {
-        let mut before = versions.initial(of_key[0].0);
-        for &(.., write) in of_key {
+    // The version order is now fixed, so all dependencies are known. Add the write-write edges, the
+    // write-read edges, and the anti-dependencies from the readers of each version to the writer of
+    // the next.
+    for versions_of_key in sorted.chunk_by(|one, next| one.0 == next.0) {
+        let mut before = versions.initial_version(versions_of_key[0].0);
+        for &(.., write) in versions_of_key {
             let writer = txns.writes[write as usize].txn;
             if let Some(before) = txns.writes.get(before as usize) {
                 after[before.txn as usize].push(writer);
@@ -60,7 +73,7 @@ pub(super) fn by_versions(txns: &Transactions, steps: &mut u64) -> Option<Vec<u3
                 .readers
                 .row(before)
                 .iter()
-                .filter(|it| **it != writer)
+                .filter(|other| **other != writer)
             {
                 after[reader as usize].push(writer);
             }
@@ -68,15 +81,17 @@ pub(super) fn by_versions(txns: &Transactions, steps: &mut u64) -> Option<Vec<u3
             before = write;
         }
     }
-    let order = search::topological(&after);
+    let order = chains::sort_topologically(&after);
     (order.len() == after.len()).then_some(order)
 }
 
-/// Who wrote and who read each value.
+/// The writer and the readers of each version.
 struct Versions {
-    /// The only write of each value, by register and value; [`INITIAL`] if there are several.
+    /// Maps a register and a value to the index of the write that stored it; [`INITIAL`] if several
+    /// writes did.
     writers: FxHashMap<(u32, u32), u32>,
-    /// Who reads what each write left; then who reads each register before its first write.
+    /// The transactions that read each version. There is one row per write, followed by one row per
+    /// register for its initial version.
     readers: JaggedArray<u32>,
     writes: u32,
 }
@@ -90,13 +105,13 @@ impl Versions {
             same.and_modify(|only| *only = INITIAL).or_insert(at);
         }
         let initial = txns.writes.len() as u32;
-        let known_since = known_since(txns, &writers);
+        let known_since = first_overwrite_times(txns, &writers);
         let mut readers: Vec<(u32, u32)> = Vec::with_capacity(txns.reads.len());
         let is_certain = |read: &&ValueRead| txns.members[read.txn as usize].is_certain;
         for read in txns.reads.iter().filter(is_certain) {
-            let is_gone = |since: &u32| *since < txns.members[read.txn as usize].invoked;
+            let was_overwritten = |since: &u32| *since < txns.members[read.txn as usize].invoked;
             let place = match read.value {
-                INITIAL if !known_since.get(&read.key).is_some_and(is_gone) => {
+                INITIAL if !known_since.get(&read.key).is_some_and(was_overwritten) => {
                     Some(initial + read.key)
                 }
                 value => writers.get(&(read.key, value)).copied(),
@@ -105,20 +120,25 @@ impl Versions {
         }
         Self {
             writers,
-            readers: JaggedArray::sorted(initial + txns.keys, readers.iter().copied()),
+            readers: JaggedArray::from_row_items(initial + txns.keys, readers.iter().copied()),
             writes: initial,
         }
     }
 
-    /// The place of a register's absence, after those of all writes.
-    const fn initial(&self, key: u32) -> u32 {
+    /// Returns the index of a register's initial version. Initial versions are numbered after the
+    /// versions of all writes.
+    const fn initial_version(&self, key: u32) -> u32 {
         self.writes + key
     }
 }
 
-/// When something was known to be in each register that was emptied again: who finds nothing there
-/// later reads what that left.
-fn known_since(txns: &Transactions, writers: &FxHashMap<(u32, u32), u32>) -> FxHashMap<u32, u32> {
+/// Returns the time at which each register was first overwritten with a value other than its
+/// initial one. Covers only registers whose initial value is later written again. A read of the
+/// initial value after that time must have seen this later write, and not the initial state.
+fn first_overwrite_times(
+    txns: &Transactions,
+    writers: &FxHashMap<(u32, u32), u32>,
+) -> FxHashMap<u32, u32> {
     let mut known: FxHashMap<u32, u32> = FxHashMap::default();
     for write in &txns.writes {
         if write.value != INITIAL && writers.contains_key(&(write.key, INITIAL)) {
@@ -130,56 +150,65 @@ fn known_since(txns: &Transactions, writers: &FxHashMap<(u32, u32), u32>) -> FxH
     known
 }
 
-/// A transaction that ran, and what it changed.
-struct Performed {
+/// A transaction that the simulation has executed, with the positions in the undo logs that are
+/// needed to undo it.
+struct ExecutedTransaction {
     txn: u32,
-    /// Where its changes begin.
+    /// The index at which this transaction's entries begin in the undo log of overwritten values.
     replaced: usize,
+    /// The index at which this transaction's entries begin in the undo log of reads.
     read: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Event {
-    /// That this one runs.
+    /// The simulation executed the transaction with this number.
     Done(u32),
-    /// That a register holds a value.
+    /// A register (the first field) was set to a value (the second field).
     Written(u32, u32),
-    /// That somebody reads what this write left.
+    /// The simulation executed a transaction that read the version with this index.
     Read(u32),
 }
 
+/// The reason why a transaction cannot run yet.
 struct Obstacle {
     until: Event,
-    /// The transaction that has to run first; [`INITIAL`] if nobody can tell which.
+    /// The transaction that must run first; [`INITIAL`] if that is ambiguous.
     first: u32,
-    /// The one that wrote the version that this one replaces, if its readers are the reason.
+    /// If the obstacle is a version that cannot be overwritten until its remaining readers have
+    /// run, the transaction that wrote that version.
     early: Option<u32>,
 }
 
+/// Executes transactions one by one on simulated registers, to guess a serial order. It chooses the
+/// next transaction greedily, and can backtrack.
 struct GreedyRun<'p> {
     txns: &'p Transactions,
-    /// All transactions, the first to end first, and the place of each there.
-    by_end: Vec<u32>,
-    ends: Vec<u32>,
-    /// The first of them that has not run.
+    /// All transactions, sorted by completion.
+    by_completion: Vec<u32>,
+    completion_rank: Vec<u32>,
+    /// The index in `by_completion` of the first transaction that has not run.
     due: usize,
-    /// Those that may be able to run, by their places.
+    /// A min-heap of the transactions that may be able to run next. Each is stored as its index in
+    /// `by_completion`.
     ready: BinaryHeap<Reverse<u32>>,
-    /// Those whose time has not come.
-    later: BinaryHeap<Reverse<u32>>,
+    /// Transactions that cannot run yet, because a transaction that precedes them in real time has
+    /// not run.
+    not_eligible: BinaryHeap<Reverse<u32>>,
     waiting: FxHashMap<Event, Vec<u32>>,
     versions: Versions,
     /// How many readers of each version have not run yet.
     unread: Vec<u32>,
-    /// The value that each register holds, and the write that left it there.
+    /// The value that each register holds, and the write that stored it.
     held: Vec<(u32, u32)>,
-    /// Transactions that have to run after others.
-    rules: FxHashMap<u32, Vec<u32>>,
+    /// Maps a transaction to others that must run before it. Entries are added when the simulation
+    /// backtracks from a deadlock.
+    must_follow: FxHashMap<u32, Vec<u32>>,
     is_done: Vec<bool>,
-    done: Vec<Performed>,
+    done: Vec<ExecutedTransaction>,
     replaced: Vec<(u32, (u32, u32))>,
     read: Vec<u32>,
-    /// How many have to run.
+    /// The number of committed transactions that have not run yet.
     left: usize,
 }
 
@@ -188,33 +217,33 @@ impl<'p> GreedyRun<'p> {
         let count = txns.members.len() as u32;
         let versions = Versions::new(txns);
         let member = |txn: u32| txns.members[txn as usize];
-        let mut by_end: Vec<u32> = (0..count).collect();
-        by_end.sort_by_key(|txn| (!member(*txn).is_certain, member(*txn).ret));
-        let mut ends = vec![0; count as usize];
-        for (place, txn) in (0..).zip(&by_end) {
-            ends[*txn as usize] = place;
+        let mut by_completion: Vec<u32> = (0..count).collect();
+        by_completion.sort_by_key(|txn| (!member(*txn).is_certain, member(*txn).ret));
+        let mut completion_rank = vec![0; count as usize];
+        for (place, txn) in (0..).zip(&by_completion) {
+            completion_rank[*txn as usize] = place;
         }
         Self {
             txns,
-            by_end,
-            ends,
+            by_completion,
+            completion_rank,
             due: 0,
             ready: BinaryHeap::new(),
-            later: (0..count).map(Reverse).collect(),
+            not_eligible: (0..count).map(Reverse).collect(),
             waiting: FxHashMap::default(),
-            unread: (0..versions.initial(txns.keys))
+            unread: (0..versions.initial_version(txns.keys))
                 .map(|write| versions.readers.row(write).len() as u32)
                 .collect(),
             held: (0..txns.keys)
-                .map(|key| (INITIAL, versions.initial(key)))
+                .map(|key| (INITIAL, versions.initial_version(key)))
                 .collect(),
             versions,
-            rules: FxHashMap::default(),
+            must_follow: FxHashMap::default(),
             is_done: vec![false; count as usize],
             done: Vec::with_capacity(count as usize),
             replaced: Vec::new(),
             read: Vec::new(),
-            left: txns.members.iter().filter(|it| it.is_certain).count(),
+            left: txns.members.iter().filter(|other| other.is_certain).count(),
         }
     }
 
@@ -222,38 +251,40 @@ impl<'p> GreedyRun<'p> {
         self.txns.members[txn as usize]
     }
 
-    /// Whether a transaction can run before the first that has to.
-    fn is_time(&self, txn: u32) -> bool {
+    /// Whether real-time order allows `txn` to run next. It does unless a transaction that has not
+    /// run yet completed before `txn` was invoked.
+    fn is_eligible(&self, txn: u32) -> bool {
         let due = self
-            .by_end
+            .by_completion
             .get(self.due)
             .and_then(|due| self.member(*due).ret);
         due.is_none_or(|due| self.member(txn).invoked < due)
     }
 
-    /// The transaction that can run, and ended first. Those of unknown end come last.
-    fn next(&mut self) -> Option<u32> {
-        while let Some(due) = self.by_end.get(self.due)
+    /// Returns the transaction to run next: of those that can run, the one that completed first.
+    /// Indeterminate transactions are chosen last.
+    fn next_runnable(&mut self) -> Option<u32> {
+        while let Some(due) = self.by_completion.get(self.due)
             && self.is_done[*due as usize]
         {
             self.due += 1;
         }
-        while let Some(&Reverse(txn)) = self.later.peek()
-            && self.is_time(txn)
+        while let Some(&Reverse(txn)) = self.not_eligible.peek()
+            && self.is_eligible(txn)
         {
-            self.later.pop();
-            self.ready.push(Reverse(self.ends[txn as usize]));
+            self.not_eligible.pop();
+            self.ready.push(Reverse(self.completion_rank[txn as usize]));
         }
         while let Some(Reverse(place)) = self.ready.pop() {
-            let txn = self.by_end[place as usize];
+            let txn = self.by_completion[place as usize];
             if self.is_done[txn as usize] {
                 continue;
             }
-            if !self.is_time(txn) {
-                self.later.push(Reverse(txn));
+            if !self.is_eligible(txn) {
+                self.not_eligible.push(Reverse(txn));
                 continue;
             }
-            match self.obstacle(txn) {
+            match self.find_obstacle(txn) {
                 None => return Some(txn),
                 Some(obstacle) => self.waiting.entry(obstacle.until).or_default().push(txn),
             }
@@ -261,9 +292,9 @@ impl<'p> GreedyRun<'p> {
         None
     }
 
-    fn obstacle(&self, txn: u32) -> Option<Obstacle> {
-        let mut rules = self.rules.get(&txn).into_iter().flatten().copied();
-        if let Some(first) = rules.find(|first| !self.is_done[*first as usize]) {
+    fn find_obstacle(&self, txn: u32) -> Option<Obstacle> {
+        let mut must_follow = self.must_follow.get(&txn).into_iter().flatten().copied();
+        if let Some(first) = must_follow.find(|first| !self.is_done[*first as usize]) {
             return Some(Obstacle {
                 until: Event::Done(first),
                 first,
@@ -271,7 +302,7 @@ impl<'p> GreedyRun<'p> {
             });
         }
         let writer = |at: u32| self.txns.writes.get(at as usize).map(|write| write.txn);
-        let reads = &self.txns.reads[self.txns.reads_of(txn)];
+        let reads = &self.txns.reads[self.txns.read_range(txn)];
         let is_missing = |read: &&ValueRead| self.held[read.key as usize].0 != read.value;
         if let Some(read) = reads.iter().find(is_missing) {
             let write = self.versions.writers.get(&(read.key, read.value)).copied();
@@ -281,16 +312,17 @@ impl<'p> GreedyRun<'p> {
                 early: None,
             });
         }
-        self.txns.writes[self.txns.writes_of(txn)]
+        self.txns.writes[self.txns.write_range(txn)]
             .iter()
             .find_map(|write| {
                 let current = self.held[write.key as usize].1;
                 let own = reads.iter().any(|read| read.key == write.key);
+                // A version cannot be overwritten while another transaction still has to read it.
                 if self.unread[current as usize] <= u32::from(own) {
                     return None;
                 }
                 let mut readers = self.versions.readers.row(current).iter().copied();
-                let reader = readers.find(|it| *it != txn && !self.is_done[*it as usize]);
+                let reader = readers.find(|other| *other != txn && !self.is_done[*other as usize]);
                 Some(Obstacle {
                     until: Event::Read(current),
                     first: reader.unwrap_or(INITIAL),
@@ -299,73 +331,78 @@ impl<'p> GreedyRun<'p> {
             })
     }
 
-    /// Of transactions that wait for each other, one that ran too early, and its predecessor.
-    fn deadlock(&self) -> Option<(u32, u32)> {
-        let due = self.by_end.get(self.due).copied()?;
-        let mut met: Vec<(u32, Option<u32>)> = Vec::new();
+    /// Finds out why no transaction can run, by following the wait-for edges to a cycle. Returns a
+    /// writer that ran too early, and a transaction that must run before that writer.
+    fn find_deadlock_cause(&self) -> Option<(u32, u32)> {
+        let due = self.by_completion.get(self.due).copied()?;
+        let mut path: Vec<(u32, Option<u32>)> = Vec::new();
         let mut txn = due;
-        while met.iter().all(|(known, _)| *known != txn) {
-            let obstacle = self.obstacle(txn).filter(|_| self.is_time(txn));
-            let (next, early) = obstacle.map_or((due, None), |it| (it.first, it.early));
+        while path.iter().all(|(known, _)| *known != txn) {
+            let obstacle = self.find_obstacle(txn).filter(|_| self.is_eligible(txn));
+            let (next, early) = obstacle.map_or((due, None), |other| (other.first, other.early));
             if next == INITIAL || self.is_done[next as usize] {
                 return None;
             }
-            met.push((txn, early));
+            path.push((txn, early));
             txn = next;
         }
-        let from = met.iter().position(|(known, _)| *known == txn)?;
-        let pairs = met[from..]
+        let from = path.iter().position(|(known, _)| *known == txn)?;
+        let pairs = path[from..]
             .iter()
             .filter_map(|(late, early)| Some(((*early)?, *late)));
         let pairs: Vec<(u32, u32)> = pairs.collect();
-        // The one that ran last: the others may be right.
+        // Of the writers on the wait-for cycle, undo the one that ran last, since the earlier ones
+        // may be in the right place.
         let mut recent = self.done.iter().rev();
         recent.find_map(|done| pairs.iter().copied().find(|pair| pair.0 == done.txn))
     }
 
-    fn wake(&mut self, event: Event) {
+    fn wake_waiters(&mut self, event: Event) {
         if !self.waiting.is_empty()
             && let Some(txns) = self.waiting.remove(&event)
         {
-            let places = txns.iter().map(|txn| Reverse(self.ends[*txn as usize]));
+            let places = txns
+                .iter()
+                .map(|txn| Reverse(self.completion_rank[*txn as usize]));
             self.ready.extend(places);
         }
     }
 
-    fn perform(&mut self, txn: u32) {
+    fn run_transaction(&mut self, txn: u32) {
         self.left -= usize::from(self.member(txn).is_certain);
         self.is_done[txn as usize] = true;
-        self.done.push(Performed {
+        self.done.push(ExecutedTransaction {
             txn,
             replaced: self.replaced.len(),
             read: self.read.len(),
         });
-        self.wake(Event::Done(txn));
-        // Nobody waits for the reads of what may never run.
+        self.wake_waiters(Event::Done(txn));
+        // Only committed transactions are counted in `unread`, the number of readers that a version
+        // still waits for. An indeterminate transaction may never run.
         let is_certain = self.member(txn).is_certain;
-        let reads = self.txns.reads[self.txns.reads_of(txn)].iter();
+        let reads = self.txns.reads[self.txns.read_range(txn)].iter();
         for read in reads.filter(|_| is_certain) {
             let place = self.held[read.key as usize].1;
             let unread = &mut self.unread[place as usize];
             if *unread > 0 {
                 *unread -= 1;
                 self.read.push(place);
-                self.wake(Event::Read(place));
+                self.wake_waiters(Event::Read(place));
             }
         }
-        for at in self.txns.writes_of(txn) {
+        for at in self.txns.write_range(txn) {
             let write = self.txns.writes[at];
             let held = &mut self.held[write.key as usize];
             self.replaced.push((write.key, *held));
             *held = (write.value, at as u32);
-            self.wake(Event::Written(write.key, write.value));
+            self.wake_waiters(Event::Written(write.key, write.value));
         }
     }
 
-    /// Goes back to before a transaction.
-    fn undo(&mut self, txn: u32) {
+    /// Undoes `txn` and all transactions that ran after it.
+    fn undo_through(&mut self, txn: u32) {
         while let Some(done) = self.done.pop() {
-            let place = self.ends[done.txn as usize];
+            let place = self.completion_rank[done.txn as usize];
             self.due = self.due.min(place as usize);
             self.ready.push(Reverse(place));
             self.left += usize::from(self.member(done.txn).is_certain);
@@ -380,8 +417,9 @@ impl<'p> GreedyRun<'p> {
                 break;
             }
         }
+        // The undo may have unblocked any waiting transaction, so reconsider all of them.
         let waiting = self.waiting.drain().flat_map(|(_, txns)| txns);
-        let places = waiting.map(|txn| Reverse(self.ends[txn as usize]));
+        let places = waiting.map(|txn| Reverse(self.completion_rank[txn as usize]));
         self.ready.extend(places);
     }
 }

@@ -1,19 +1,20 @@
-//! Serializability and snapshot isolation of transactions on registers, decided exactly.
+//! Exact checkers of serializability and snapshot isolation, for transactions on registers.
 //!
-//! What a read saw tells who may have written it, but not which of two writes came first: each other
-//! writer of the register came before the one that was read, or after the reader (a *polygraph*:
-//! Papadimitriou, *The serializability of concurrent database updates*, 1979). The question is
-//! NP-complete, and easy on the histories of real stores:
+//! A read shows which transactions may have written its value, but not the order of the writes.
+//! Every other writer of the register comes either before the one that was read, or after the
+//! reader (a *polygraph*: Papadimitriou, *The serializability of concurrent database updates*,
+//! 1979). The problem is NP-complete, but easy on the histories of real stores:
 //!
 //! 1. [`problem`] numbers transactions, values and reads. Values may repeat.
-//! 2. [`chains`] spreads the transactions over few chains, and [`closure`] keeps what comes before
-//!    what as a table of transactions by chains.
-//! 3. [`guess`] tries an order by running the transactions again, or by when versions were first
-//!    seen. For a store that works, and a record with times, that is often all.
-//! 4. [`search`] settles what leaves no choice, guesses the rest by what is known, and learns from
-//!    contradictions.
-//! 5. [`problem::explains`] runs the transactions in the order that was found: that is the proof.
-//! 6. [`witness`] cuts a contradiction down to the transactions that it needs, and tells it.
+//! 2. [`chains`] covers the transactions with few chains, and [`closure`] stores the transitive
+//!    closure as a table of transactions by chains.
+//! 3. [`guess`] tries an order by replaying the transactions, or by when versions were first
+//!    observed. For a correct store and a record with times, that is often enough.
+//! 4. [`search`] propagates forced edges, guesses the rest, and learns from conflicts.
+//! 5. [`problem::verify_order`] replays the order that was found, which proves a valid verdict.
+//! 6. [`witness`] minimizes and describes a counterexample.
+//!
+//! A general SAT solver over the remaining choices, as in Cobra, is orders of magnitude slower here.
 
 mod chains;
 mod closure;
@@ -27,16 +28,18 @@ use tribunal_results::{MicroOp, Operation, RunRecord, Verdict};
 use crate::checker::{Budget, CheckerEntry, CheckerRule};
 use crate::findings::explain;
 use crate::history::normal::TransactionHistory;
-use crate::transactions::registers::{self, doubt};
+use crate::transactions::registers::{self, find_invalid_read};
 use crate::transactions::verdict::{self, BoundedAnomalies};
 use problem::Transactions;
 pub(crate) use problem::{RequiredOrder, StrongIsolation};
-use search::{OrderQuestion, Ordering};
+use search::{OrderOutcome, OrderQuery};
 
-/// The most entries of an order that a verdict lists.
+/// A valid verdict includes the order of transactions that was found, unless the order has more
+/// entries than this.
 const ORDER_LISTED_MAX: usize = 1_000;
 
-/// What is asked of a history.
+/// An isolation level that this module checks: serializability or snapshot isolation, optionally
+/// combined with session order or real-time order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StrongIsolationLevel {
     pub(crate) isolation: StrongIsolation,
@@ -45,28 +48,30 @@ pub(crate) struct StrongIsolationLevel {
 
 impl CheckerRule for StrongIsolationLevel {
     fn judge(row: &CheckerEntry<Self>, record: &RunRecord, budget: Budget) -> Verdict {
-        row.rule.check(row.name, record, budget)
+        row.rule.judge_record(row.name, record, budget)
     }
 }
 
 impl StrongIsolationLevel {
-    pub(crate) fn check(self, checker: &str, record: &RunRecord, budget: Budget) -> Verdict {
-        self.check_after(checker, record, budget, |_| None)
+    pub(crate) fn judge_record(self, checker: &str, record: &RunRecord, budget: Budget) -> Verdict {
+        self.judge_with_quick_check(checker, record, budget, |_| None)
     }
 
-    /// Where no guess explains everything, asks `easy` for a violation before it searches.
-    pub(crate) fn check_after(
+    /// Like [`judge_record`](Self::judge_record), but runs `quick_check` if the cheap heuristics
+    /// find no valid order of the transactions. If `quick_check` returns a verdict, the expensive
+    /// search is skipped.
+    pub(crate) fn judge_with_quick_check(
         self,
         checker: &str,
         record: &RunRecord,
         budget: Budget,
-        easy: impl FnOnce(&mut u64) -> Option<Verdict>,
+        quick_check: impl FnOnce(&mut u64) -> Option<Verdict>,
     ) -> Verdict {
-        if let Some(verdict) = unsupported(checker, record) {
+        if let Some(verdict) = reject_unsupported(checker, record) {
             return verdict;
         }
-        let txns = TransactionHistory::of(&record.history);
-        self.judge_transactions(checker, &txns, budget, easy)
+        let txns = TransactionHistory::from_history(&record.history);
+        self.judge_transactions(checker, &txns, budget, quick_check)
     }
 
     pub(crate) fn judge_transactions(
@@ -74,33 +79,43 @@ impl StrongIsolationLevel {
         checker: &str,
         txns: &TransactionHistory<'_>,
         budget: Budget,
-        easy: impl FnOnce(&mut u64) -> Option<Verdict>,
+        quick_check: impl FnOnce(&mut u64) -> Option<Verdict>,
     ) -> Verdict {
-        let read = registers::reads(txns);
-        let mut anomalies = read.anomalies;
-        for anomaly in anomalies.kept.iter_mut().filter(|_| !txns.is_of_tables()) {
+        let collected = registers::collect_reads(txns);
+        let mut anomalies = collected.anomalies;
+        for anomaly in anomalies.kept.iter_mut().filter(|_| !txns.has_table_rows()) {
             "internal".clone_into(&mut anomaly.name);
         }
-        anomalies.extend(read.reads.iter().filter_map(|read| doubt(txns, read)));
-        let problem = Transactions::new(txns, &read.reads);
-        anomalies.extend(witness::lost_updates(txns, &problem));
-        let mut steps = budget.steps.saturating_sub(txns.size() as u64);
+        anomalies.extend(
+            collected
+                .reads
+                .iter()
+                .filter_map(|collected| find_invalid_read(txns, collected)),
+        );
+        let problem = Transactions::new(txns, &collected.reads);
+        anomalies.extend(witness::find_lost_updates(txns, &problem));
+        let mut steps = budget.steps.saturating_sub(txns.step_count() as u64);
+        // Search for an order only if no anomaly was found so far. Otherwise the verdict is already
+        // invalid.
         let is_plausible = anomalies.kept.is_empty();
-        let guessed = is_plausible.then(|| self.guess(&problem, &mut steps));
+        let guessed = is_plausible.then(|| self.guess_order(&problem, &mut steps));
         let guessed = guessed.flatten();
-        let found = guessed.is_none().then(|| easy(&mut steps)).flatten();
-        let verdict = if let Some(found) = found {
-            found
+        let violation = guessed.is_none().then(|| quick_check(&mut steps)).flatten();
+        let verdict = if let Some(violation) = violation {
+            violation
         } else if is_plausible {
-            let decide = || self.decide(&problem, budget.bytes, &mut steps);
-            match guessed.map_or_else(decide, Ordering::Possible) {
-                Ordering::Impossible(support) => {
-                    let anomaly = witness::anomaly(self, txns, &problem, &support, &mut steps);
+            let decide = || self.search_for_order(&problem, budget.bytes, &mut steps);
+            match guessed.map_or_else(decide, OrderOutcome::Possible) {
+                OrderOutcome::Impossible(support) => {
+                    let anomaly =
+                        witness::build_anomaly(self, txns, &problem, &support, &mut steps);
                     Verdict::invalid(checker, vec![anomaly], 1)
                 }
-                _ if read.observations == 0 => verdict::vacuous(checker),
-                Ordering::Possible(order) => self.valid(checker, txns, &problem, &order),
-                Ordering::Unknown => exhausted(checker, &problem),
+                _ if collected.observations == 0 => verdict::vacuous_verdict(checker),
+                OrderOutcome::Possible(order) => {
+                    self.valid_verdict(checker, txns, &problem, &order)
+                }
+                OrderOutcome::Unknown => exhausted_verdict(checker, &problem),
             }
         } else {
             let BoundedAnomalies { mut kept, dropped } = anomalies;
@@ -110,18 +125,18 @@ impl StrongIsolationLevel {
         };
         verdict
             .figure("transactions", problem.members.len())
-            .figure("observations", read.observations)
+            .figure("observations", collected.observations)
             .figure("steps", budget.steps - steps)
     }
 
-    fn valid(
+    fn valid_verdict(
         self,
         checker: &str,
         txns: &TransactionHistory<'_>,
         problem: &Transactions,
         order: &[u32],
     ) -> Verdict {
-        let count = explain::count(problem.members.len(), "transaction");
+        let count = explain::pluralize(problem.members.len(), "transaction");
         let text = match self.isolation {
             StrongIsolation::Serializable => "a serial order explains every read",
             StrongIsolation::Snapshot => "an order of snapshots explains every read",
@@ -138,52 +153,66 @@ impl StrongIsolationLevel {
         )
     }
 
-    /// An order that is easily found, as many histories have.
-    fn guess(self, problem: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
+    /// Tries to find a valid serial order with cheap heuristics, which succeed for many histories.
+    /// Such an order satisfies both serializability and snapshot isolation.
+    fn guess_order(self, problem: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
         let serial = StrongIsolation::Serializable;
-        let explains = |order: &Vec<u32>| problem::explains(problem, serial, order);
-        let order = guess::by_time(problem, steps).filter(explains);
+        let is_valid = |order: &Vec<u32>| problem::verify_order(problem, serial, order);
+        let order = guess::order_by_replay(problem, steps).filter(is_valid);
+        // `order_by_versions` ignores real time, so it cannot be used for a level that requires
+        // real-time order.
         let order = order.or_else(|| match self.order {
             RequiredOrder::RealTime => None,
-            _ => guess::by_versions(problem, steps).filter(explains),
+            _ => guess::order_by_versions(problem, steps).filter(is_valid),
         });
-        order.map(|order| self.order_of(serial, order))
+        order.map(|order| self.convert_order(serial, order))
     }
 
-    /// Whether the transactions have an order. What is stronger, and often easier, is asked first.
-    fn decide(self, problem: &Transactions, bytes_max: u64, steps: &mut u64) -> Ordering {
+    /// Searches for an order of the transactions that satisfies this level. Stronger levels are
+    /// tried first, because their search is often faster, and an order for a stronger level also
+    /// satisfies this one.
+    fn search_for_order(
+        self,
+        problem: &Transactions,
+        bytes_max: u64,
+        steps: &mut u64,
+    ) -> OrderOutcome {
         let serial = StrongIsolation::Serializable;
         let orders = [self.order.max(RequiredOrder::Session), self.order];
         let levels = [serial, self.isolation].into_iter();
         let levels = levels.flat_map(|isolation| orders.map(|order| Self { isolation, order }));
         let mut contradiction: Option<Vec<u32>> = None;
         for level in levels {
-            // What contradicts a stronger level often contradicts this one, too.
+            // The transactions that violate a stronger level often violate this level too, so check
+            // them first.
             let known = contradiction.as_ref();
-            let known = known.and_then(|txns| level.contradiction(problem, txns, steps));
-            let question = OrderQuestion {
+            let known = known.and_then(|txns| level.refute_subset(problem, txns, steps));
+            let query = OrderQuery {
                 isolation: level.isolation,
                 order: level.order,
                 bytes_max,
             };
-            let found = match known {
-                Some(txns) => Ordering::Impossible(txns),
-                None => search::order(problem, question, steps),
+            let outcome = match known {
+                Some(txns) => OrderOutcome::Impossible(txns),
+                None => search::find_order(problem, query, steps),
             };
-            match found {
-                Ordering::Possible(order) => {
-                    return Ordering::Possible(self.order_of(level.isolation, order));
+            match outcome {
+                OrderOutcome::Possible(order) => {
+                    return OrderOutcome::Possible(self.convert_order(level.isolation, order));
                 }
-                found if level == self => return found,
-                Ordering::Impossible(txns) => contradiction = Some(txns),
-                Ordering::Unknown => {}
+                // Return a failure only if it is for the requested level. A history that violates a
+                // stronger level may still satisfy this one.
+                outcome if level == self => return outcome,
+                OrderOutcome::Impossible(txns) => contradiction = Some(txns),
+                OrderOutcome::Unknown => {}
             }
         }
-        Ordering::Unknown
+        OrderOutcome::Unknown
     }
 
-    /// An order of a stronger level at this one: each commits when it starts.
-    fn order_of(self, isolation: StrongIsolation, order: Vec<u32>) -> Vec<u32> {
+    /// Converts an order that was found for a stronger level into an order for this level. For
+    /// snapshot isolation, each transaction of a serial order commits immediately after it starts.
+    fn convert_order(self, isolation: StrongIsolation, order: Vec<u32>) -> Vec<u32> {
         match isolation == self.isolation {
             true => order,
             false => order.into_iter().flat_map(|txn| [txn, txn]).collect(),
@@ -191,23 +220,23 @@ impl StrongIsolationLevel {
     }
 }
 
-fn unsupported(checker: &str, record: &RunRecord) -> Option<Verdict> {
-    let is_other = |operation: &Operation| match operation {
+fn reject_unsupported(checker: &str, record: &RunRecord) -> Option<Verdict> {
+    let is_append = |operation: &Operation| match operation {
         Operation::Append { .. } => true,
         Operation::Txn { micros } => micros.iter().any(|m| matches!(m, MicroOp::Append { .. })),
         _ => false,
     };
     let mut calls = record.history.calls().iter();
-    let call = calls.find(|call| is_other(&call.operation))?;
+    let call = calls.find(|call| is_append(&call.operation))?;
+    let append = &call.operation;
     let text = format!(
-        "only operations on registers can be judged, but there is a {}",
-        call.operation
+        "this checker supports only operations on registers, but the history appends to a list: {append}"
     );
     Some(Verdict::unknown(checker, "unsupported", text))
 }
 
-fn exhausted(checker: &str, problem: &Transactions) -> Verdict {
-    let count = explain::count(problem.members.len(), "transaction");
-    let text = format!("the budget ran out before an order of {count} was found or excluded");
+fn exhausted_verdict(checker: &str, problem: &Transactions) -> Verdict {
+    let count = explain::pluralize(problem.members.len(), "transaction");
+    let text = format!("the budget ran out before an order of {count} was found or ruled out");
     Verdict::unknown(checker, "budget", text)
 }

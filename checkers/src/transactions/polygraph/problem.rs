@@ -1,4 +1,5 @@
-//! Transactions on registers in numbers.
+//! Builds the input of the search for an order of transactions. Keys and values are replaced by
+//! integer ids.
 
 use std::ops::Range;
 
@@ -7,28 +8,30 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use crate::history::normal::{GONE, OPEN, ReadOrigin, TransactionHistory, TransactionOutcome};
 use crate::transactions::registers::RegisterRead;
 
-/// In place of a value: nothing had been written, or what was there is gone.
+/// The value of a register that was never written, or whose value was deleted.
 pub(super) const INITIAL: u32 = GONE;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Member {
-    /// Its place among the transactions of the history.
+    /// The index of this transaction in the [`TransactionHistory`].
     pub(super) call: u32,
     pub(super) session: u32,
     pub(super) invoked: u32,
-    /// When it ended; `None` if it may take effect at any later time.
+    /// The time of the completion; `None` if the transaction may take effect at any later time.
     pub(super) ret: Option<u32>,
-    /// Whether it took effect for certain. Of others, only a read can show it.
+    /// Whether the transaction is known to have committed. An indeterminate transaction counts as
+    /// committed only if some read saw one of its writes.
     pub(super) is_certain: bool,
 }
 
-/// The first read of a register by a transaction, before it wrote it. If the transaction may not have
-/// taken effect, neither may the read: it is what a compare-and-set must have found.
+/// A transaction's first read of a register that it had not written itself. The compare-and-set of
+/// an indeterminate transaction also counts as a read: if it took effect, it found the expected
+/// value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ValueRead {
     pub(super) txn: u32,
     pub(super) key: u32,
-    /// The value, or [`INITIAL`].
+    /// The id of the value that was read, or [`INITIAL`] for the register's initial state.
     pub(super) value: u32,
 }
 
@@ -43,59 +46,65 @@ pub(super) struct ValueWrite {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transactions {
     pub(super) members: Vec<Member>,
-    /// Sorted by transaction; at most one for each transaction and register.
+    /// All reads, sorted by transaction. A transaction has at most one entry per register.
     pub(super) reads: Vec<ValueRead>,
-    /// Sorted by transaction; at most one for each transaction and register.
+    /// All writes, sorted by transaction. A transaction has at most one entry per register.
     pub(super) writes: Vec<ValueWrite>,
     pub(super) keys: u32,
-    /// Where the reads and the writes of each transaction begin, and at last where all end.
+    /// For each transaction, the indices at which its entries begin in `reads` and in `writes`. A
+    /// final entry holds the lengths of both lists.
     starts: Vec<[u32; 2]>,
 }
 
 impl Transactions {
-    /// All that succeeded, and those of unknown end that wrote something that was read.
+    /// Collects all committed transactions, and the indeterminate ones that wrote a value that was
+    /// read.
     pub(super) fn new(txns: &TransactionHistory<'_>, reads: &[RegisterRead]) -> Self {
-        let is_unknown = |txn: &u32| txns.ended(*txn) == TransactionOutcome::Unknown;
-        let found = |txn: u32| {
+        let is_unknown = |txn: &u32| txns.outcome(*txn) == TransactionOutcome::Unknown;
+        let first_read = |txn: u32| {
             let step = txns.steps(txn).next()?;
-            Some((step.key, step.saw()?.unwrap_or(INITIAL)))
+            Some((step.key, step.observed_value()?.unwrap_or(INITIAL)))
         };
-        let swaps = (0..txns.len()).filter(is_unknown).filter_map(found);
+        let expected_by_cas = (0..txns.len()).filter(is_unknown).filter_map(first_read);
         let seen = reads.iter();
         let seen = seen.map(|read| (read.key, read.seen.unwrap_or(INITIAL)));
-        let seen: FxHashSet<(u32, u32)> = seen.chain(swaps).collect();
-        let mut all = Self {
-            keys: txns.keys(),
+        let seen: FxHashSet<(u32, u32)> = seen.chain(expected_by_cas).collect();
+        let mut problem = Self {
+            keys: txns.key_count(),
             ..Self::default()
         };
         let mut places = vec![INITIAL; txns.len() as usize];
         for call in 0..txns.len() {
-            let is_certain = txns.ended(call) == TransactionOutcome::Ok;
-            let (txn, from) = (all.members.len() as u32, all.writes.len());
+            let is_certain = txns.outcome(call) == TransactionOutcome::Ok;
+            let (txn, from) = (problem.members.len() as u32, problem.writes.len());
+            // Only a transaction's last write of each register is visible to others.
             for step in txns.steps(call).rev() {
-                if let Some(value) = step.brought()
-                    && all.writes[from..].iter().all(|write| write.key != step.key)
+                if let Some(value) = step.written_value()
+                    && problem.writes[from..]
+                        .iter()
+                        .all(|write| write.key != step.key)
                 {
                     let key = step.key;
-                    all.writes.push(ValueWrite { txn, key, value });
+                    problem.writes.push(ValueWrite { txn, key, value });
                 }
             }
             let was_seen = || {
-                all.writes[from..]
+                problem.writes[from..]
                     .iter()
-                    .any(|it| seen.contains(&(it.key, it.value)))
+                    .any(|entry| seen.contains(&(entry.key, entry.value)))
             };
+            // An indeterminate transaction whose writes nobody saw may have aborted, so omit it.
             let may_matter = is_unknown(&call) && was_seen();
             if !is_certain && !may_matter {
-                all.writes.truncate(from);
+                problem.writes.truncate(from);
                 continue;
             }
-            if let Some((key, value)) = found(call).filter(|_| !is_certain) {
-                all.reads.push(ValueRead { txn, key, value });
+            if let Some((key, value)) = first_read(call).filter(|_| !is_certain) {
+                problem.reads.push(ValueRead { txn, key, value });
             }
             places[call as usize] = txn;
-            let (invoked, ret) = txns.interval(call);
-            all.members.push(Member {
+            let (invoked, ret) = txns.event_interval(call);
+            problem.members.push(Member {
                 call,
                 session: txns.process(call),
                 invoked,
@@ -103,27 +112,35 @@ impl Transactions {
                 is_certain,
             });
         }
+        // Reads of aborted, intermediate or unwritten values are reported separately.
         let is_usable = |origin| {
             matches!(
                 origin,
-                ReadOrigin::Nothing | ReadOrigin::Final(_) | ReadOrigin::Several
+                ReadOrigin::Nothing | ReadOrigin::Final(_) | ReadOrigin::Ambiguous
             )
         };
         let usable = reads.iter().filter(|read| is_usable(read.origin));
-        all.reads.extend(usable.map(|read| ValueRead {
+        problem.reads.extend(usable.map(|read| ValueRead {
             txn: places[read.txn as usize],
             key: read.key,
             value: read.seen.unwrap_or(INITIAL),
         }));
-        all.reads.sort_by_key(|read| read.txn);
-        all.merge_initial_values(txns);
-        all.sorted()
+        problem.reads.sort_by_key(|read| read.txn);
+        problem.merge_initial_values(txns);
+        problem.with_row_starts()
     }
 
-    /// A write of the initial value restores the initial state, so a read of it has both sources.
+    /// If a write stores a register's initial value again, gives that value the id [`INITIAL`]. A
+    /// read of the value may have seen either the initial state or that write.
     fn merge_initial_values(&mut self, txns: &TransactionHistory<'_>) {
-        let reads = self.reads.iter_mut().map(|it| (it.key, &mut it.value));
-        let writes = self.writes.iter_mut().map(|it| (it.key, &mut it.value));
+        let reads = self
+            .reads
+            .iter_mut()
+            .map(|entry| (entry.key, &mut entry.value));
+        let writes = self
+            .writes
+            .iter_mut()
+            .map(|entry| (entry.key, &mut entry.value));
         for (key, value) in reads.chain(writes) {
             if txns.is_rewritten_initial(key, *value) {
                 *value = INITIAL;
@@ -131,104 +148,107 @@ impl Transactions {
         }
     }
 
-    /// The same with the places of each transaction's reads and writes.
-    fn sorted(mut self) -> Self {
+    /// Computes `starts` from the sorted reads and writes.
+    fn with_row_starts(mut self) -> Self {
         let (mut read, mut write) = (0, 0);
         self.starts = (0..=self.members.len() as u32)
             .map(|txn| {
                 let reads = self.reads[read..].iter();
-                read += reads.take_while(|it| it.txn < txn).count();
+                read += reads.take_while(|entry| entry.txn < txn).count();
                 let writes = self.writes[write..].iter();
-                write += writes.take_while(|it| it.txn < txn).count();
+                write += writes.take_while(|entry| entry.txn < txn).count();
                 [read as u32, write as u32]
             })
             .collect();
         self
     }
 
-    fn range(&self, txn: u32, kind: usize) -> Range<usize> {
-        let start = |txn: usize| self.starts[txn][kind] as usize;
+    fn entry_range(&self, txn: u32, starts_column: usize) -> Range<usize> {
+        let start = |txn: usize| self.starts[txn][starts_column] as usize;
         start(txn as usize)..start(txn as usize + 1)
     }
 
-    pub(super) fn reads_of(&self, txn: u32) -> Range<usize> {
-        self.range(txn, 0)
+    pub(super) fn read_range(&self, txn: u32) -> Range<usize> {
+        self.entry_range(txn, 0)
     }
 
-    pub(super) fn writes_of(&self, txn: u32) -> Range<usize> {
-        self.range(txn, 1)
+    pub(super) fn write_range(&self, txn: u32) -> Range<usize> {
+        self.entry_range(txn, 1)
     }
 
-    /// How many transactions wrote each value to each register.
-    fn writers(&self) -> FxHashMap<(u32, u32), u32> {
-        let mut writers = FxHashMap::default();
+    /// The number of transactions that wrote each value to each register.
+    fn writer_counts(&self) -> FxHashMap<(u32, u32), u32> {
+        let mut counts = FxHashMap::default();
         for write in &self.writes {
-            *writers.entry((write.key, write.value)).or_default() += 1;
+            *counts.entry((write.key, write.value)).or_default() += 1;
         }
-        writers
+        counts
     }
 
-    /// Some of the transactions alone, without reads of what others may have written. If these
-    /// cannot be put in order, neither can all: the other answers stay explained.
-    pub(super) fn only(&self, txns: &[u32]) -> Self {
+    /// Returns the subproblem of these transactions. Drops each read whose value an excluded
+    /// transaction may have written. This only removes constraints: if the subproblem has no valid
+    /// order, neither has the whole problem.
+    pub(super) fn restrict_to(&self, txns: &[u32]) -> Self {
         let place: FxHashMap<u32, u32> = txns.iter().copied().zip(0..).collect();
-        let mut part = Self {
+        let mut subset = Self {
             members: txns.iter().map(|txn| self.members[*txn as usize]).collect(),
             keys: self.keys,
             ..Self::default()
         };
         let writes = self.writes.iter();
-        part.writes.extend(writes.filter_map(|write| {
+        subset.writes.extend(writes.filter_map(|write| {
             let txn = *place.get(&write.txn)?;
             Some(ValueWrite { txn, ..*write })
         }));
-        let (all, kept) = (self.writers(), part.writers());
+        let (total, kept) = (self.writer_counts(), subset.writer_counts());
         let reads = self.reads.iter();
-        part.reads.extend(reads.filter_map(|read| {
+        subset.reads.extend(reads.filter_map(|read| {
             let txn = *place.get(&read.txn)?;
             let written = (read.key, read.value);
-            (all.get(&written) == kept.get(&written)).then_some(ValueRead { txn, ..*read })
+            // Keep a read only if all writers of its value are in the subset.
+            (total.get(&written) == kept.get(&written)).then_some(ValueRead { txn, ..*read })
         }));
-        part.sorted()
+        subset.with_row_starts()
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StrongIsolation {
-    /// Each takes effect at one point in time.
+    /// Each transaction takes effect at one point in time.
     Serializable,
-    /// Each reads as of one point and writes at a later one; of two that write the same register
-    /// the second starts after the first committed.
+    /// Each transaction reads at one point and writes at a later one. If two write the same
+    /// register, the second starts after the first committed.
     Snapshot,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RequiredOrder {
     Any,
-    /// That of each client's transactions.
+    /// The order of each client's transactions.
     Session,
-    /// What had ended before another was invoked comes before it.
+    /// A transaction precedes all those that were invoked after it completed.
     RealTime,
 }
 
 impl StrongIsolation {
-    /// The node at which a transaction reads.
-    pub(super) const fn start(self, txn: u32) -> u32 {
+    /// Returns the graph node at which `txn` performs its reads. Under serializability, this is
+    /// also its commit node.
+    pub(super) const fn start_node(self, txn: u32) -> u32 {
         match self {
             Self::Serializable => txn,
             Self::Snapshot => 2 * txn,
         }
     }
 
-    /// The node at which a transaction writes.
-    pub(super) const fn commit(self, txn: u32) -> u32 {
+    /// Returns the graph node at which the writes of `txn` take effect.
+    pub(super) const fn commit_node(self, txn: u32) -> u32 {
         match self {
             Self::Serializable => txn,
             Self::Snapshot => 2 * txn + 1,
         }
     }
 
-    pub(super) const fn txn(self, node: u32) -> u32 {
+    pub(super) const fn txn_of_node(self, node: u32) -> u32 {
         match self {
             Self::Serializable => node,
             Self::Snapshot => node / 2,
@@ -236,21 +256,22 @@ impl StrongIsolation {
     }
 }
 
-/// Whether every transaction that took effect is in this order, and reads there what it had read.
-/// Under snapshot isolation each is named at its start and at its commit, and nobody else may write
-/// what it writes in between.
-pub(super) fn explains(txns: &Transactions, isolation: StrongIsolation, order: &[u32]) -> bool {
+/// Whether `order` is a valid execution: it must contain every committed transaction, and running
+/// the transactions in that order must reproduce every read. Under snapshot isolation, each
+/// transaction occurs twice, at its start and at its commit. In between, no other transaction may
+/// commit a write to a register that it writes.
+pub(super) fn verify_order(txns: &Transactions, isolation: StrongIsolation, order: &[u32]) -> bool {
     let mut values = vec![INITIAL; txns.keys as usize];
     let mut commits = vec![0_u32; txns.keys as usize];
     let mut started: FxHashMap<u32, u32> = FxHashMap::default();
-    let mut missing = txns.members.iter().filter(|it| it.is_certain).count();
+    let mut missing = txns.members.iter().filter(|entry| entry.is_certain).count();
     for (now, &txn) in (1..).zip(order) {
         let since = match isolation {
             StrongIsolation::Serializable => Some(now),
             StrongIsolation::Snapshot => started.remove(&txn),
         };
         let is_start = isolation == StrongIsolation::Serializable || since.is_none();
-        let mut reads = txns.reads[txns.reads_of(txn)].iter();
+        let mut reads = txns.reads[txns.read_range(txn)].iter();
         if is_start && !reads.all(|read| values[read.key as usize] == read.value) {
             return false;
         }
@@ -259,8 +280,10 @@ pub(super) fn explains(txns: &Transactions, isolation: StrongIsolation, order: &
             continue;
         };
         missing -= usize::from(txns.members[txn as usize].is_certain);
-        for write in &txns.writes[txns.writes_of(txn)] {
+        for write in &txns.writes[txns.write_range(txn)] {
             let last = std::mem::replace(&mut commits[write.key as usize], now);
+            // Enforce first-committer-wins: the order is invalid if another transaction committed a
+            // write to this key after this transaction started.
             if last > since {
                 return false;
             }

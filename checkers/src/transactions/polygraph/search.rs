@@ -1,40 +1,50 @@
-//! Whether transactions on registers can be put in order, by constraints and a search.
+//! Searches for an order of transactions on registers, by constraint propagation and backjumping.
 //!
-//! A read of what `w` wrote says that every other writer of the register comes before `w` or after
-//! the reader: one of two edges of a *polygraph* (Papadimitriou, *The serializability of concurrent
-//! database updates*, 1979). Nearly all are settled by what is known already, since clients go on
-//! while they read from each other. What is left is settled by the order in which the rest suggests
-//! the transactions, the clearest first. A contradiction leads back to the last decision that it
-//! rests on (conflict-directed backjumping: Prosser, *Hybrid algorithms for the constraint
-//! satisfaction problem*, 1993), and without any decision it is a proof.
+//! If a transaction read from `w`, every other writer of the register comes before `w` or after the
+//! reader: a choice between two edges of a *polygraph* (Papadimitriou, *The serializability of
+//! concurrent database updates*, 1979). The known edges force nearly all choices, since clients
+//! keep reading from each other. A heuristic decides the remaining choices, starting with those
+//! that it is most confident about. On a conflict, the search undoes the last decision that the
+//! conflict depends on (conflict-directed backjumping: Prosser, *Hybrid algorithms for the
+//! constraint satisfaction problem*, 1993). A conflict that depends on no decision proves that no
+//! valid order exists.
 
 use std::collections::BTreeSet;
 
-mod grounds;
+mod conflicts;
 mod rules;
 mod suggestions;
 
+use super::chains::{build_base_order, sort_topologically};
 use super::closure::{Closure, EdgeId};
 use super::problem::{INITIAL, RequiredOrder, StrongIsolation, Transactions, ValueWrite};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Ordering {
-    /// Each transaction once; under snapshot isolation at its start and at its commit.
+pub(super) enum OrderOutcome {
+    /// The transactions can run in this order. Under snapshot isolation, each transaction occurs
+    /// twice, at its start and at its commit.
     Possible(Vec<u32>),
-    /// Transactions that no order explains.
+    /// No valid order exists. These transactions suffice to show the contradiction.
     Impossible(Vec<u32>),
     /// The budget ran out.
     Unknown,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Why {
+enum EdgeReason {
+    /// The edge is part of the session or real-time order that the isolation level requires.
     Order,
-    /// From the writer to the reader, or from who read nothing to a writer.
+    /// The edge is required by the read with this index. It leads from the read's writer to the
+    /// reader. If the read saw the initial state, it leads from the reader to a writer of the
+    /// register instead.
     Source(u32),
-    /// The other option of this choice would close a cycle.
+    /// The edge is forced: one of two edges must hold, and the other one would close a cycle. The
+    /// field is the index of that [`Choice`].
     Choice(u32),
+    /// The search guessed the edge at this decision level.
     Decided(u32),
+    /// The edge is forced, because guessing the alternative edge led to a conflict. The field is
+    /// the index in `learnt` of the decisions and transactions that caused the conflict.
     Learnt(u32),
 }
 
@@ -42,67 +52,78 @@ enum Why {
 struct Edge {
     from: u32,
     to: u32,
-    why: Why,
+    reason: EdgeReason,
 }
 
-/// Two edges, one of which must hold.
+/// A constraint that at least one of two edges must be in the graph.
 #[derive(Clone, Copy, Debug)]
 struct Choice {
     options: [(u32, u32); 2],
-    /// The read that demands it; [`INITIAL`] if two writers demand it.
+    /// The index of the read that gave rise to this constraint. It is [`INITIAL`] if the constraint
+    /// instead orders two writers of one register under snapshot isolation.
     read: u32,
     is_settled: bool,
     is_listed: bool,
 }
 
+/// The transactions that may have written the value of a read.
 #[derive(Clone, Debug, Default)]
-struct Sources {
-    all: Vec<u32>,
-    left: usize,
-    is_out: Vec<bool>,
+struct ReadSources {
+    candidates: Vec<u32>,
+    remaining: usize,
+    is_excluded: Vec<bool>,
     settled: Option<u32>,
-    /// The level at which it was chosen.
+    /// If the search guessed which writer the read saw, the decision level of that guess.
     decided: Option<u32>,
     is_listed: bool,
-    /// Why the others are out, and how many edges there were then.
+    /// The candidate writers that have been ruled out. Each entry also holds the reason, and the
+    /// number of edges in the graph at that moment, so that its explanation uses only older edges.
     excluded: Vec<(u32, Exclusion, EdgeId)>,
 }
 
-impl Sources {
-    fn may_be(&self, source: u32) -> bool {
-        let at = self.all.iter().position(|it| *it == source);
-        at.is_some_and(|at| !self.is_out[at])
+impl ReadSources {
+    fn is_candidate(&self, source: u32) -> bool {
+        let at = self
+            .candidates
+            .iter()
+            .position(|candidate| *candidate == source);
+        at.is_some_and(|at| !self.is_excluded[at])
     }
 }
 
-/// Why a writer cannot be the source of a read.
+/// The reason why a read cannot have seen a certain writer's value.
 #[derive(Clone, Copy, Debug)]
 enum Exclusion {
-    /// It comes after the reader.
+    /// The writer comes after the reader.
     Later,
-    /// This one replaced its value before the read.
+    /// The transaction with this number overwrote the writer's value before the read.
     Replaced(u32),
     Learnt(u32),
 }
 
-/// A change that can be taken back.
+/// An entry of the undo log.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Settled(u32),
-    /// A candidate of a read, by its place.
+    /// A candidate writer was ruled out for a read. Holds the index of the read and the index of
+    /// the candidate.
     Excluded(u32, u32),
     Source(u32),
-    Alive(u32),
+    Committed(u32),
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Decision {
-    /// This option of a choice.
+    /// Guesses which of the two edges of a [`Choice`] holds. The fields are the index of the choice
+    /// and the index of the edge.
     Option(u32, usize),
-    /// This candidate of a read.
+    /// Guesses which writer a read saw. The fields are the index of the read and the writing
+    /// transaction.
     Source(u32, u32),
 }
 
+/// One level of the decision stack. It holds the guess that the search made, and the length of each
+/// undo log just before that guess. Backjumping truncates the logs to these lengths.
 struct Level {
     decision: Decision,
     closure: usize,
@@ -112,101 +133,112 @@ struct Level {
     learnt: usize,
 }
 
-/// The decisions and the transactions that something rests on.
+/// What a conflict or a learnt fact depends on: a set of guesses, identified by their decision
+/// levels, and a set of transactions.
 #[derive(Clone, Debug, Default)]
-struct Grounds {
+struct Justification {
     levels: BTreeSet<u32>,
     txns: BTreeSet<u32>,
 }
 
-/// That something has no option left.
+/// A contradiction that the search ran into: a cycle, a choice whose options are both impossible,
+/// or a read without any possible writer.
 #[derive(Clone, Debug, Default)]
 struct Conflict {
-    grounds: Grounds,
-    /// What has to be answered for the rest.
-    questions: Vec<Question>,
-    /// The read that cannot be explained, if it is one.
+    justification: Justification,
+    /// The facts behind the conflict that have not been analyzed yet. Conflict analysis traces each
+    /// fact back to guesses and transactions, and adds those to `justification`.
+    premises: Vec<Premise>,
+    /// The read that cannot be explained, if any.
     read: Option<u32>,
 }
 
-/// What an explanation has still to explain: of edges only those before a limit count.
+/// A fact that a conflict depends on.
 #[derive(Clone, Copy, Debug)]
-enum Question {
+enum Premise {
+    /// There is a path from the first node to the second that uses only edges with ids below the
+    /// given one.
     Path(u32, u32, EdgeId),
-    /// Who wrote what a read returned.
+    /// The search has determined which writer the read with this index saw.
     Source(u32),
-    /// That a transaction took effect.
-    Alive(u32),
+    /// This transaction took effect.
+    Committed(u32),
 }
 
-/// The level at which transactions are put in order, and what may be spent.
+/// The parameters of a search for an order: the isolation level to satisfy, and the memory limit in
+/// bytes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OrderQuestion {
+pub(super) struct OrderQuery {
     pub(super) isolation: StrongIsolation,
     pub(super) order: RequiredOrder,
     pub(super) bytes_max: u64,
 }
 
-/// How often the search begins anew after a conflict.
-const ATTEMPTS: usize = 64;
+/// The maximum number of restarts after conflicts.
+const RESTARTS_MAX: usize = 64;
 
 struct Search<'p> {
     txns: &'p Transactions,
     isolation: StrongIsolation,
     closure: Closure,
     edges: Vec<Edge>,
-    /// Edges that the closure does not know yet: many at once are cheaper to take over together.
+    /// Edges that have not been added to the transitive closure yet. They are collected here
+    /// because adding many edges at once is cheaper.
     new_edges: Vec<EdgeId>,
     leaving: Vec<Vec<EdgeId>>,
-    /// The chain of each node, and its place there.
+    /// The chain of each node, and its position in that chain.
     places: Vec<(u32, u32)>,
-    /// The writes of each register, for each chain that has some: transaction and value.
+    /// The writes of each register, as transaction and value, grouped by chain and in chain order.
     writers: Vec<Vec<Vec<(u32, u32)>>>,
     reads_of: Vec<Vec<u32>>,
-    sources: Vec<Sources>,
-    is_alive: Vec<bool>,
-    /// The read that shows that a transaction of unknown end took effect.
-    alive_by: Vec<u32>,
+    sources: Vec<ReadSources>,
+    is_committed: Vec<bool>,
+    /// Maps each indeterminate transaction to the read that saw one of its writes, and so proves
+    /// that it committed.
+    commit_witness: Vec<u32>,
     choices: Vec<Choice>,
-    /// Choices that may not be settled yet.
-    open: Vec<u32>,
-    /// Reads whose source may not be settled yet.
-    unsure: Vec<u32>,
+    /// The indices of the two-edge constraints ([`Choice`]) for which the search may still have to
+    /// pick an edge.
+    open_choices: Vec<u32>,
+    /// The indices of the reads for which the search may still have to determine the writer.
+    open_reads: Vec<u32>,
     levels: Vec<Level>,
     changes: Vec<Change>,
-    learnt: Vec<Grounds>,
-    /// Decisions that the last look at all heights suggests.
+    learnt: Vec<Justification>,
+    /// The most recent batch of decisions that the heuristic proposed.
     suggested: Vec<Decision>,
-    /// Reads that could not be explained in earlier attempts, the latest first: settled first.
-    urgent: Vec<u32>,
+    /// Reads that caused a conflict and a restart, latest first. The search chooses their writers
+    /// before those of other reads.
+    priority_reads: Vec<u32>,
 }
 
-/// Looks for an order. Spends steps.
-pub(super) fn order(txns: &Transactions, question: OrderQuestion, steps: &mut u64) -> Ordering {
-    let isolation = question.isolation;
-    let base = super::chains::base(txns, question.order, isolation);
+/// Searches for an order of the transactions that satisfies `query`. `steps` is the remaining
+/// budget, and is reduced by the work done.
+pub(super) fn find_order(txns: &Transactions, query: OrderQuery, steps: &mut u64) -> OrderOutcome {
+    let isolation = query.isolation;
+    let base = build_base_order(txns, query.order, isolation);
     let nodes = base.after.len();
-    if Closure::bytes(nodes, base.chains.len()) > question.bytes_max {
-        return Ordering::Unknown;
+    if Closure::required_bytes(nodes, base.chains.len()) > query.bytes_max {
+        return OrderOutcome::Unknown;
     }
     let mut search = Search::new(txns, isolation, &base.chains, nodes);
     let result = search
-        .begin(&base.after, steps)
-        .and_then(|()| search.run(steps));
+        .add_initial_constraints(&base.after, steps)
+        .and_then(|()| search.solve(steps));
     match result {
-        Ok(true) => search.solution(),
-        Ok(false) => Ordering::Unknown,
+        Ok(true) => search.verified_order(),
+        Ok(false) => OrderOutcome::Unknown,
         Err(conflict) => {
-            let grounds = search.explain(conflict);
-            Ordering::Impossible(grounds.txns.into_iter().collect())
+            let justification = search.analyze_conflict(conflict);
+            OrderOutcome::Impossible(justification.txns.into_iter().collect())
         }
     }
 }
 
 impl Conflict {
-    fn of_read(read: u32, questions: Vec<Question>) -> Self {
+    fn for_read(read: u32, premises: Vec<Premise>) -> Self {
         Self {
-            questions,
+            premises,
             read: Some(read).filter(|read| *read != INITIAL),
             ..Self::default()
         }
@@ -222,19 +254,19 @@ impl<'p> Search<'p> {
     ) -> Self {
         let mut places = vec![(0, 0); nodes];
         for (chain, nodes) in (0..).zip(chains) {
-            for (place, node) in (0..).zip(nodes) {
-                places[*node as usize] = (chain, place);
+            for (position, node) in (0..).zip(nodes) {
+                places[*node as usize] = (chain, position);
             }
         }
         let keys = txns.keys as usize;
-        let place = |txn: u32| places[isolation.commit(txn) as usize];
+        let position = |txn: u32| places[isolation.commit_node(txn) as usize];
         let mut by_place: Vec<_> = txns.writes.iter().collect();
-        by_place.sort_by_key(|write| (write.key, place(write.txn)));
+        by_place.sort_by_key(|write| (write.key, position(write.txn)));
         let mut writers = vec![Vec::new(); keys];
-        let chain = |write: &ValueWrite| (write.key, place(write.txn).0);
+        let chain = |write: &ValueWrite| (write.key, position(write.txn).0);
         for of_chain in by_place.chunk_by(|one, next| chain(one) == chain(next)) {
-            let all = of_chain.iter().map(|write| (write.txn, write.value));
-            writers[of_chain[0].key as usize].push(all.collect::<Vec<_>>());
+            let writes = of_chain.iter().map(|write| (write.txn, write.value));
+            writers[of_chain[0].key as usize].push(writes.collect::<Vec<_>>());
         }
         let mut reads_of = vec![Vec::new(); keys];
         for (at, read) in (0..).zip(&txns.reads) {
@@ -251,71 +283,81 @@ impl<'p> Search<'p> {
             writers,
             reads_of,
             sources: Vec::new(),
-            is_alive: txns
+            is_committed: txns
                 .members
                 .iter()
                 .map(|member| member.is_certain)
                 .collect(),
-            alive_by: vec![INITIAL; txns.members.len()],
+            commit_witness: vec![INITIAL; txns.members.len()],
             choices: Vec::new(),
-            open: Vec::new(),
-            unsure: Vec::new(),
+            open_choices: Vec::new(),
+            open_reads: Vec::new(),
             levels: Vec::new(),
             changes: Vec::new(),
             learnt: Vec::new(),
             suggested: Vec::new(),
-            urgent: Vec::new(),
+            priority_reads: Vec::new(),
         }
     }
 
-    fn begin(&mut self, after: &[Vec<u32>], steps: &mut u64) -> Result<(), Conflict> {
-        for (from, all) in (0..).zip(after) {
-            for &to in all {
-                self.note(from, to, Why::Order);
+    fn add_initial_constraints(
+        &mut self,
+        after: &[Vec<u32>],
+        steps: &mut u64,
+    ) -> Result<(), Conflict> {
+        for (from, targets) in (0..).zip(after) {
+            for &to in targets {
+                self.push_edge(from, to, EdgeReason::Order);
             }
         }
-        self.find_sources();
+        self.find_candidate_sources();
+        // If only one transaction can have written a read's value, the write-read edge is certain.
+        // Add all such edges in one batch.
         for read in 0..self.txns.reads.len() as u32 {
-            let of = &self.sources[read as usize];
-            if let (1, Some(&source)) = (of.all.len(), of.all.first())
+            let sources = &self.sources[read as usize];
+            if let (1, Some(&source)) = (sources.candidates.len(), sources.candidates.first())
                 && source != INITIAL
-                && self.is_alive[self.txns.reads[read as usize].txn as usize]
+                && self.is_committed[self.txns.reads[read as usize].txn as usize]
             {
-                let from = self.isolation.commit(source);
-                let to = self.isolation.start(self.txns.reads[read as usize].txn);
-                self.note(from, to, Why::Source(read));
+                let from = self.isolation.commit_node(source);
+                let to = self
+                    .isolation
+                    .start_node(self.txns.reads[read as usize].txn);
+                self.push_edge(from, to, EdgeReason::Source(read));
             }
         }
         *steps = steps.saturating_sub(self.edges.len() as u64);
-        self.take_over_all()?;
+        self.rebuild_closure()?;
         for read in 0..self.txns.reads.len() as u32 {
             let txn = self.txns.reads[read as usize].txn;
-            // What may not have happened is looked at when it is known to have.
+            // The reads of an indeterminate transaction count only once it is known to have
+            // committed.
             if self.txns.members[txn as usize].is_certain {
-                self.look(read)?;
+                self.activate_read(read)?;
             }
         }
         if self.isolation == StrongIsolation::Snapshot {
             for write in 0..self.txns.writes.len() {
-                self.exclude_writers(write);
+                self.add_write_conflict_choices(write);
             }
         }
         Ok(())
     }
 
-    /// Takes a read into account.
-    fn look(&mut self, read: u32) -> Result<(), Conflict> {
-        match self.sources[read as usize].all.as_slice() {
-            [] => Err(Conflict::of_read(read, vec![Question::Source(read)])),
-            [source] => self.settle(read, *source),
+    /// Adds the ordering constraints that follow from a read. If several transactions may have
+    /// written its value, queues the read until its writer is determined.
+    fn activate_read(&mut self, read: u32) -> Result<(), Conflict> {
+        match self.sources[read as usize].candidates.as_slice() {
+            [] => Err(Conflict::for_read(read, vec![Premise::Source(read)])),
+            [source] => self.settle_source(read, *source),
             _ => {
-                self.list(read);
+                self.enqueue_read(read);
                 Ok(())
             }
         }
     }
 
-    fn find_sources(&mut self) {
+    fn find_candidate_sources(&mut self) {
         let mut writers: Vec<(u32, u32, u32)> = self
             .txns
             .writes
@@ -327,119 +369,131 @@ impl<'p> Search<'p> {
             let wanted = (read.key, read.value);
             let from = writers.partition_point(|write| (write.0, write.1) < wanted);
             let same = writers[from..].iter().take_while(|w| (w.0, w.1) == wanted);
-            let mut all: Vec<u32> = same.map(|write| write.2).collect();
-            all.retain(|writer| *writer != read.txn);
+            let mut candidates: Vec<u32> = same.map(|write| write.2).collect();
+            candidates.retain(|writer| *writer != read.txn);
+            // A read of the initial value may have seen the initial state, as well as any write of
+            // that same value.
             if read.value == INITIAL {
-                all.push(INITIAL);
+                candidates.push(INITIAL);
             }
-            self.sources.push(Sources {
-                left: all.len(),
-                is_out: vec![false; all.len()],
-                all,
-                ..Sources::default()
+            self.sources.push(ReadSources {
+                remaining: candidates.len(),
+                is_excluded: vec![false; candidates.len()],
+                candidates,
+                ..ReadSources::default()
             });
         }
     }
 
-    fn note(&mut self, from: u32, to: u32, why: Why) {
+    fn push_edge(&mut self, from: u32, to: u32, reason: EdgeReason) {
         self.leaving[from as usize].push(self.edges.len() as EdgeId);
-        self.edges.push(Edge { from, to, why });
+        self.edges.push(Edge { from, to, reason });
     }
 
-    fn link(&mut self, (from, to): (u32, u32), why: Why) -> Result<(), Conflict> {
-        if self.closure.has(from, to) {
+    fn add_edge(&mut self, (from, to): (u32, u32), reason: EdgeReason) -> Result<(), Conflict> {
+        // Skip an edge that already follows by transitivity. It would only make explanations longer.
+        if self.closure.precedes(from, to) {
             return Ok(());
         }
-        let place = self.edges.len() as EdgeId;
-        self.note(from, to, why);
-        if from == to || self.closure.has(to, from) {
-            let conflict = self.closed_by(place);
-            // The edge is no part of the graph.
+        let edge_id = self.edges.len() as EdgeId;
+        self.push_edge(from, to, reason);
+        if from == to || self.closure.precedes(to, from) {
+            let conflict = self.conflict_from_edge(edge_id);
+            // The edge closes a cycle. It was pushed only to build the conflict, so remove it again.
             self.edges.pop();
             self.leaving[from as usize].pop();
             return Err(conflict);
         }
+        // Before the search makes its first guess, edges are never undone. So they can be added to
+        // the transitive closure later, in one batch.
         match self.levels.is_empty() {
-            true => self.new_edges.push(place),
-            false => self.closure.add(from, to),
+            true => self.new_edges.push(edge_id),
+            false => self.closure.add_edge(from, to),
         }
         Ok(())
     }
 
-    fn closed_by(&self, place: EdgeId) -> Conflict {
+    fn conflict_from_edge(&self, edge_id: EdgeId) -> Conflict {
         let mut conflict = Conflict::default();
-        self.ask(place, &mut conflict.questions, &mut conflict.grounds);
-        let Edge { from, to, .. } = self.edges[place as usize];
-        conflict.questions.push(Question::Path(to, from, place));
+        self.explain_edge(edge_id, &mut conflict.premises, &mut conflict.justification);
+        let Edge { from, to, .. } = self.edges[edge_id as usize];
+        conflict.premises.push(Premise::Path(to, from, edge_id));
         conflict
     }
 
-    /// Tells the closure of new edges.
-    fn take_over(&mut self) -> Result<(), Conflict> {
-        /// About as many cost as much one by one as all edges do together.
+    /// Adds the batched edges to the closure.
+    fn flush_edges(&mut self) -> Result<(), Conflict> {
+        /// With more new edges than this, rebuilding the transitive closure is cheaper than adding
+        /// the edges one by one.
         const FEW: usize = 32;
         if self.new_edges.len() > FEW {
-            return self.take_over_all();
+            return self.rebuild_closure();
         }
-        for place in std::mem::take(&mut self.new_edges) {
-            let Edge { from, to, .. } = self.edges[place as usize];
-            if self.closure.has(to, from) {
-                return Err(self.closed_by(place));
+        for edge_id in std::mem::take(&mut self.new_edges) {
+            let Edge { from, to, .. } = self.edges[edge_id as usize];
+            if self.closure.precedes(to, from) {
+                return Err(self.conflict_from_edge(edge_id));
             }
-            if !self.closure.has(from, to) {
-                self.closure.add(from, to);
+            if !self.closure.precedes(from, to) {
+                self.closure.add_edge(from, to);
             }
         }
         Ok(())
     }
 
-    fn take_over_all(&mut self) -> Result<(), Conflict> {
+    fn rebuild_closure(&mut self) -> Result<(), Conflict> {
         self.new_edges.clear();
-        let after = self.after();
-        let order = topological(&after);
+        let after = self.successor_lists();
+        let order = sort_topologically(&after);
         if order.len() < after.len() {
-            return Err(self.cycle(&after, &order));
+            return Err(self.conflict_from_cycle(&after, &order));
         }
-        self.closure.fill(&order, &after);
+        self.closure.add_all_edges(&order, &after);
         Ok(())
     }
 
-    fn after(&self) -> Vec<Vec<u32>> {
+    fn successor_lists(&self) -> Vec<Vec<u32>> {
         let to = |edges: &Vec<EdgeId>| edges.iter().map(|at| self.edges[*at as usize].to).collect();
         self.leaving.iter().map(to).collect()
     }
 
-    /// Searches until everything is settled; `false` if the budget runs out before.
-    fn run(&mut self, steps: &mut u64) -> Result<bool, Conflict> {
+    /// Alternates between propagating forced edges and guessing, until every constraint is
+    /// satisfied. Returns `Ok(false)` if the budget runs out first, and the conflict if no valid
+    /// order exists.
+    fn solve(&mut self, steps: &mut u64) -> Result<bool, Conflict> {
         loop {
             match self.propagate(steps) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(conflict) => {
-                    self.jump_back(conflict)?;
+                    self.backjump(conflict)?;
                     continue;
                 }
             }
-            self.suggest();
+            self.suggest_decisions();
             *steps = steps.saturating_sub(self.txns.members.len() as u64);
+            // If there is nothing left to guess, the search is done: the graph is acyclic, and any
+            // topological order of it is a solution.
             if self.suggested.is_empty() {
                 return Ok(true);
             }
+            // Decisions are made in batches, since the heuristic needs `Closure::heights`, which is
+            // expensive.
             for decision in std::mem::take(&mut self.suggested) {
-                if let Err(conflict) = self.decide(decision) {
-                    self.jump_back(conflict)?;
+                if let Err(conflict) = self.apply_decision(decision) {
+                    self.backjump(conflict)?;
                     break;
                 }
             }
         }
     }
 
-    fn decide(&mut self, decision: Decision) -> Result<(), Conflict> {
-        self.take_over()?;
+    fn apply_decision(&mut self, decision: Decision) -> Result<(), Conflict> {
+        self.flush_edges()?;
         let level = self.levels.len() as u32;
         let mark = Level {
             decision,
-            closure: self.closure.mark(),
+            closure: self.closure.checkpoint(),
             edges: self.edges.len(),
             choices: self.choices.len(),
             changes: self.changes.len(),
@@ -448,145 +502,57 @@ impl<'p> Search<'p> {
         match decision {
             Decision::Option(number, option) => {
                 let Choice { options, .. } = self.choices[number as usize];
-                let holds = |option: &(u32, u32)| self.closure.has(option.0, option.1);
+                let is_implied = |option: &(u32, u32)| self.closure.precedes(option.0, option.1);
                 let (from, to) = options[option];
-                // What others have settled meanwhile is left to propagation.
-                if options.iter().any(holds) || self.closure.has(to, from) {
+                // Skip this guess if earlier guesses of the same batch already imply one of the two
+                // edges, or rule out the guessed one. Propagation will then resolve the constraint.
+                if options.iter().any(is_implied) || self.closure.precedes(to, from) {
                     return Ok(());
                 }
                 self.levels.push(mark);
                 self.mark_settled(number);
-                self.link((from, to), Why::Decided(level))
+                self.add_edge((from, to), EdgeReason::Decided(level))
             }
             Decision::Source(read, source) => {
                 let reader = self.txns.reads[read as usize];
-                let start = self.isolation.start(reader.txn);
-                let of = &self.sources[read as usize];
-                let place = of.all.iter().position(|it| *it == source);
-                let Some(at) = place.filter(|at| of.settled.is_none() && !of.is_out[*at]) else {
+                let start = self.isolation.start_node(reader.txn);
+                let sources = &self.sources[read as usize];
+                let position = sources
+                    .candidates
+                    .iter()
+                    .position(|candidate| *candidate == source);
+                let Some(at) =
+                    position.filter(|at| sources.settled.is_none() && !sources.is_excluded[*at])
+                else {
                     return Ok(());
                 };
-                if source != INITIAL && self.closure.has(start, self.isolation.commit(source)) {
-                    return self.exclude(read, at, Exclusion::Later);
+                if source != INITIAL
+                    && self
+                        .closure
+                        .precedes(start, self.isolation.commit_node(source))
+                {
+                    return self.exclude_source(read, at, Exclusion::Later);
                 }
                 self.levels.push(mark);
                 self.sources[read as usize].decided = Some(level);
-                self.settle(read, source)
+                self.settle_source(read, source)
             }
         }
     }
 
-    /// Takes back the last decision that a conflict rests on, and takes the opposite for certain.
-    fn jump_back(&mut self, mut conflict: Conflict) -> Result<(), Conflict> {
-        while !self.levels.is_empty() {
-            // A read that fails for the first time is settled first in another attempt.
-            if let Some(read) = conflict.read
-                && !self.urgent.contains(&read)
-                && self.urgent.len() < ATTEMPTS
-            {
-                self.urgent.insert(0, read);
-                self.undo(0);
-                return Ok(());
-            }
-            let mut grounds = self.explain(conflict);
-            let decision = grounds
-                .levels
-                .pop_last()
-                .and_then(|last| self.undo(last as usize));
-            let learnt = self.learnt.len() as u32;
-            self.learnt.push(grounds);
-            let result = match decision {
-                Some(Decision::Option(number, option)) => {
-                    self.mark_settled(number);
-                    let other = self.choices[number as usize].options[1 - option];
-                    self.link(other, Why::Learnt(learnt))
-                }
-                Some(Decision::Source(read, source)) => {
-                    let all = &self.sources[read as usize].all;
-                    let at = all.iter().position(|it| *it == source).unwrap_or(0);
-                    self.exclude(read, at, Exclusion::Learnt(learnt))
-                }
-                None => {
-                    let grounds = self.learnt.pop().unwrap_or_default();
-                    return Err(Conflict {
-                        grounds,
-                        ..Conflict::default()
-                    });
-                }
-            };
-            match result {
-                Ok(()) => return Ok(()),
-                Err(next) => conflict = next,
-            }
-        }
-        Err(conflict)
-    }
-
-    /// Goes back to before a level, and answers what was decided there.
-    fn undo(&mut self, level: usize) -> Option<Decision> {
-        let mark = self.levels.drain(level..).next()?;
-        self.closure.restore(mark.closure, self.levels.is_empty());
-        for edge in self.edges.drain(mark.edges..).rev() {
-            self.leaving[edge.from as usize].pop();
-        }
-        for change in self.changes.split_off(mark.changes).into_iter().rev() {
-            match change {
-                Change::Settled(number) => {
-                    let choice = &mut self.choices[number as usize];
-                    choice.is_settled = false;
-                    if !std::mem::replace(&mut choice.is_listed, true) {
-                        self.open.push(number);
-                    }
-                }
-                Change::Excluded(read, at) => {
-                    let of = &mut self.sources[read as usize];
-                    of.is_out[at as usize] = false;
-                    of.left += 1;
-                    of.excluded.pop();
-                }
-                Change::Source(read) => {
-                    let of = &mut self.sources[read as usize];
-                    (of.settled, of.decided) = (None, None);
-                    self.list(read);
-                }
-                Change::Alive(txn) => self.is_alive[txn as usize] = false,
-            }
-        }
-        self.choices.truncate(mark.choices);
-        self.open.retain(|number| (*number as usize) < mark.choices);
-        self.learnt.truncate(mark.learnt);
-        Some(mark.decision)
-    }
-
-    /// The order that was found, if it explains every read.
-    fn solution(&self) -> Ordering {
-        let order = topological(&self.after()).into_iter();
-        let txns = order.map(|node| self.isolation.txn(node));
-        let txns: Vec<u32> = txns.filter(|txn| self.is_alive[*txn as usize]).collect();
-        match super::problem::explains(self.txns, self.isolation, &txns) {
-            true => Ordering::Possible(txns),
-            false => Ordering::Unknown,
+    /// Returns the order that the search found, after checking that running the transactions in
+    /// this order reproduces every read. Returns `Unknown` if that check fails.
+    fn verified_order(&self) -> OrderOutcome {
+        let order = sort_topologically(&self.successor_lists()).into_iter();
+        let txns = order.map(|node| self.isolation.txn_of_node(node));
+        let txns: Vec<u32> = txns
+            .filter(|txn| self.is_committed[*txn as usize])
+            .collect();
+        // If the order does not reproduce the reads, the search has a bug. Never report such a
+        // history as valid.
+        match super::problem::verify_order(self.txns, self.isolation, &txns) {
+            true => OrderOutcome::Possible(txns),
+            false => OrderOutcome::Unknown,
         }
     }
-}
-
-/// Every node after those before it; nodes on cycles and behind them are missing.
-pub(super) fn topological(after: &[Vec<u32>]) -> Vec<u32> {
-    let mut entering = vec![0_u32; after.len()];
-    for to in after.iter().flatten() {
-        entering[*to as usize] += 1;
-    }
-    let free = (0..).zip(&entering).filter(|(_, count)| **count == 0);
-    let mut order: Vec<u32> = free.map(|(node, _)| node).collect();
-    let mut next = 0;
-    while let Some(&node) = order.get(next) {
-        next += 1;
-        for &to in &after[node as usize] {
-            entering[to as usize] -= 1;
-            if entering[to as usize] == 0 {
-                order.push(to);
-            }
-        }
-    }
-    order
 }

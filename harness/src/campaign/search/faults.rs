@@ -1,5 +1,6 @@
-//! Varies the faults of a suite: by another tactic (which faults, at which nodes, for how long, how
-//! often), by changes to the schedule of an earlier run, or by continuing an earlier run differently.
+//! Varies the faults of a suite in three ways: by drawing a new *tactic* (fault types, target
+//! nodes, hold and quiet times), by mutating the schedule of an earlier run, or by forking an
+//! earlier run.
 
 use std::time::Duration;
 
@@ -16,52 +17,54 @@ use tribunal_results::report::text::instant;
 use tribunal_results::{History, Nanos, NodeId};
 
 use super::behaviour::Behaviours;
-use crate::campaign::shrink::{begins, rotated};
+use crate::campaign::shrink::{rotate_nodes, start_time};
 use crate::program::clock::nanos;
 use crate::suite::plan::{Fork, Plan};
 
-/// How long faults last, in seconds.
+/// Lower and upper bound on how long a fault lasts, in seconds.
 const HOLD: (f64, f64) = (0.03, 8.0);
-/// The time between faults, in seconds.
+/// Lower and upper bound on the time between faults, in seconds.
 const QUIET: (f64, f64) = (0.01, 2.0);
-/// A run has time for at least this many faults.
+/// Fault durations and pauses are limited so that about this many faults fit into a run.
 const FAULTS_MIN: u32 = 4;
-/// The longest hold is at most this many times as long as the shortest one.
-const SPREAD: f64 = 3.0;
-/// Probability that a fault of the suite is used.
-const TAKEN: f64 = 0.6;
-/// Probability of overlapping faults, if the suite has none.
-const TWO: f64 = 0.3;
-/// Probability that each new leader is hit at once.
-const ELECTED: f64 = 0.3;
+/// Maximum ratio between the upper and the lower end of a randomly drawn range of durations.
+const RANGE_RATIO_MAX: f64 = 3.0;
+/// Probability with which each fault type of the suite is included in a random tactic.
+const FAULT_PROBABILITY: f64 = 0.6;
+/// Probability that a random tactic lets faults overlap, if the suite itself does not.
+const OVERLAP_PROBABILITY: f64 = 0.3;
+/// Probability that a random tactic injects a fault into each new leader immediately after its
+/// election.
+const ELECTION_PROBABILITY: f64 = 0.3;
 
 type TacticOption = (&'static str, &'static str);
 
-/// Ways to choose the nodes of a fault that names none; each hits at most a minority.
-const AIMS: [TacticOption; 4] = [
+/// Node selectors for faults that specify none. Each selects at most a minority.
+const NODE_SELECTORS: [TacticOption; 4] = [
     ("nodes", "leader"),
     ("nodes", "one"),
     ("shape", "primaries"),
     ("shape", "one-way"),
 ];
-/// The options that hit the leader.
-const LEADER: [TacticOption; 2] = [("nodes", "leader"), ("shape", "primaries")];
+/// The fault options, as name and value, that aim a fault at the leader.
+const LEADER_SELECTORS: [TacticOption; 2] = [("nodes", "leader"), ("shape", "primaries")];
 
-/// Draws a tactic from the faults of the suite, which asks no more of a system than they do.
+/// Draws a random tactic: a choice of fault types, target nodes, fault durations and pauses. It
+/// uses only fault types that the suite lists.
 pub(super) fn draw_tactic(
-    written: &NemesisPlan,
+    original: &NemesisPlan,
     nodes: &[NodeId],
     time: Duration,
     rng: &mut Pcg64Mcg,
 ) -> NemesisPlan {
-    let mut faults: Vec<FaultPlan> = written.faults.clone();
-    faults.retain(|_| rng.random_bool(TAKEN));
+    let mut faults: Vec<FaultPlan> = original.faults.clone();
+    faults.retain(|_| rng.random_bool(FAULT_PROBABILITY));
     if faults.is_empty() {
-        faults.extend(written.faults.choose(rng).cloned());
+        faults.extend(original.faults.choose(rng).cloned());
     }
     for fault in &mut faults {
-        let aim = AIMS.choose(rng);
-        if let Some(aimed) = aim.and_then(|aim| aimed(fault, *aim)) {
+        let selector = NODE_SELECTORS.choose(rng);
+        if let Some(aimed) = selector.and_then(|selector| with_node_selector(fault, *selector)) {
             *fault = aimed;
         }
     }
@@ -69,30 +72,36 @@ pub(super) fn draw_tactic(
         faults,
         interval: None,
         probability: 1.0,
-        hold: length(HOLD, time, rng),
-        quiet: length(QUIET, time, rng),
-        ..written.clone()
+        hold: random_duration_range(HOLD, time, rng),
+        quiet: random_duration_range(QUIET, time, rng),
+        ..original.clone()
     };
-    if plan.overlap == 1 && plan.faults.len() > 1 && rng.random_bool(TWO) {
+    if plan.overlap == 1 && plan.faults.len() > 1 && rng.random_bool(OVERLAP_PROBABILITY) {
         plan.overlap = 2;
+        // Together, the overlapping faults must leave a majority unaffected.
         plan.budget = DisruptionBudget::Minority;
     }
-    if rng.random_bool(ELECTED) {
+    if rng.random_bool(ELECTION_PROBABILITY) {
         plan.schedule
-            .extend(at_elections(written, nodes, &plan, rng));
+            .extend(leader_election_steps(original, nodes, &plan, rng));
     }
     plan
 }
 
-/// Faults that hit each new leader at once: it may have writes that the others lack.
-fn at_elections(
-    written: &NemesisPlan,
+/// Returns schedule steps that inject a fault into each node as soon as it becomes the leader, when
+/// it may have writes that the other nodes lack.
+fn leader_election_steps(
+    original: &NemesisPlan,
     nodes: &[NodeId],
     plan: &NemesisPlan,
     rng: &mut Pcg64Mcg,
 ) -> Vec<ScheduleStep> {
-    let at_leader = |fault| LEADER.into_iter().find_map(|aim| aimed(fault, aim));
-    let faults: Vec<FaultPlan> = written.faults.iter().filter_map(at_leader).collect();
+    let at_leader = |fault| {
+        LEADER_SELECTORS
+            .into_iter()
+            .find_map(|selector| with_node_selector(fault, selector))
+    };
+    let faults: Vec<FaultPlan> = original.faults.iter().filter_map(at_leader).collect();
     let Some(fault) = faults.choose(rng) else {
         return Vec::new();
     };
@@ -106,29 +115,39 @@ fn at_elections(
     nodes.iter().map(step).collect()
 }
 
-/// Sets the option, unless the suite chooses the nodes of this fault.
-fn aimed(fault: &FaultPlan, (option, aim): TacticOption) -> Option<FaultPlan> {
+/// Returns the fault with an option added that selects its target nodes. Returns `None` if the
+/// suite already selects nodes for it, or if the fault does not accept the option.
+fn with_node_selector(fault: &FaultPlan, (option, selector): TacticOption) -> Option<FaultPlan> {
     let mut aimed = fault.clone();
     let options = aimed.options.as_object_mut()?;
-    if AIMS.iter().any(|(option, _)| options.contains_key(*option)) {
+    if NODE_SELECTORS
+        .iter()
+        .any(|(option, _)| options.contains_key(*option))
+    {
         return None;
     }
-    options.insert(option.to_owned(), json!(aim));
+    options.insert(option.to_owned(), json!(selector));
     let plan = NemesisPlan {
         faults: vec![aimed.clone()],
         ..NemesisPlan::default()
     };
+    // Faults take different options, so let the nemesis decide whether this one is valid.
     check(&plan).is_ok().then_some(aimed)
 }
 
-/// A range of durations between the bounds, in seconds; all orders of magnitude are equally likely.
-fn length((low, high): (f64, f64), run: Duration, rng: &mut Pcg64Mcg) -> DurationRange {
+/// Draws a range of durations whose lower end is log-uniform between the bounds, in seconds.
+fn random_duration_range(
+    (low, high): (f64, f64),
+    run: Duration,
+    rng: &mut Pcg64Mcg,
+) -> DurationRange {
+    // Leave time for several faults per run, but keep the range non-empty.
     let high = high.min((run / FAULTS_MIN).as_secs_f64()).max(2.0 * low);
     let from = rng.random_range(low.ln()..high.ln()).exp();
     let time = |seconds: f64| HumanDuration::millis((1000.0 * seconds) as u64);
     DurationRange {
         from: time(from),
-        to: time((SPREAD * from).min(high)),
+        to: time((RANGE_RATIO_MAX * from).min(high)),
     }
 }
 
@@ -145,7 +164,7 @@ pub(super) fn describe_tactic(plan: &NemesisPlan) -> String {
         _ => fault.fault.clone(),
     };
     let faults = Vec::from_iter(plan.faults.iter().map(fault)).join(", ");
-    let at_once = if plan.overlap > 1 {
+    let overlap = if plan.overlap > 1 {
         ", overlapping"
     } else {
         ""
@@ -156,18 +175,18 @@ pub(super) fn describe_tactic(plan: &NemesisPlan) -> String {
     let elected = elected.map(|step| format!("; {} of each new leader", step.act.fault()));
     let elected = elected.unwrap_or_default();
     let (hold, quiet) = (plan.hold, plan.quiet);
-    format!("{faults} for {hold}, after {quiet}{at_once}{elected}")
+    format!("{faults} for {hold}, after {quiet}{overlap}{elected}")
 }
 
 const CHANGES_MAX: usize = 3;
-/// A fault begins up to this much earlier or later.
-const MOVE: Duration = Duration::from_millis(500);
-/// A fault lasts up to this many times as long, or as short.
-const STRETCH: f64 = 3.0;
+/// Maximum time by which a mutation moves the start of a fault, in either direction.
+const SHIFT_MAX: Duration = Duration::from_millis(500);
+/// Maximum factor by which a mutation lengthens or shortens a fault.
+const STRETCH_MAX: f64 = 3.0;
 
-/// Changes the steps in one to three places: a fault is moved, stretched, aimed at other nodes,
-/// repeated, or swapped with another; or all steps from some time on are those of the other run.
-pub(super) fn change_schedule(
+/// Applies one to three mutations: a fault is shifted, stretched, aimed at other nodes, repeated or
+/// swapped with another; or the schedule is crossed over with `others`.
+pub(super) fn mutate_schedule(
     steps: &[ScheduleStep],
     others: &[ScheduleStep],
     nodes: &[NodeId],
@@ -175,13 +194,13 @@ pub(super) fn change_schedule(
 ) -> Vec<ScheduleStep> {
     let mut steps = steps.to_vec();
     for _ in 0..rng.random_range(1..=CHANGES_MAX) {
-        change(&mut steps, others, nodes, rng);
+        mutate_once(&mut steps, others, nodes, rng);
     }
     steps.truncate(STEPS_MAX);
     steps
 }
 
-fn change(
+fn mutate_once(
     steps: &mut Vec<ScheduleStep>,
     others: &[ScheduleStep],
     nodes: &[NodeId],
@@ -197,19 +216,21 @@ fn change(
         return;
     };
     match rng.random_range(0..6) {
-        0 => move_step(&mut step, rng),
+        0 => shift_step(&mut step, rng),
         1 => {
-            let by = STRETCH.powf(rng.random_range(-1.0..1.0));
+            // Log-uniform, so that longer and shorter are equally likely.
+            let by = STRETCH_MAX.powf(rng.random_range(-1.0..1.0));
             step.hold = HumanDuration(step.hold.0.mul_f64(by).max(Duration::from_millis(1)));
         }
         2 => {
             if let StepAction::Given { injection } = &mut step.act {
                 let by = rng.random_range(1..nodes.len().max(2));
-                *injection = rotated(injection, nodes, by);
+                *injection = rotate_nodes(injection, nodes, by);
             }
         }
         3 => {
-            move_step(&mut step, rng);
+            // Duplicate the step at a nearby time.
+            shift_step(&mut step, rng);
             return steps.push(step);
         }
         4 => {
@@ -218,9 +239,10 @@ fn change(
             }
         }
         _ => {
-            let from = begins(&step);
-            steps.retain(|step| begins(step) < from);
-            steps.extend(others.iter().filter(|it| begins(it) >= from).cloned());
+            // One-point crossover: from this step's time on, use the other run's steps.
+            let from = start_time(&step);
+            steps.retain(|step| start_time(step) < from);
+            steps.extend(others.iter().filter(|it| start_time(it) >= from).cloned());
             return;
         }
     }
@@ -229,23 +251,24 @@ fn change(
     }
 }
 
-/// Has a step begin earlier or later, unless it waits for an event.
-fn move_step(step: &mut ScheduleStep, rng: &mut Pcg64Mcg) {
+/// Makes a step begin earlier or later, unless it has a trigger.
+fn shift_step(step: &mut ScheduleStep, rng: &mut Pcg64Mcg) {
     if let StepStart::At(at) = &mut step.start {
-        let later = at.0 + MOVE.mul_f64(rng.random_range(0.0..2.0));
-        at.0 = later.saturating_sub(MOVE);
+        let later = at.0 + SHIFT_MAX.mul_f64(rng.random_range(0.0..2.0));
+        at.0 = later.saturating_sub(SHIFT_MAX);
     }
 }
 
-/// Runs that continue from one instant: the machine is saved there only once.
-const RUNS: usize = 6;
-/// How long before a rare behaviour runs are forked, in seconds.
-const BEFORE: (f64, f64) = (0.005, 0.5);
+/// Number of runs that continue from each fork point. They all start from the same snapshot.
+const RUNS_PER_FORK: usize = 6;
+/// Lower and upper bound on how long before a rare behaviour a run is forked, in seconds.
+const FORK_LEAD: (f64, f64) = (0.005, 0.5);
 const FORKS_MAX: usize = 4;
-/// Probability that the faults stay the same, and only the seed changes.
-const SAME: f64 = 0.25;
+/// Probability that a forked run keeps the faults of the original run, and changes only the seed.
+const SAME_FAULTS_PROBABILITY: f64 = 0.25;
 
-/// Runs that repeat an earlier one up to the same instant, and differ from then on.
+/// An instant of an earlier run at which several new runs branch off: they repeat that run up to
+/// the instant, and differ from then on.
 #[derive(Clone, Debug)]
 pub(super) struct ForkPoint {
     plan: Plan,
@@ -253,66 +276,80 @@ pub(super) struct ForkPoint {
     left: usize,
 }
 
-/// When a run first showed each of these behaviours, if that was after the first operation.
-pub(super) fn first_seen(
+/// Returns the time at which the run first showed each behaviour in `new`. Omits behaviours without
+/// a time, and those that first appeared before the workload started.
+pub(super) fn first_occurrences(
     history: &History,
     shown: &Behaviours,
     new: &[String],
 ) -> Vec<(String, Nanos)> {
-    let asked = history.calls().iter().map(|call| call.invoked.time);
-    let asked = asked.min().unwrap_or(Nanos::MAX);
+    let load_start = history.calls().iter().map(|call| call.invoked.time);
+    let load_start = load_start.min().unwrap_or(Nanos::MAX);
     let first = new
         .iter()
-        .filter_map(|it| Some((it.clone(), (*shown.get(it)?)?)));
-    first.filter(|(_, time)| *time > asked).collect()
+        .filter_map(|behaviour| Some((behaviour.clone(), (*shown.get(behaviour)?)?)));
+    first.filter(|(_, time)| *time > load_start).collect()
 }
 
 impl ForkPoint {
-    /// An instant shortly before `moment`; `None` if the run was forked too often already.
-    pub(super) fn before(mut plan: Plan, moment: Nanos, rng: &mut Pcg64Mcg) -> Option<Self> {
-        let (least, most) = BEFORE;
-        let before = rng.random_range(least.ln()..most.ln()).exp();
+    /// Picks a random fork point shortly before `moment`. Returns `None` if the plan already has
+    /// `FORKS_MAX` earlier forks, or if the fork point would be at time zero.
+    pub(super) fn shortly_before(
+        mut plan: Plan,
+        moment: Nanos,
+        rng: &mut Pcg64Mcg,
+    ) -> Option<Self> {
+        let (min, max) = FORK_LEAD;
+        let before = rng.random_range(min.ln()..max.ln()).exp();
         let at = Duration::from_nanos(moment).saturating_sub(Duration::from_secs_f64(before));
         // Suites have a resolution of microseconds.
         let at = HumanDuration(Duration::from_micros(at.as_micros() as u64));
         let forks = &mut plan.deterministic.get_or_insert_default().forks;
+        // Drop the plan's forks at or after `at`: they belong to the part of the run that the new
+        // fork replaces.
         forks.retain(|fork| fork.at < at);
         (!at.0.is_zero() && forks.len() < FORKS_MAX).then_some(Self {
             plan,
             at,
-            left: RUNS,
+            left: RUNS_PER_FORK,
         })
     }
 
-    /// The next run, with its description; `None` after the last. Its faults are the suite's.
-    pub(super) fn next(&mut self, written: &Plan, rng: &mut Pcg64Mcg) -> Option<(Plan, String)> {
+    /// Returns the next forked run with its description; `None` after the last.
+    pub(super) fn next_forked_run(
+        &mut self,
+        original: &Plan,
+        rng: &mut Pcg64Mcg,
+    ) -> Option<(Plan, String)> {
         self.left = self.left.checked_sub(1)?;
-        let mut nemesis = written.nemesis.clone();
-        // Faults with other needs would change how the nodes start, and so the past.
-        let needs = self.plan.faults().needs();
-        nemesis.faults.retain(|it| {
-            let fault = written.nemesis.fault(&it.fault);
+        let mut nemesis = original.nemesis.clone();
+        // Drop faults that need the nodes to be started differently, since that would change the
+        // history before the fork.
+        let needs = self.plan.faults_including_forks().needs();
+        nemesis.faults.retain(|entry| {
+            let fault = original.nemesis.fault(&entry.fault);
             let need = fault.and_then(|fault| fault.needs());
             need.is_none_or(|need| needs.contains(&need))
         });
-        let other = !nemesis.faults.is_empty() && !rng.random_bool(SAME);
-        let other = other.then(|| NemesisPlan {
-            // After a fork, no step can wait for an event.
+        let tactic = !nemesis.faults.is_empty() && !rng.random_bool(SAME_FAULTS_PROBABILITY);
+        let tactic = tactic.then(|| NemesisPlan {
+            // The faults of a fork cannot have a schedule, so steps that wait for an event are
+            // dropped.
             schedule: Vec::new(),
-            ..draw_tactic(&nemesis, &[] as &[NodeId], written.time.0, rng)
+            ..draw_tactic(&nemesis, &[] as &[NodeId], original.time.0, rng)
         });
-        let faults = other.as_ref().map(describe_tactic);
+        let faults = tactic.as_ref().map(describe_tactic);
         let fork = Fork {
             at: self.at,
             seed: u64::from(rng.random::<u32>()),
-            nemesis: other,
+            nemesis: tactic,
         };
         let mut plan = self.plan.clone();
         let machine = plan.deterministic.get_or_insert_default();
         machine.forks.push(fork);
-        let faults = faults.unwrap_or_else(|| "the same faults, other choices".to_owned());
+        let faults = faults.unwrap_or_else(|| "the same faults with a new seed".to_owned());
         let at = instant(nanos(self.at.0));
-        Some((plan, format!("from {at} on {faults}")))
+        Some((plan, format!("forked at {at}: {faults}")))
     }
 }
 
@@ -329,7 +366,7 @@ mod tests {
             {"type": "kill"}, {"type": "pause", "nodes": "all"}, {"type": "partition"},
             {"type": "delay", "by": "20ms"}, {"type": "clock-jump"},
         ]);
-        let written = NemesisPlan {
+        let original = NemesisPlan {
             faults: serde_json::from_value(faults).unwrap(),
             ..NemesisPlan::default()
         };
@@ -337,7 +374,7 @@ mod tests {
         let nodes = ["n1", "n2", "n3"].map(NodeId::from);
         let (mut aimed, mut whole, mut elected) = (0, 0, 0);
         for _ in 0..200 {
-            let plan = draw_tactic(&written, &nodes, Duration::from_secs(20), &mut rng);
+            let plan = draw_tactic(&original, &nodes, Duration::from_secs(20), &mut rng);
             assert_eq!(check(&plan), Ok(()), "{plan:?}");
             assert!(!plan.faults.is_empty() && plan.hold.from <= plan.hold.to);
             elected += plan.schedule.len();
@@ -360,21 +397,21 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_valid_and_many() {
+    fn mutations_are_valid_and_diverse() {
         let nodes = ["n1", "n2", "n3"].map(NodeId::from);
         let steps = [step(100, "n1"), step(900, "n2")];
         let others = [step(400, "n3"), step(1200, "n3")];
         let mut rng = Pcg64Mcg::seed_from_u64(3);
         let mut seen = std::collections::HashSet::new();
         for _ in 0..300 {
-            let changed = change_schedule(&steps, &others, &nodes, &mut rng);
+            let changed = mutate_schedule(&steps, &others, &nodes, &mut rng);
             for step in &changed {
                 assert_eq!(check_step(step), Ok(()));
             }
             seen.insert(json!(changed).to_string());
         }
         assert!(seen.len() > 150, "{}", seen.len());
-        assert!(change_schedule(&[], &[], &nodes, &mut rng).is_empty());
+        assert!(mutate_schedule(&[], &[], &nodes, &mut rng).is_empty());
     }
 
     const SECOND: Nanos = 1_000_000_000;
@@ -382,16 +419,17 @@ mod tests {
     #[test]
     fn the_runs_of_a_branch_differ_only_after_its_instant() {
         let yaml = "{ nemesis: { faults: [{ type: kill }, { type: partition }] }, seed: 9 }";
-        let written: Plan = serde_yaml::from_str(yaml).unwrap();
+        let original: Plan = serde_yaml::from_str(yaml).unwrap();
         let mut rng = Pcg64Mcg::seed_from_u64(4);
-        let mut branch = ForkPoint::before(written.clone(), 3 * SECOND, &mut rng).unwrap();
-        let runs = std::iter::from_fn(|| branch.next(&written, &mut rng));
+        let mut fork_point =
+            ForkPoint::shortly_before(original.clone(), 3 * SECOND, &mut rng).unwrap();
+        let runs = std::iter::from_fn(|| fork_point.next_forked_run(&original, &mut rng));
         let runs: Vec<Plan> = runs.map(|(plan, _)| plan).collect();
-        assert_eq!(runs.len(), RUNS);
+        assert_eq!(runs.len(), RUNS_PER_FORK);
         let mut seeds = Vec::new();
         for mut plan in runs.clone() {
             let forks = plan.deterministic.take().unwrap().forks;
-            assert_eq!(plan, written);
+            assert_eq!(plan, original);
             let [fork] = &*forks else { panic!("{forks:?}") };
             assert!(
                 fork.at < HumanDuration::millis(3_000) && fork.at >= HumanDuration::millis(2_500)
@@ -401,20 +439,20 @@ mod tests {
         }
         seeds.sort_unstable();
         seeds.dedup();
-        assert_eq!(seeds.len(), RUNS);
+        assert_eq!(seeds.len(), RUNS_PER_FORK);
 
         // Clock faults need nodes that are started in another way.
         let clocks = "{ nemesis: { faults: [{ type: kill }, { type: clock-jump }] } }";
         let clocks: Plan = serde_yaml::from_str(clocks).unwrap();
-        let mut branch = ForkPoint::before(written.clone(), SECOND, &mut rng).unwrap();
-        while let Some((plan, _)) = branch.next(&clocks, &mut rng) {
-            assert_eq!(plan.start(), written.start());
+        let mut fork_point = ForkPoint::shortly_before(original.clone(), SECOND, &mut rng).unwrap();
+        while let Some((plan, _)) = fork_point.next_forked_run(&clocks, &mut rng) {
+            assert_eq!(plan.startup_plan(), original.startup_plan());
         }
 
         // A new fork removes all later ones.
         let forks = |moment, rng: &mut Pcg64Mcg| {
-            let mut branch = ForkPoint::before(runs[0].clone(), moment, rng).unwrap();
-            let (plan, _) = branch.next(&written, rng).unwrap();
+            let mut fork_point = ForkPoint::shortly_before(runs[0].clone(), moment, rng).unwrap();
+            let (plan, _) = fork_point.next_forked_run(&original, rng).unwrap();
             plan.deterministic.unwrap().forks.len()
         };
         assert_eq!(forks(5 * SECOND, &mut rng), 2);

@@ -1,11 +1,11 @@
 //! Searches for a failing run: each run learns from the earlier ones.
 //!
-//! A run is known by its behaviours: which node was hit during which other faults, who
-//! led afterwards, what nodes printed, and what assertions in them say. Its faults are
-//! chosen as the suite says, or varied. Runs that showed new behaviours are varied further, and the
-//! strategy that finds more of them is used more often.
+//! The search is coverage-guided. Coverage is measured in *behaviours*: which role had a fault during
+//! which other faults, which node led afterwards, what nodes logged, and which assertions held.
+//! Each run uses the suite's faults or a variation. Runs that showed new behaviours are varied
+//! further, and strategies that find more of them are chosen more often.
 
-mod asserted;
+mod assertions;
 mod behaviour;
 mod faults;
 
@@ -28,37 +28,38 @@ use tribunal_results::{Nanos, NodeId};
 use self::faults::ForkPoint;
 use super::known::tickets_alone;
 use super::pool::{self, PoolControl, RunOutput, run_tribunal};
-use super::prove::{TrialOutcome, trial_outcome};
+use super::prove::{TrialOutcome, classify_trial};
 use super::replay::ReplayCase;
 use super::shrink;
-use crate::judge::child;
 use crate::program::clock::RunClock;
+use crate::record;
 use crate::run::directory;
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::{Plan, node_names};
 
 pub use self::behaviour::BehaviourCoverage;
 
-/// In the output directory; holds the suites of the current runs.
+/// The subdirectory of the output directory that holds the suites of the current runs.
 const FOLDER: &str = "searches";
-/// Share of runs whose faults are chosen as the suite says.
-const AS_WRITTEN: f64 = 0.25;
-/// Probability that a tactic reuses parts of one that showed new behaviours.
-const FURTHER: f64 = 0.5;
-/// The most runs that are kept as a basis for others.
-const KEPT_MAX: usize = 100;
+/// Probability that a run uses the suite's faults unchanged.
+const UNCHANGED_PROBABILITY: f64 = 0.25;
+/// Probability that a new tactic (choice of faults and their timing) reuses parts of an earlier
+/// tactic that led to new behaviours.
+const REUSE_PROBABILITY: f64 = 0.5;
+/// Maximum number of runs that are kept as a basis for variations.
+const NOVEL_RUNS_MAX: usize = 100;
 /// After this many runs in a row without a verdict, the search fails.
-const BROKEN_MAX: u64 = 3;
+const CONSECUTIVE_ERRORS_MAX: u64 = 3;
 
 #[derive(Clone, Debug)]
 pub struct SearchOptions {
-    /// They are run in turn.
+    /// The plans, which are run in turn.
     pub plans: Vec<Plan>,
-    /// After this time no run is started.
+    /// Time limit of the search. No run starts after it has elapsed.
     pub lasts: Duration,
     pub jobs: usize,
     pub seed: u64,
-    /// The search continues after these violations.
+    /// Known issues. A violation that matches one of them does not end the search.
     pub known: Vec<KnownIssue>,
     pub out: PathBuf,
 }
@@ -74,9 +75,10 @@ enum SearchStrategy {
 #[derive(Debug)]
 struct SearchCandidate {
     plan: Plan,
-    way: SearchStrategy,
-    words: String,
-    /// The suite of this run. The file is removed with this value, unless it is kept.
+    strategy: SearchStrategy,
+    description: String,
+    /// The temporary suite file of this run. It is deleted when this value is dropped, unless the
+    /// run failed.
     file: NamedTempFile,
 }
 
@@ -84,12 +86,12 @@ struct SearchCandidate {
 pub struct SearchTrial {
     pub name: String,
     pub seed: u64,
-    /// How its faults were chosen, in words.
+    /// A description of how the run's faults were chosen.
     pub faults: String,
     pub came: TrialOutcome,
     /// Behaviours that no earlier run showed.
     pub new: Vec<String>,
-    /// `None` if there is no verdict.
+    /// The output of the run; `None` if it has no verdict.
     pub told: Option<RunOutput>,
 }
 
@@ -104,101 +106,97 @@ impl SearchTrial {
 
 struct NovelRun {
     /// The index of its plan in the suite.
-    place: usize,
+    plan_index: usize,
     plan: Plan,
     steps: Vec<ScheduleStep>,
-    /// The number of new behaviours, and when they were first seen, as far as that is known.
+    /// The number of behaviours that this run was the first to show. `moments` has the times at
+    /// which they appeared, where known.
     new: usize,
     moments: Vec<(String, Nanos)>,
 }
 
 struct SearchState<'a> {
-    ask: &'a SearchOptions,
+    options: &'a SearchOptions,
     folder: PathBuf,
     /// Directories that contain runs.
-    places: BTreeSet<PathBuf>,
+    run_parents: BTreeSet<PathBuf>,
     rng: Pcg64Mcg,
-    begun: usize,
-    kept: Vec<NovelRun>,
-    /// For each plan, the instant from which runs continue at present.
-    branches: BTreeMap<usize, ForkPoint>,
+    started: usize,
+    novel_runs: Vec<NovelRun>,
+    /// For each plan, the fork point that is currently in use.
+    fork_points: BTreeMap<usize, ForkPoint>,
     /// For each strategy, how many runs it had, and how many new behaviours they showed.
-    ways: BTreeMap<SearchStrategy, (u64, u64)>,
-    covered: BehaviourCoverage,
-    broken: u64,
+    strategy_stats: BTreeMap<SearchStrategy, (u64, u64)>,
+    coverage: BehaviourCoverage,
+    consecutive_errors: u64,
 }
 
 impl SearchOptions {
     /// Searches, and reports each run when it ends. After a failure, or when `stop` turns true, the
-    /// others are asked to end. Fails if too many runs have no verdict.
+    /// other runs are asked to stop. Fails if too many runs in a row have no verdict.
     pub async fn run(
         &self,
         stop: &watch::Receiver<bool>,
-        mut tell: impl FnMut(&SearchTrial, &BehaviourCoverage),
+        mut on_trial: impl FnMut(&SearchTrial, &BehaviourCoverage),
     ) -> anyhow::Result<BehaviourCoverage> {
         let folder = self.out.join(FOLDER);
         std::fs::create_dir_all(&folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
-        let search = RefCell::new(SearchState {
-            ask: self,
-            folder: folder.clone(),
-            places: BTreeSet::new(),
-            rng: Pcg64Mcg::seed_from_u64(self.seed),
-            begun: 0,
-            kept: Vec::new(),
-            branches: BTreeMap::new(),
-            ways: BTreeMap::new(),
-            covered: BehaviourCoverage::default(),
-            broken: 0,
-        });
+            .with_context(|| format!("cannot create {}", folder.display()))?;
+        let search = RefCell::new(SearchState::new(self, folder.clone()));
         let mut failed = None;
-        let cannot = RefCell::new(None);
+        let setup_error = RefCell::new(None);
         let (end, ending) = watch::channel(false);
         let clock = RunClock::start();
         let in_time = || Duration::from_nanos(clock.now()) < self.lasts;
+        // The pool pulls a candidate only when a slot is free, so each one benefits from all results
+        // so far.
         let runs = std::iter::from_fn(|| {
-            let next = in_time().then(|| search.borrow_mut().next())?;
-            let next = next.map_err(|e| *cannot.borrow_mut() = Some(e)).ok()?;
+            let next = in_time().then(|| search.borrow_mut().next_candidate())?;
+            let next = next.map_err(|e| *setup_error.borrow_mut() = Some(e)).ok()?;
             next.map(|next| run_candidate(next, self.out.clone(), ending.clone()))
         });
-        let told = |ran: Result<(SearchCandidate, Result<RunOutput, String>), String>| {
-            // A panic was printed where it happened.
-            let Ok((candidate, told)) = ran else {
+        let on_result = |result: Result<(SearchCandidate, Result<RunOutput, String>), String>| {
+            // An error here means that the run's task panicked. The panic message has already been
+            // printed.
+            let Ok((candidate, output)) = result else {
                 return PoolControl::End;
             };
             let mut search = search.borrow_mut();
-            let tried = search.learn(candidate, told);
-            if let (TrialOutcome::Broken(_), true) = (&tried.came, *ending.borrow()) {
-                // It was asked to end.
-                let directory = tried.told.map(|told| told.directory);
-                let _gone = directory.map(std::fs::remove_dir_all);
+            let trial = search.process_run_result(candidate, output);
+            if let (TrialOutcome::Broken(_), true) = (&trial.came, *ending.borrow()) {
+                // The search itself interrupted this run, so discard it.
+                let directory = trial.told.map(|output| output.directory);
+                let _removed = directory.map(std::fs::remove_dir_all);
                 return PoolControl::Finish;
             }
-            tell(&tried, &search.covered);
-            if let (TrialOutcome::Broken(why), BROKEN_MAX..) = (&tried.came, search.broken) {
-                let last =
-                    format!("{BROKEN_MAX} runs in a row had no verdict; the last one: {why}");
+            on_trial(&trial, &search.coverage);
+            if let (TrialOutcome::Broken(reason), CONSECUTIVE_ERRORS_MAX..) =
+                (&trial.came, search.consecutive_errors)
+            {
+                let last = format!(
+                    "{CONSECUTIVE_ERRORS_MAX} runs in a row had no verdict; last error: {reason}"
+                );
                 failed = Some(anyhow!(last));
             }
-            if failed.is_some() || tried.is_found() {
+            if failed.is_some() || trial.is_found() {
                 end.send_replace(true);
             }
             PoolControl::Begin
         };
         tokio::select! {
-            () = pool::run(runs, self.jobs, &ending, told) => {}
+            () = pool::run(runs, self.jobs, &ending, on_result) => {}
             () = pool::pass_on(stop.clone(), &end) => {}
         }
         let search = search.into_inner();
-        // The folder stays if it has the suite of a run that failed.
+        // `remove_dir` only removes an empty folder, so the suite file of a failed run is kept.
         let _stays = std::fs::remove_dir(&folder);
         search
-            .places
+            .run_parents
             .iter()
-            .for_each(|place| directory::tidy(place));
-        match failed.or(cannot.into_inner()) {
+            .for_each(|parent| directory::repair_latest_link(parent));
+        match failed.or(setup_error.into_inner()) {
             Some(error) => Err(error),
-            None => Ok(search.covered),
+            None => Ok(search.coverage),
         }
     }
 }
@@ -213,23 +211,39 @@ async fn run_candidate(
         return (candidate, Err(format!("{e:#}")));
     }
     let args: [OsString; 3] = ["run".into(), file.into(), "--fail-fast".into()];
-    let told = run_tribunal(args, &out, Some(stop)).await;
-    (candidate, told)
+    let output = run_tribunal(args, &out, Some(stop)).await;
+    (candidate, output)
 }
 
-impl SearchState<'_> {
+impl<'a> SearchState<'a> {
+    fn new(options: &'a SearchOptions, folder: PathBuf) -> Self {
+        Self {
+            options,
+            folder,
+            run_parents: BTreeSet::new(),
+            rng: Pcg64Mcg::seed_from_u64(options.seed),
+            started: 0,
+            novel_runs: Vec::new(),
+            fork_points: BTreeMap::new(),
+            strategy_stats: BTreeMap::new(),
+            coverage: BehaviourCoverage::default(),
+            consecutive_errors: 0,
+        }
+    }
+
     /// The next run; `None` if there are no plans.
-    fn next(&mut self) -> anyhow::Result<Option<SearchCandidate>> {
-        let place = self.begun % self.ask.plans.len().max(1);
-        let Some(written) = self.ask.plans.get(place) else {
+    fn next_candidate(&mut self) -> anyhow::Result<Option<SearchCandidate>> {
+        let plan_index = self.started % self.options.plans.len().max(1);
+        let Some(original) = self.options.plans.get(plan_index) else {
             return Ok(None);
         };
-        // The first run of each plan has the faults of the suite.
-        let is_first = self.begun < self.ask.plans.len();
-        self.begun += 1;
-        let (way, plan, words) = match self.continue_fork(place) {
-            Some((plan, words)) => (SearchStrategy::Fork, plan, words),
-            None => self.plan_run(place, written, is_first),
+        // The first run of each plan uses the suite's faults unchanged.
+        let is_first = self.started < self.options.plans.len();
+        self.started += 1;
+        // Start all remaining runs of the current fork point before choosing another strategy.
+        let (strategy, plan, description) = match self.continue_fork(plan_index) {
+            Some((plan, description)) => (SearchStrategy::Fork, plan, description),
+            None => self.plan_run(plan_index, original, is_first),
         };
         let file = tempfile::Builder::new()
             .prefix(&format!("{}-", plan.seed))
@@ -238,196 +252,231 @@ impl SearchState<'_> {
             .with_context(|| format!("cannot write to {}", self.folder.display()))?;
         Ok(Some(SearchCandidate {
             plan,
-            way,
-            words,
+            strategy,
+            description,
             file,
         }))
     }
 
-    /// A new run, or the first one that continues from an instant of an earlier run.
+    /// Plans a new run, or the first run of a new fork point.
     fn plan_run(
         &mut self,
-        place: usize,
-        written: &Plan,
+        plan_index: usize,
+        original: &Plan,
         is_first: bool,
     ) -> (SearchStrategy, Plan, String) {
-        let mut way = match is_first {
+        let mut strategy = match is_first {
             true => SearchStrategy::AsWritten,
-            false => self.choose_strategy(place, written),
+            false => self.choose_strategy(plan_index, original),
         };
-        if way == SearchStrategy::Fork {
-            if let Some((plan, words)) = self.begin_fork(place) {
-                return (way, plan, words);
+        if strategy == SearchStrategy::Fork {
+            if let Some((plan, description)) = self.start_fork(plan_index) {
+                return (strategy, plan, description);
             }
-            way = SearchStrategy::AsWritten;
+            strategy = SearchStrategy::AsWritten;
         }
-        let mut plan = written.clone();
+        let mut plan = original.clone();
         plan.seed = u64::from(self.rng.random::<u32>());
-        if way != SearchStrategy::AsWritten || plan.deterministic.is_some() {
-            // A fault may find no node to hit, such as a leader, and the search measures its
-            // coverage instead. Runs can only be forked if their plan is that of their past.
+        if strategy != SearchStrategy::AsWritten || plan.deterministic.is_some() {
+            // A varied fault may find no eligible node, such as a leader, so do not require a
+            // minimum number of injected faults. Deterministic runs never require one, because a
+            // fork must have the same plan as the run that it continues.
             plan.evidence.faults_of_each = 0;
         }
-        let nodes = node_names(written).into_iter().map(NodeId::from);
+        let nodes = node_names(original).into_iter().map(NodeId::from);
         let nodes = Vec::from_iter(nodes);
-        let words = match way {
+        let description = match strategy {
             SearchStrategy::Tactic => {
-                plan.nemesis = self.vary_tactic(place, written, &nodes);
+                plan.nemesis = self.vary_tactic(plan_index, original, &nodes);
                 faults::describe_tactic(&plan.nemesis)
             }
             SearchStrategy::Schedule => {
-                let steps = self.vary_schedule(place, &nodes);
-                let words = format!("{} faults, changed from an earlier run", steps.len());
+                let steps = self.vary_schedule(plan_index, &nodes);
+                let description = format!("{} faults, mutated from an earlier run", steps.len());
                 plan.nemesis = NemesisPlan {
                     schedule: steps,
                     ..NemesisPlan::default()
                 };
-                words
+                description
             }
-            SearchStrategy::AsWritten | SearchStrategy::Fork => "as the suite says".to_owned(),
+            SearchStrategy::AsWritten | SearchStrategy::Fork => {
+                "the suite's faults, unchanged".to_owned()
+            }
         };
-        (way, plan, words)
+        (strategy, plan, description)
     }
 
     /// Chooses a strategy. Those that showed more new behaviours per run are more likely.
-    fn choose_strategy(&mut self, place: usize, written: &Plan) -> SearchStrategy {
-        if self.rng.random_bool(AS_WRITTEN) {
+    fn choose_strategy(&mut self, plan_index: usize, original: &Plan) -> SearchStrategy {
+        // A fixed fraction of runs uses the suite's own faults, however well the other strategies do.
+        if self.rng.random_bool(UNCHANGED_PROBABILITY) {
             return SearchStrategy::AsWritten;
         }
-        let kept = || self.kept.iter().filter(|kept| kept.place == place);
-        let has_faults = !written.nemesis.faults.is_empty();
-        let has_steps = kept().any(|kept| !kept.steps.is_empty());
-        let runs = |way| self.ways.get(&way).map_or(0, |(runs, _)| *runs);
+        let novel_runs = || {
+            self.novel_runs
+                .iter()
+                .filter(|run| run.plan_index == plan_index)
+        };
+        let has_faults = !original.nemesis.faults.is_empty();
+        let has_steps = novel_runs().any(|run| !run.steps.is_empty());
+        let runs = |strategy| {
+            self.strategy_stats
+                .get(&strategy)
+                .map_or(0, |(runs, _)| *runs)
+        };
         let others = runs(SearchStrategy::AsWritten)
             + runs(SearchStrategy::Tactic)
             + runs(SearchStrategy::Schedule);
-        // Forked runs share the past of earlier ones, so at most half of all runs are forked.
-        let is_forked = written.deterministic.is_some()
+        // A forked run repeats the beginning of an earlier run, which adds no coverage. So at most
+        // half of all runs are forked.
+        let is_forked = original.deterministic.is_some()
             && runs(SearchStrategy::Fork) <= others
-            && !self.rare(place).is_empty();
-        let ways = [
+            && !self.rare_moments(plan_index).is_empty();
+        let candidates = [
             (SearchStrategy::Tactic, has_faults),
             (SearchStrategy::Schedule, has_steps),
             (SearchStrategy::Fork, is_forked),
         ];
-        let ways = Vec::from_iter(ways.into_iter().filter(|(_, is_open)| *is_open));
-        let shows = |(way, _): &(SearchStrategy, bool)| {
-            let (runs, new) = self.ways.get(way).copied().unwrap_or_default();
+        let candidates = Vec::from_iter(candidates.into_iter().filter(|(_, is_open)| *is_open));
+        let weight = |(strategy, _): &(SearchStrategy, bool)| {
+            let (runs, new) = self
+                .strategy_stats
+                .get(strategy)
+                .copied()
+                .unwrap_or_default();
+            // Add one to both counts, so that no strategy ever has a weight of zero.
             (new + 1) as f64 / (runs + 1) as f64
         };
-        // There is no choice without faults, or before the first runs have ended.
-        let chosen = ways.choose_weighted(&mut self.rng, shows);
-        chosen.map_or(SearchStrategy::AsWritten, |(way, _)| *way)
+        // No strategy is eligible if the suite has no faults, or before the first runs have ended.
+        let chosen = candidates.choose_weighted(&mut self.rng, weight);
+        chosen.map_or(SearchStrategy::AsWritten, |(strategy, _)| *strategy)
     }
 
-    /// When runs of a plan showed behaviours that no other run did.
-    fn rare(&self, place: usize) -> Vec<(&Plan, Nanos)> {
-        let kept = self.kept.iter().filter(|kept| kept.place == place);
-        let moments = kept.flat_map(|kept| {
-            let rare = kept
+    /// The moments at which runs of a plan showed behaviours that no other run did.
+    fn rare_moments(&self, plan_index: usize) -> Vec<(&Plan, Nanos)> {
+        let novel_runs = self
+            .novel_runs
+            .iter()
+            .filter(|run| run.plan_index == plan_index);
+        let moments = novel_runs.flat_map(|run| {
+            let rare = run
                 .moments
                 .iter()
-                .filter(|(it, _)| self.covered.is_rare(it));
-            rare.map(|(_, time)| (&kept.plan, *time))
+                .filter(|(behaviour, _)| self.coverage.is_rare(behaviour));
+            rare.map(|(_, time)| (&run.plan, *time))
         });
         moments.collect()
     }
 
     /// Chooses an instant of an earlier run, and returns the first run that continues from it.
-    fn begin_fork(&mut self, place: usize) -> Option<(Plan, String)> {
+    fn start_fork(&mut self, plan_index: usize) -> Option<(Plan, String)> {
         let nth = self.rng.random::<u64>() as usize;
-        let rare = self.rare(place);
+        let rare = self.rare_moments(plan_index);
         let (plan, moment) = *rare.get(nth.checked_rem(rare.len())?)?;
-        let branch = ForkPoint::before(plan.clone(), moment, &mut self.rng)?;
-        self.branches.insert(place, branch);
-        self.continue_fork(place)
+        let branch = ForkPoint::shortly_before(plan.clone(), moment, &mut self.rng)?;
+        self.fork_points.insert(plan_index, branch);
+        self.continue_fork(plan_index)
     }
 
-    fn continue_fork(&mut self, place: usize) -> Option<(Plan, String)> {
-        let written = self.ask.plans.get(place)?;
-        let branch = self.branches.get_mut(&place)?;
-        branch.next(written, &mut self.rng)
+    /// Returns the next run of the plan's current fork point, with its description, if any is left.
+    fn continue_fork(&mut self, plan_index: usize) -> Option<(Plan, String)> {
+        let original = self.options.plans.get(plan_index)?;
+        let branch = self.fork_points.get_mut(&plan_index)?;
+        branch.next_forked_run(original, &mut self.rng)
     }
 
-    /// A run of the plan that showed new behaviours; more of them make it more likely.
-    fn choose_novel_run(&mut self, place: usize) -> Option<&NovelRun> {
-        let of_plan: Vec<&NovelRun> = self.kept.iter().filter(|it| it.place == place).collect();
-        let chosen = of_plan.choose_weighted(&mut self.rng, |kept| kept.new as f64);
+    /// Picks an earlier run of the plan at random, weighted by its number of new behaviours.
+    fn choose_novel_run(&mut self, plan_index: usize) -> Option<&NovelRun> {
+        let of_plan: Vec<&NovelRun> = self
+            .novel_runs
+            .iter()
+            .filter(|it| it.plan_index == plan_index)
+            .collect();
+        let chosen = of_plan.choose_weighted(&mut self.rng, |run| run.new as f64);
         chosen.ok().copied()
     }
 
-    fn vary_tactic(&mut self, place: usize, written: &Plan, nodes: &[NodeId]) -> NemesisPlan {
-        let time = written.time.0;
-        let mut drawn = faults::draw_tactic(&written.nemesis, nodes, time, &mut self.rng);
-        if self.rng.random_bool(FURTHER)
-            && let Some(kept) = self
-                .choose_novel_run(place)
-                .map(|kept| kept.plan.nemesis.clone())
-            && !kept.faults.is_empty()
+    fn vary_tactic(&mut self, plan_index: usize, original: &Plan, nodes: &[NodeId]) -> NemesisPlan {
+        let time = original.time.0;
+        let mut drawn = faults::draw_tactic(&original.nemesis, nodes, time, &mut self.rng);
+        if self.rng.random_bool(REUSE_PROBABILITY)
+            && let Some(earlier) = self
+                .choose_novel_run(plan_index)
+                .map(|run| run.plan.nemesis.clone())
+            && !earlier.faults.is_empty()
         {
-            // Keep its times with other faults, or its faults at other times.
+            // Reuse either the earlier run's times or its faults.
             match self.rng.random_bool(0.5) {
-                true => (drawn.quiet, drawn.hold) = (kept.quiet, kept.hold),
-                false => drawn.faults = kept.faults,
+                true => (drawn.quiet, drawn.hold) = (earlier.quiet, earlier.hold),
+                false => drawn.faults = earlier.faults,
             }
         }
         drawn
     }
 
-    fn vary_schedule(&mut self, place: usize, nodes: &[NodeId]) -> Vec<ScheduleStep> {
-        let mut steps = || self.choose_novel_run(place).map(|kept| kept.steps.clone());
+    fn vary_schedule(&mut self, plan_index: usize, nodes: &[NodeId]) -> Vec<ScheduleStep> {
+        let mut steps = || {
+            self.choose_novel_run(plan_index)
+                .map(|run| run.steps.clone())
+        };
         let (one, other) = (steps().unwrap_or_default(), steps().unwrap_or_default());
-        faults::change_schedule(&one, &other, nodes, &mut self.rng)
+        faults::mutate_schedule(&one, &other, nodes, &mut self.rng)
     }
 
-    /// Learns from a run, and removes its directory if it passed.
-    fn learn(
+    /// Updates the coverage with a finished run, removes its directory if it passed, and returns
+    /// its summary.
+    fn process_run_result(
         &mut self,
         candidate: SearchCandidate,
-        told: Result<RunOutput, String>,
+        output: Result<RunOutput, String>,
     ) -> SearchTrial {
         let SearchCandidate {
             plan,
-            way,
-            words,
+            strategy,
+            description,
             file,
         } = candidate;
-        let mut tried = SearchTrial {
+        let mut trial = SearchTrial {
             name: plan.name.clone(),
             seed: plan.seed,
-            faults: words,
-            came: match &told {
-                Ok(told) => trial_outcome(told),
-                Err(why) => TrialOutcome::Broken(why.clone()),
+            faults: description,
+            came: match &output {
+                Ok(output) => classify_trial(output),
+                Err(reason) => TrialOutcome::Broken(reason.clone()),
             },
             new: Vec::new(),
-            told: told.ok(),
+            told: output.ok(),
         };
-        if let Some(told) = &tried.told {
-            self.places
-                .extend(told.directory.parent().map(Path::to_owned));
-            let tickets = tickets_alone(&self.ask.known, &told.run, &told.verdict);
+        if let Some(output) = &trial.told {
+            self.run_parents
+                .extend(output.directory.parent().map(Path::to_owned));
+            let tickets = tickets_alone(&self.options.known, &output.run, &output.verdict);
+            // A known issue counts as a pass, so that the search goes on to find new ones.
             if !tickets.is_empty() {
-                tried.came = TrialOutcome::Nothing;
+                trial.came = TrialOutcome::Nothing;
             }
-            match self.record_behaviours(&told.directory, &plan, way) {
-                Ok(new) => tried.new = new,
-                // Its verdict stands.
-                Err(e) => tracing::warn!("cannot learn from {}: {e:#}", told.directory.display()),
+            match self.record_behaviours(&output.directory, &plan, strategy) {
+                Ok(new) => trial.new = new,
+                // Only warn: the run's verdict is valid even if its behaviours cannot be read.
+                Err(e) => tracing::warn!(
+                    "cannot read the behaviours of run {}: {e:#}",
+                    output.directory.display()
+                ),
             }
         }
-        self.broken = match tried.came {
-            TrialOutcome::Broken(_) => self.broken + 1,
+        self.consecutive_errors = match trial.came {
+            TrialOutcome::Broken(_) => self.consecutive_errors + 1,
             _ => 0,
         };
         // A directory that cannot be removed is no reason to stop.
-        if let (TrialOutcome::Nothing, Some(told)) = (&tried.came, &tried.told) {
-            let _kept = std::fs::remove_dir_all(&told.directory);
+        if let (TrialOutcome::Nothing, Some(output)) = (&trial.came, &trial.told) {
+            let _kept = std::fs::remove_dir_all(&output.directory);
         }
-        if tried.is_found() {
+        // Keep the suite of a failing run, so that it can be repeated.
+        if trial.is_found() {
             let _path = file.keep();
         }
-        tried
+        trial
     }
 
     /// Adds the behaviours of a run, and returns the new ones.
@@ -435,28 +484,33 @@ impl SearchState<'_> {
         &mut self,
         directory: &Path,
         plan: &Plan,
-        way: SearchStrategy,
+        strategy: SearchStrategy,
     ) -> anyhow::Result<Vec<String>> {
         let dir = RunDir::at(directory);
-        let history = child::history(&dir.history())?.history;
+        let history = record::history(&dir.history())?.history;
         let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
         let shown = behaviour::read_behaviours(&dir, &history, &nodes);
-        let new = self.covered.add(&shown);
-        let (runs, most) = self.ways.entry(way).or_default();
+        let new = self.coverage.add_run(&shown);
+        let (runs, new_behaviours) = self.strategy_stats.entry(strategy).or_default();
         *runs += 1;
-        *most += new.len() as u64;
+        *new_behaviours += new.len() as u64;
         if !new.is_empty() {
-            let place = self.ask.plans.iter().position(|it| it.name == plan.name);
-            self.kept.push(NovelRun {
-                place: place.unwrap_or_default(),
+            let plan_index = self
+                .options
+                .plans
+                .iter()
+                .position(|it| it.name == plan.name);
+            self.novel_runs.push(NovelRun {
+                plan_index: plan_index.unwrap_or_default(),
                 plan: plan.clone(),
-                moments: faults::first_seen(&history, &shown, &new),
+                moments: faults::first_occurrences(&history, &shown, &new),
                 steps: ReplayCase::read(dir, plan.clone())?.executed,
                 new: new.len(),
             });
-            // Nearly everything is new in the first runs, so they are the first to be dropped.
-            if self.kept.len() > KEPT_MAX {
-                self.kept.remove(0);
+            // Drop the oldest runs first: they were novel only because nearly every behaviour is
+            // new at the start of a search.
+            if self.novel_runs.len() > NOVEL_RUNS_MAX {
+                self.novel_runs.remove(0);
             }
         }
         Ok(new)

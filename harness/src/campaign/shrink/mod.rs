@@ -1,12 +1,15 @@
 //! Reduces a failing run to a small suite that still shows the same anomaly.
 //!
-//! Each smaller plan is run several times, since timing varies, and kept if the anomaly shows often
-//! enough. First the times without faults are shortened, and faults are removed by delta debugging:
-//! from all that were executed, or if one kind of fault suffices, from that kind alone, aimed at
-//! each node in turn. Then the rest is made shorter, with fewer nodes, clients and operations. The
-//! final plan is confirmed by further trials; if these fail, the one before it is taken.
+//! Timing varies, so each candidate plan runs several times, and is kept if it reproduces the
+//! anomaly often enough. The steps are:
 //!
-//! `reduce` makes the smaller plans.
+//! 1. Shorten the gaps between faults.
+//! 2. Remove faults by delta debugging. If one fault type suffices when it is aimed at each node in
+//!    turn, start from that schedule instead of the recorded one.
+//! 3. Shorten the faults, and reduce nodes, clients and operations.
+//! 4. Confirm the smallest plan by further trials. If that fails, fall back to a larger one.
+//!
+//! `reduce` builds the candidate plans.
 
 mod reduce;
 
@@ -18,36 +21,36 @@ use tokio::sync::watch;
 use tribunal_nemesis::schedule::ScheduleStep;
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
-use tribunal_results::proof::MeasuredRate;
 use tribunal_results::report::text::{counted, visible};
+use tribunal_results::statistics::proof::MeasuredRate;
 
 use self::reduce::Ddmin;
 use super::replay::{ReplayBatch, ReplayCase, ReplayOutcome, SoughtAnomalies};
+use crate::cluster::CleanupGuard;
 use crate::program::clock::RunClock;
-use crate::run::cluster::CleanupGuard;
 use crate::suite;
 use crate::suite::plan::Plan;
 
-pub(super) use self::reduce::{begins, rotated};
+pub(super) use self::reduce::{rotate_nodes, start_time};
 
-/// The longest time without faults before each fault.
+/// The fault-free time before each fault is shortened to at most this.
 const GAP: Duration = Duration::from_millis(300);
-/// Tried if `GAP` is too short.
+/// The longer fault-free gap that is tried if the anomaly does not reproduce with `GAP`.
 const LONG_GAP: Duration = Duration::from_millis(1200);
-/// Kinds of faults that are tried alone, at most.
-const SUSPECTS: usize = 4;
-/// Plans that are confirmed, at most, from the smallest to larger ones.
-const SECOND_THOUGHTS: usize = 4;
+/// Maximum number of fault types that are tried alone.
+const SUSPECTS_MAX: usize = 4;
+/// Maximum number of plans for which confirmation is attempted, from the smallest up.
+const CONFIRMATIONS_MAX: usize = 4;
 
 #[derive(Clone, Debug)]
 pub struct ShrinkOptions {
-    /// Trials of each smaller plan, at most.
+    /// Maximum number of trials per candidate plan.
     pub trials: u64,
-    /// Trials to confirm the final plan.
+    /// Number of trials that confirm the final plan.
     pub confirm: u64,
-    /// The smallest share of trials that must show the anomaly.
+    /// Minimum fraction of a candidate plan's trials that must show the anomaly.
     pub at_least: f64,
-    /// Time limit for everything. Trials that still run then are dropped.
+    /// Overall time limit. Trials that are still running then are killed.
     pub within: Duration,
     pub jobs: usize,
     /// The trials run in a temporary folder within this one.
@@ -57,48 +60,51 @@ pub struct ShrinkOptions {
 #[derive(Clone, Debug)]
 pub struct ShrinkOutcome {
     pub plan: Plan,
-    /// How often it showed the anomaly when it was confirmed, or before.
+    /// The plan's reproduction rate during confirmation, or its earlier rate if time ran out.
     pub rate: MeasuredRate,
-    /// How often the recorded faults showed it when they were replayed.
+    /// The fraction of trials that reproduced the anomaly with all recorded faults, before shrinking.
     pub whole: MeasuredRate,
     pub trials: u64,
     pub took: Duration,
-    /// Whether everything was tried that could make the plan smaller.
+    /// Whether every reduction was tried.
     pub is_minimal: bool,
 }
 
-/// Shrinks a run, until the time is over or `stop` turns true. `tell` gets the lines of progress.
-/// Fails if no trial has a verdict, or the recorded faults do not show the anomaly again.
+/// Shrinks a run until it is minimal, time runs out or `stop` turns true. `on_progress` receives
+/// lines of text. Fails if no trial has a verdict, or the recorded faults do not reproduce the
+/// anomaly.
 pub async fn shrink(
     case: &ReplayCase,
-    ask: &ShrinkOptions,
+    options: &ShrinkOptions,
     stop: watch::Receiver<bool>,
-    tell: impl FnMut(String),
+    on_progress: impl FnMut(String),
 ) -> anyhow::Result<ShrinkOutcome> {
-    let ward = CleanupGuard::start().await?;
-    let folder = tempfile::tempdir_in(&ask.out).context("cannot make a directory")?;
-    ward.remove(folder.path());
-    let mut search = ShrinkState {
-        ask,
+    // The guard removes the folder even if this process is killed.
+    let guard = CleanupGuard::start().await?;
+    let folder =
+        tempfile::tempdir_in(&options.out).context("cannot create a temporary directory")?;
+    guard.remove(folder.path());
+    let mut state = ShrinkState {
+        options,
         folder: folder.path(),
         sought: &case.sought,
         stop,
         clock: RunClock::start(),
-        tell,
-        need: ask.at_least,
-        exact: case.plan.deterministic.is_some(),
+        on_progress,
+        min_share: options.at_least,
+        is_deterministic: case.plan.deterministic.is_some(),
         kept: Vec::new(),
         trials: 0,
-        confirms: false,
+        is_confirming: false,
     };
-    let whole = search.replay_recorded(case).await?;
-    search.remove_quiet(case).await?;
-    search.remove_faults(case).await?;
-    search.shorten_faults().await?;
-    search.reduce_load().await?;
-    let is_minimal = search.has_time();
-    let shrunk = search.conclude(whole, is_minimal).await;
-    if let Some(problem) = ward.end().await {
+    let recorded_rate = state.replay_recorded(case).await?;
+    state.shorten_gaps(case).await?;
+    state.remove_faults(case).await?;
+    state.shorten_faults().await?;
+    state.reduce_load().await?;
+    let is_minimal = state.has_time_left();
+    let shrunk = state.confirm_smallest(recorded_rate, is_minimal).await;
+    if let Some(problem) = guard.end().await {
         tracing::warn!("{problem}");
     }
     shrunk
@@ -111,98 +117,108 @@ struct ReproducingPlan {
 }
 
 struct ShrinkState<'a, T> {
-    ask: &'a ShrinkOptions,
+    options: &'a ShrinkOptions,
     /// Holds the suites and runs of the trials.
     folder: &'a Path,
     sought: &'a SoughtAnomalies,
     stop: watch::Receiver<bool>,
     clock: RunClock,
-    tell: T,
-    /// The smallest share of trials that must show it: never more than the recorded faults did.
-    need: f64,
-    /// In the deterministic machine, a seed that shows the anomaly once always does.
-    exact: bool,
-    /// From the recorded run to the smallest plan.
+    on_progress: T,
+    /// The fraction of trials in which a candidate plan must reproduce the anomaly. It is never
+    /// higher than the fraction measured for the unshrunk run.
+    min_share: f64,
+    /// Whether trials run in the deterministic machine, where a seed that shows the anomaly once
+    /// shows it every time.
+    is_deterministic: bool,
+    /// The plans that reproduced the anomaly, from the recorded run to the smallest.
     kept: Vec<ReproducingPlan>,
     trials: u64,
-    confirms: bool,
+    is_confirming: bool,
 }
 
-struct Measured {
+struct Measurement {
     rate: MeasuredRate,
-    /// Why the last trial without a verdict had none.
-    broken: Option<String>,
+    /// The error of the most recent trial that ended without a verdict.
+    last_error: Option<String>,
 }
 
 impl<T: FnMut(String)> ShrinkState<'_, T> {
-    fn has_time(&self) -> bool {
+    fn has_time_left(&self) -> bool {
         !*self.stop.borrow() && !self.time_left().is_zero()
     }
 
-    /// The time for trials, without what confirming the final plan will take: at most half of all.
+    /// The time left for trials. Reserves up to half of the limit for confirming the final plan.
     fn time_left(&self) -> Duration {
-        let within = self.ask.within;
-        let confirming = match (self.confirms, u32::try_from(self.trials)) {
+        let within = self.options.within;
+        let confirmation_time = match (self.is_confirming, u32::try_from(self.trials)) {
             (true, _) | (_, Ok(0) | Err(_)) => Duration::ZERO,
+            // Estimate the cost of confirming from the mean time of the trials so far.
             (false, Ok(trials)) => (self.elapsed() / trials)
-                .saturating_mul(u32::try_from(self.confirming()).unwrap_or(u32::MAX))
+                .saturating_mul(u32::try_from(self.confirmation_trials()).unwrap_or(u32::MAX))
                 .min(within / 2),
         };
         within
-            .saturating_sub(confirming)
+            .saturating_sub(confirmation_time)
             .saturating_sub(self.elapsed())
     }
 
     /// How many trials confirm the final plan.
-    const fn confirming(&self) -> u64 {
-        if self.exact { 1 } else { self.ask.confirm }
+    const fn confirmation_trials(&self) -> u64 {
+        if self.is_deterministic {
+            1
+        } else {
+            self.options.confirm
+        }
     }
 
     fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.clock.now())
     }
 
-    fn best(&self, case: &ReplayCase) -> Plan {
+    fn smallest_plan(&self, case: &ReplayCase) -> Plan {
         self.kept
             .last()
             .map_or_else(|| case.again(), |kept| kept.plan.clone())
     }
 
-    /// Replays the recorded faults, to see how often they show the anomaly.
+    /// Replays the recorded faults to measure their reproduction rate.
     async fn replay_recorded(&mut self, case: &ReplayCase) -> anyhow::Result<MeasuredRate> {
         let mut plan = case.again();
-        let exact = self.exact;
-        let undecided = |rate: MeasuredRate| !exact || rate.hits == 0;
-        let trials = self.ask.trials;
-        let Measured { rate, broken } = self.measure(&mut plan, trials, undecided).await?;
-        if let (0, Some(why)) = (rate.trials, broken) {
-            anyhow::bail!("no trial came to a verdict: {why}");
+        let is_deterministic = self.is_deterministic;
+        let undecided = |rate: MeasuredRate| !is_deterministic || rate.hits == 0;
+        let trials = self.options.trials;
+        let Measurement { rate, last_error } = self
+            .measure_failure_rate(&mut plan, trials, undecided)
+            .await?;
+        if let (0, Some(reason)) = (rate.trials, last_error) {
+            anyhow::bail!("no trial had a verdict: {reason}");
         }
         let faults = counted(plan.nemesis.schedule.len() as u64, "fault");
-        self.say(&format!("as it was executed, {faults}"), rate, "");
+        self.report_progress(&format!("recorded schedule, {faults}"), rate, "");
         if rate.hits == 0 && rate.trials > 0 && !*self.stop.borrow() {
             anyhow::bail!(
-                "{} did not show again in {} trials of what was executed; try `tribunal replay` \
-                 with more, or a seed that shows it more often",
+                "{} did not recur in {} replays of the recorded faults; run `tribunal replay` \
+                 with more trials, or use a seed that fails more often",
                 self.sought,
                 rate.trials
             );
         }
         let share = rate.hits as f64 / rate.trials.max(1) as f64;
-        self.need = match self.exact {
-            // One hit is proof.
+        self.min_share = match self.is_deterministic {
+            // In the deterministic machine a failing seed always fails, so one failing trial is
+            // enough.
             true => 0.0,
-            false => self.ask.at_least.min(share),
+            false => self.options.at_least.min(share),
         };
         self.kept.push(ReproducingPlan { plan, rate });
         Ok(rate)
     }
 
-    async fn remove_quiet(&mut self, case: &ReplayCase) -> anyhow::Result<()> {
+    async fn shorten_gaps(&mut self, case: &ReplayCase) -> anyhow::Result<()> {
         for gap in [GAP, LONG_GAP] {
             let plan = reduce::with_steps(&case.again(), &case.executed, gap);
-            let what = format!("with at most {} ms of quiet", gap.as_millis());
-            if self.attempt(&what, plan).await? {
+            let label = format!("at most {} ms between faults", gap.as_millis());
+            if self.try_plan(&label, plan).await? {
                 return Ok(());
             }
         }
@@ -210,56 +226,72 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
     }
 
     async fn remove_faults(&mut self, case: &ReplayCase) -> anyhow::Result<()> {
-        let whole = self.best(case);
-        let mut steps = whole.nemesis.schedule.clone();
+        let base = self.smallest_plan(case);
+        let mut steps = base.nemesis.schedule.clone();
         if steps.is_empty() {
             return Ok(());
         }
-        if self.attempt("no faults", with(&whole, &[])).await? {
+        if self
+            .try_plan("no faults", with_compact_steps(&base, &[]))
+            .await?
+        {
             return Ok(());
         }
-        if let Some(turns) = self.one_kind(case, &whole).await? {
-            return self.minimize_steps(&whole, turns).await;
+        if let Some(turns) = self.try_single_fault_type(case, &base).await? {
+            return self.minimize_steps(&base, turns).await;
         }
-        // Faults that began after the anomaly was found did not cause it. `steps` are the recorded
-        // ones at other times, so their number is the same.
+        // Faults that began after the anomaly cannot have caused it. `steps` has the same faults as
+        // `case.executed`, in the same order but with shorter gaps. So count the early faults in
+        // `case.executed`, and keep that many of `steps`.
         let until = case.found_at.unwrap_or(Duration::MAX);
-        let count = reduce::before(&case.executed, until).len();
+        let count = reduce::steps_before(&case.executed, until).len();
         let early = steps.get(..count).unwrap_or_default().to_vec();
-        let what = format!("the {count} faults before it was found");
-        let shows = !early.is_empty() && early.len() < steps.len();
-        if shows && self.attempt(&what, with(&whole, &early)).await? {
+        let label = format!("only the {count} faults before the anomaly");
+        let is_smaller = !early.is_empty() && early.len() < steps.len();
+        if is_smaller
+            && self
+                .try_plan(&label, with_compact_steps(&base, &early))
+                .await?
+        {
             steps = early;
         }
-        self.minimize_steps(&whole, steps).await
+        self.minimize_steps(&base, steps).await
     }
 
-    /// Tries each kind of fault alone, on each node in turn: as long as recorded, then twice as long.
-    async fn one_kind(
+    /// Tries schedules that inject a single fault type into each node in turn: first with the
+    /// recorded fault duration, then with twice that. Returns the first schedule that reproduces
+    /// the anomaly.
+    async fn try_single_fault_type(
         &mut self,
         case: &ReplayCase,
-        whole: &Plan,
+        base: &Plan,
     ) -> anyhow::Result<Option<Vec<ScheduleStep>>> {
-        let nodes = crate::run::node_names(whole);
+        let nodes = crate::run::node_names(base);
         let nodes: Vec<NodeId> = nodes.iter().map(|name| name.as_str().into()).collect();
         let found = case.found_at.unwrap_or(Duration::MAX);
-        let suspects = reduce::suspects(&case.executed, found);
+        let suspects = reduce::suspect_steps(&case.executed, found);
         for longer in [1, 2] {
-            for mut step in suspects.iter().take(SUSPECTS).cloned() {
+            for mut step in suspects.iter().take(SUSPECTS_MAX).cloned() {
                 step.hold = HumanDuration(step.hold.0 * longer);
-                let Some(turns) = reduce::in_turn(&step, &nodes, GAP) else {
+                let Some(turns) = reduce::rotate_over_nodes(&step, &nodes, GAP) else {
                     continue;
                 };
                 let end: Duration = turns.iter().map(|turn| turn.hold.0 + GAP).sum();
-                let shorter = turns.len() < case.executed.len() && end < case.plan.time.0;
-                // Starts from the full time, which `with` shortens to what the steps need.
+                // Only try the new schedule if it has fewer steps and takes less time.
+                let is_smaller = turns.len() < case.executed.len() && end < case.plan.time.0;
+                // Start from the duration of the recorded run, which is then shortened to fit the
+                // steps.
                 let plan = Plan {
                     time: case.plan.time,
-                    ..with(whole, &[])
+                    ..with_compact_steps(base, &[])
                 };
                 let (name, ms) = (step.act.fault(), step.hold.0.as_millis());
-                let what = format!("only {name}, for {ms} ms each, on each node in turn");
-                if shorter && self.attempt(&what, with(&plan, &turns)).await? {
+                let label = format!("only {name}, for {ms} ms each, on each node in turn");
+                if is_smaller
+                    && self
+                        .try_plan(&label, with_compact_steps(&plan, &turns))
+                        .await?
+                {
                     return Ok(Some(turns));
                 }
             }
@@ -269,192 +301,217 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
 
     async fn minimize_steps(
         &mut self,
-        whole: &Plan,
+        base: &Plan,
         steps: Vec<ScheduleStep>,
     ) -> anyhow::Result<()> {
-        let mut ddmin = Ddmin::of(steps);
-        while let Some(fewer) = ddmin.propose().filter(|_| self.has_time()) {
+        // Each accepted subset becomes the smallest plan so far, so stopping early loses nothing.
+        let mut ddmin = Ddmin::new(steps);
+        while let Some(fewer) = ddmin.next_subset().filter(|_| self.has_time_left()) {
             let names: Vec<&str> = fewer.iter().map(|step| step.act.fault()).collect();
-            let what = format!(
+            let label = format!(
                 "{}: {}",
                 counted(fewer.len() as u64, "fault"),
                 names.join(", ")
             );
-            match self.attempt(&what, with(whole, &fewer)).await? {
-                true => ddmin.accept(),
-                false => ddmin.reject(),
+            match self
+                .try_plan(&label, with_compact_steps(base, &fewer))
+                .await?
+            {
+                true => ddmin.accept_subset(),
+                false => ddmin.reject_subset(),
             }
         }
         Ok(())
     }
 
-    /// Makes each fault shorter, and spares nodes.
+    /// Shortens each fault, and removes nodes from it.
     async fn shorten_faults(&mut self) -> anyhow::Result<()> {
-        self.while_it_shows("half the time", reduce::sooner).await?;
+        self.reduce_while_reproducing("half the run time", reduce::halve_time)
+            .await?;
         let count = self
             .kept
             .last()
             .map_or(0, |k| k.plan.nemesis.schedule.len());
         for step in 0..count {
-            self.while_it_shows("half as long", |plan| {
-                let plan = reduce::shorter(plan, step)?;
-                Some(with(&plan, &plan.nemesis.schedule))
+            self.reduce_while_reproducing("half the fault duration", |plan| {
+                let plan = reduce::halve_hold(plan, step)?;
+                Some(with_compact_steps(&plan, &plan.nemesis.schedule))
             })
             .await?;
             let mut node = 0;
-            while let Some(fewer) = self.reduced(|plan| reduce::without_node(plan, step, node)) {
-                let what = format!("one node fewer in fault {}", step + 1);
-                node += usize::from(!self.attempt(&what, fewer).await?);
+            while let Some(fewer) =
+                self.reduced_smallest_plan(|plan| reduce::without_node(plan, step, node))
+            {
+                let label = format!("one node fewer in fault {}", step + 1);
+                // If the node was removed, the next node now has this index, so do not advance it.
+                node += usize::from(!self.try_plan(&label, fewer).await?);
             }
         }
         Ok(())
     }
 
     async fn reduce_load(&mut self) -> anyhow::Result<()> {
-        self.while_it_shows("two nodes fewer", reduce::fewer_nodes)
+        self.reduce_while_reproducing("two nodes fewer", reduce::remove_two_nodes)
             .await?;
-        self.while_it_shows("half the clients", reduce::fewer_clients)
+        self.reduce_while_reproducing("half the clients", reduce::halve_clients)
             .await?;
         let kinds = self
             .kept
             .last()
-            .map(|k| reduce::fewer_kinds(&k.plan, allows));
+            .map(|k| reduce::without_operation_kinds(&k.plan, is_valid_workload));
         for (share, _) in kinds.unwrap_or_default() {
-            let fewer = self.reduced(|plan| {
-                let fewer = reduce::fewer_kinds(plan, allows);
+            let fewer = self.reduced_smallest_plan(|plan| {
+                let fewer = reduce::without_operation_kinds(plan, is_valid_workload);
                 fewer.into_iter().find(|f| f.0 == share).map(|f| f.1)
             });
             if let Some(fewer) = fewer {
-                self.attempt(&format!("{share} 0"), fewer).await?;
+                self.try_plan(&format!("{share} 0"), fewer).await?;
             }
         }
-        self.while_it_shows("half the rate", reduce::slower).await
+        self.reduce_while_reproducing("half the rate", reduce::halve_rate)
+            .await
     }
 
-    async fn while_it_shows(
+    async fn reduce_while_reproducing(
         &mut self,
-        what: &str,
+        label: &str,
         reduce: impl Fn(&Plan) -> Option<Plan>,
     ) -> anyhow::Result<()> {
-        while let Some(smaller) = self.reduced(&reduce) {
-            if !self.attempt(what, smaller).await? {
+        while let Some(smaller) = self.reduced_smallest_plan(&reduce) {
+            if !self.try_plan(label, smaller).await? {
                 break;
             }
         }
         Ok(())
     }
 
-    fn reduced(&self, reduce: impl Fn(&Plan) -> Option<Plan>) -> Option<Plan> {
-        let kept = self.kept.last().filter(|_| self.has_time())?;
+    /// Applies `reduce` to the smallest plan so far; `None` if it does not apply or time is up.
+    fn reduced_smallest_plan(&self, reduce: impl Fn(&Plan) -> Option<Plan>) -> Option<Plan> {
+        let kept = self.kept.last().filter(|_| self.has_time_left())?;
         reduce(&kept.plan)
     }
 
-    /// Runs trials until it is clear whether the plan shows the anomaly often enough.
-    async fn attempt(&mut self, what: &str, mut plan: Plan) -> anyhow::Result<bool> {
-        if !self.has_time() {
+    /// Runs trials until it is clear whether the plan reproduces often enough, and keeps it if so.
+    async fn try_plan(&mut self, label: &str, mut plan: Plan) -> anyhow::Result<bool> {
+        if !self.has_time_left() {
             return Ok(false);
         }
-        let most = self.ask.trials;
-        let least = least(most, self.need);
-        let undecided =
-            |rate: MeasuredRate| rate.hits < least && rate.trials - rate.hits <= most - least;
-        let Measured { rate, broken } = self.measure(&mut plan, most, undecided).await?;
-        let shows = rate.hits >= least;
-        if !shows && !self.has_time() {
-            // There were too few trials to tell.
+        let max_trials = self.options.trials;
+        let min_hits = required_reproductions(max_trials, self.min_share);
+        // Stop early once enough trials have reproduced the anomaly, or too many have not for the
+        // required number to be reached.
+        let undecided = |rate: MeasuredRate| {
+            rate.hits < min_hits && rate.trials - rate.hits <= max_trials - min_hits
+        };
+        let Measurement { rate, last_error } = self
+            .measure_failure_rate(&mut plan, max_trials, undecided)
+            .await?;
+        let reproduces = rate.hits >= min_hits;
+        if !reproduces && !self.has_time_left() {
+            // Time ran out before there were enough trials to decide.
             return Ok(false);
         }
-        let end = match broken {
-            _ if shows => "kept".to_owned(),
-            Some(why) if rate.trials == 0 => format!("not kept; no verdict: {}", visible(&why)),
+        let end = match last_error {
+            _ if reproduces => "kept".to_owned(),
+            Some(reason) if rate.trials == 0 => {
+                format!("not kept; no verdict: {}", visible(&reason))
+            }
             _ => "not kept".to_owned(),
         };
-        self.say(what, rate, &end);
-        if shows {
+        self.report_progress(label, rate, &end);
+        if reproduces {
             self.kept.push(ReproducingPlan { plan, rate });
         }
-        Ok(shows)
+        Ok(reproduces)
     }
 
-    /// Runs up to `most` trials while `undecided` holds. A deterministic plan gets the failing seed.
-    async fn measure(
+    /// Runs up to `max_trials` trials, for as long as `needs_more_trials` returns true for the rate
+    /// so far. Returns the fraction of trials that reproduced the anomaly. For a deterministic
+    /// plan, also sets `plan.seed` to a seed that reproduced it.
+    async fn measure_failure_rate(
         &mut self,
         plan: &mut Plan,
-        most: u64,
-        undecided: impl Fn(MeasuredRate) -> bool,
-    ) -> anyhow::Result<Measured> {
-        let folder = tempfile::tempdir_in(self.folder).context("cannot make a directory")?;
+        max_trials: u64,
+        needs_more_trials: impl Fn(MeasuredRate) -> bool,
+    ) -> anyhow::Result<Measurement> {
+        let folder =
+            tempfile::tempdir_in(self.folder).context("cannot create a temporary directory")?;
         let file = folder.path().join("candidate.yaml");
         write(&file, plan)?;
         let batch = ReplayBatch {
             file,
             out: folder.path().join("runs"),
             sought: self.sought.clone(),
-            jobs: self.ask.jobs,
+            jobs: self.options.jobs,
             forget: true,
         };
-        let (mut hits, mut trials, mut broken) = (0, 0, None);
-        let seeds = ReplayCase::seeds(plan, most);
-        let tell = |seed: Option<u64>, tried: super::replay::ReplayTrial| {
+        let (mut hits, mut trials, mut last_error) = (0, 0, None);
+        let seeds = ReplayCase::trial_seeds(plan, max_trials);
+        let on_trial = |seed: Option<u64>, tried: super::replay::ReplayTrial| {
             match tried.shown {
                 ReplayOutcome::Same(..) => {
                     hits += 1;
                     plan.seed = seed.unwrap_or(plan.seed);
                 }
-                ReplayOutcome::Broken(why) => {
-                    broken = Some(why);
+                ReplayOutcome::Broken(reason) => {
+                    // A trial without a verdict is left out of the reproduction rate.
+                    last_error = Some(reason);
                     return true;
                 }
                 ReplayOutcome::Other(_) | ReplayOutcome::Nothing => {}
             }
             trials += 1;
-            undecided(MeasuredRate::of(hits, trials))
+            needs_more_trials(MeasuredRate::of(hits, trials))
         };
         let left = self.time_left();
-        let tried = batch.with_seeds(seeds, &mut self.stop, tell);
+        let tried = batch.run_with_seeds(seeds, &mut self.stop, on_trial);
         // Running trials are dropped, which kills them.
         let _in_time = tokio::time::timeout(left, tried).await;
         self.trials += trials;
         let rate = MeasuredRate::of(hits, trials);
-        Ok(Measured { rate, broken })
+        Ok(Measurement { rate, last_error })
     }
 
-    fn say(&mut self, what: &str, rate: MeasuredRate, end: &str) {
+    fn report_progress(&mut self, label: &str, rate: MeasuredRate, conclusion: &str) {
         let took = minutes(self.elapsed());
         let MeasuredRate { hits, trials, .. } = rate;
-        let line = format!("{took:>5}  {what}: {hits} of {trials}  {end}");
-        (self.tell)(line.trim_end().to_owned());
+        let line = format!("{took:>5}  {label}: {hits} of {trials}  {conclusion}");
+        (self.on_progress)(line.trim_end().to_owned());
     }
 
-    /// Confirms the smallest plan; if it shows the anomaly too rarely, the next larger ones.
-    async fn conclude(
+    /// Confirms the smallest plan. If it reproduces too rarely, tries the next larger ones.
+    async fn confirm_smallest(
         mut self,
         whole: MeasuredRate,
         is_minimal: bool,
     ) -> anyhow::Result<ShrinkOutcome> {
-        self.confirms = true;
+        self.is_confirming = true;
         let last: Vec<ReproducingPlan> = self.kept.iter().rev().cloned().collect();
-        let mut best = last.first().cloned().context("nothing was tried")?;
+        let mut smallest = last.first().cloned().context("no plan was tested")?;
         let mut tried: Option<MeasuredRate> = None;
-        for mut kept in last.into_iter().take(SECOND_THOUGHTS) {
-            if !self.has_time() {
+        for mut kept in last.into_iter().take(CONFIRMATIONS_MAX) {
+            if !self.has_time_left() {
                 break;
             }
-            let most = self.confirming();
-            let least = least(most, self.need);
-            let possible = |rate: MeasuredRate| rate.trials - rate.hits <= most - least;
-            let rate = self.measure(&mut kept.plan, most, possible).await?.rate;
-            if !self.has_time() {
+            // A plan may have been kept by luck, so measure it again with fresh trials.
+            let max_trials = self.confirmation_trials();
+            let min_hits = required_reproductions(max_trials, self.min_share);
+            let possible = |rate: MeasuredRate| rate.trials - rate.hits <= max_trials - min_hits;
+            let rate = self
+                .measure_failure_rate(&mut kept.plan, max_trials, possible)
+                .await?
+                .rate;
+            if !self.has_time_left() {
                 break;
             }
-            let holds = rate.hits >= least;
+            let holds = rate.hits >= min_hits;
             let share = |rate: MeasuredRate| rate.hits as f64 / rate.trials.max(1) as f64;
             let faults = counted(kept.plan.nemesis.schedule.len() as u64, "fault");
-            let end = if holds { "holds" } else { "does not hold" };
-            self.say(&format!("once more, {faults}"), rate, end);
-            // If none is confirmed, the one that shows the anomaly most often is returned.
+            let end = if holds { "confirmed" } else { "not confirmed" };
+            self.report_progress(&format!("confirming {faults}"), rate, end);
+            // If no plan is confirmed, return the plan that reproduced the anomaly most often.
             if holds || tried.is_none_or(|nearest| share(rate) > share(nearest)) {
-                best = ReproducingPlan { rate, ..kept };
+                smallest = ReproducingPlan { rate, ..kept };
                 tried = Some(rate);
             }
             if holds {
@@ -462,8 +519,8 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
             }
         }
         Ok(ShrinkOutcome {
-            plan: best.plan,
-            rate: best.rate,
+            plan: smallest.plan,
+            rate: smallest.rate,
             whole,
             trials: self.trials,
             took: self.elapsed(),
@@ -472,41 +529,56 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
     }
 }
 
-fn with(plan: &Plan, steps: &[ScheduleStep]) -> Plan {
+/// Returns the plan with only these steps, at most `GAP` apart.
+fn with_compact_steps(plan: &Plan, steps: &[ScheduleStep]) -> Plan {
     reduce::with_steps(plan, steps, GAP)
 }
 
-/// The smallest number of hits that is at least `share` of `trials`.
-fn least(trials: u64, share: f64) -> u64 {
+/// Returns how many of `trials` must reproduce the anomaly to reach the fraction `min_fraction`.
+fn required_reproductions(trials: u64, min_fraction: f64) -> u64 {
     (1..=trials)
-        .find(|hits| *hits as f64 >= share * trials as f64 - 1e-9)
+        // The epsilon absorbs rounding errors in the product.
+        .find(|hits| *hits as f64 >= min_fraction * trials as f64 - 1e-9)
         .unwrap_or(trials)
 }
 
-/// Formats a time as `3:07`.
+/// Formats a duration as minutes and seconds, such as `3:07`.
 pub fn minutes(time: Duration) -> String {
     let seconds = time.as_secs();
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }
 
 /// Whether the workload accepts its options.
-fn allows(plan: &Plan) -> bool {
+fn is_valid_workload(plan: &Plan) -> bool {
     crate::run::program(plan).is_ok()
 }
 
 /// Writes a plan as a suite of one run.
 pub fn write(file: &Path, plan: &Plan) -> anyhow::Result<()> {
-    let yaml = suite::plan_to_yaml(plan).context("cannot put the plan into YAML")?;
+    let yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
     std::fs::write(file, yaml).with_context(|| format!("cannot write {}", file.display()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::least;
+    use super::required_reproductions;
 
     #[test]
     fn a_share_of_trials_is_rounded_up() {
-        assert_eq!([least(5, 0.8), least(5, 0.81), least(10, 0.8)], [4, 5, 8]);
-        assert_eq!([least(3, 0.0), least(1, 1.0)], [1, 1]);
+        assert_eq!(
+            [
+                required_reproductions(5, 0.8),
+                required_reproductions(5, 0.81),
+                required_reproductions(10, 0.8)
+            ],
+            [4, 5, 8]
+        );
+        assert_eq!(
+            [
+                required_reproductions(3, 0.0),
+                required_reproductions(1, 1.0)
+            ],
+            [1, 1]
+        );
     }
 }

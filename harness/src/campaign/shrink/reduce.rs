@@ -1,11 +1,11 @@
-//! Makes smaller plans from a plan. Trials decide whether they still show the anomaly.
+//! Builds smaller candidates from a plan. Trials decide whether they still show the anomaly.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::Injection;
-use tribunal_nemesis::network::cut_off;
+use tribunal_nemesis::faults::network::cut_off;
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction, StepStart};
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
@@ -14,16 +14,17 @@ use crate::suite::plan::{Plan, node_names};
 
 /// Faults are not made shorter than this.
 const HOLD_MIN: Duration = Duration::from_millis(20);
-/// With fewer, no client reads what another one wrote.
+/// Minimum number of clients in a shrunk plan. With fewer, no client could read another client's
+/// write.
 const CLIENTS_MIN: usize = 2;
 const NODES_MIN: usize = 3;
-/// In operations per second.
+/// Minimum rate of a shrunk plan, in operations per second.
 const RATE_MIN: f64 = 20.0;
-/// The longest time without faults at the end of a run.
+/// Maximum time that a shrunk run continues after its last fault has healed.
 const TAIL: Duration = Duration::from_millis(1500);
 
-/// The plan with these faults only, with at most `gap` before each without any fault, and an early
-/// end. If a step waits for an event, all times stay.
+/// Returns the plan with only these steps. Shortens each fault-free gap to at most `gap`, and ends
+/// the run early. If any step has a trigger, all times are left unchanged.
 pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> Plan {
     let mut plan = plan.clone();
     plan.nemesis.schedule = steps.to_vec();
@@ -32,44 +33,49 @@ pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> 
         return plan;
     }
     let steps = &mut plan.nemesis.schedule;
-    steps.sort_by_key(begins);
-    // When all earlier faults are healed (in the old time), and how much time was removed.
-    let (mut over, mut removed) = (Duration::ZERO, Duration::ZERO);
+    steps.sort_by_key(start_time);
+    // `healed_at` is the time, in the original schedule, by which all earlier faults have healed.
+    // `removed` is the total fault-free time that has been removed so far.
+    let (mut healed_at, mut removed) = (Duration::ZERO, Duration::ZERO);
     for step in steps.iter_mut() {
-        let at = begins(step);
-        let quiet = at.saturating_sub(over);
+        let at = start_time(step);
+        let quiet = at.saturating_sub(healed_at);
+        // Only time without any active fault is removed, so overlapping faults keep their offsets.
         removed += quiet.saturating_sub(gap);
-        over = over.max(at + step.hold.0);
-        step.start = StepStart::At(whole_ms(at.saturating_sub(removed)));
-        step.hold = whole_ms(step.hold.0);
+        healed_at = healed_at.max(at + step.hold.0);
+        step.start = StepStart::At(round_down_to_ms(at.saturating_sub(removed)));
+        step.hold = round_down_to_ms(step.hold.0);
     }
-    let tail = plan.time.0.saturating_sub(over).min(TAIL);
-    plan.time = whole_ms((over.saturating_sub(removed) + tail).min(plan.time.0));
+    // Keep some time after the last fault, in which the anomaly can still appear.
+    let tail = plan.time.0.saturating_sub(healed_at).min(TAIL);
+    plan.time = round_down_to_ms((healed_at.saturating_sub(removed) + tail).min(plan.time.0));
     plan
 }
 
-/// Whole milliseconds, since people read the suite; at least one.
-fn whole_ms(time: Duration) -> HumanDuration {
+/// Rounds a duration down to whole milliseconds, so that the suite is readable. Returns at least 1
+/// ms.
+fn round_down_to_ms(time: Duration) -> HumanDuration {
     HumanDuration::millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1))
 }
 
 /// When a step begins; zero if it waits for an event.
-pub(in crate::campaign) fn begins(step: &ScheduleStep) -> Duration {
+pub(in crate::campaign) fn start_time(step: &ScheduleStep) -> Duration {
     match step.start {
         StepStart::At(time) => time.0,
         StepStart::When(_) => Duration::ZERO,
     }
 }
 
-pub(super) fn before(steps: &[ScheduleStep], end: Duration) -> Vec<ScheduleStep> {
-    let early = steps.iter().filter(|step| begins(step) < end);
+pub(super) fn steps_before(steps: &[ScheduleStep], end: Duration) -> Vec<ScheduleStep> {
+    let early = steps.iter().filter(|step| start_time(step) < end);
     early.cloned().collect()
 }
 
-/// The last step of each kind of fault, those that began shortly before the anomaly first.
-pub(super) fn suspects(steps: &[ScheduleStep], found: Duration) -> Vec<ScheduleStep> {
+/// Returns one step of each fault type, ordered by how likely it is to have caused the anomaly. The
+/// fault that began last before `found_at` comes first.
+pub(super) fn suspect_steps(steps: &[ScheduleStep], found_at: Duration) -> Vec<ScheduleStep> {
     let (early, late): (Vec<&ScheduleStep>, Vec<&ScheduleStep>) =
-        steps.iter().partition(|s| begins(s) < found);
+        steps.iter().partition(|s| start_time(s) < found_at);
     let mut suspects: Vec<ScheduleStep> = Vec::new();
     for step in early.into_iter().rev().chain(late) {
         if suspects
@@ -82,16 +88,17 @@ pub(super) fn suspects(steps: &[ScheduleStep], found: Duration) -> Vec<ScheduleS
     suspects
 }
 
-/// Halves the time of a plan without faults. With faults, the time follows from the steps.
-pub(super) fn sooner(plan: &Plan) -> Option<Plan> {
-    let time = whole_ms(plan.time.0 / 2);
+/// Halves the duration of a plan without faults. Returns `None` if the result would be too short,
+/// or if the plan has faults, since its schedule then determines its duration.
+pub(super) fn halve_time(plan: &Plan) -> Option<Plan> {
+    let time = round_down_to_ms(plan.time.0 / 2);
     (plan.nemesis.schedule.is_empty() && time.0 >= TAIL).then(|| Plan {
         time,
         ..plan.clone()
     })
 }
 
-pub(super) fn shorter(plan: &Plan, step: usize) -> Option<Plan> {
+pub(super) fn halve_hold(plan: &Plan, step: usize) -> Option<Plan> {
     let mut plan = plan.clone();
     let step = plan.nemesis.schedule.get_mut(step)?;
     let half = Duration::from_millis(u64::try_from(step.hold.0.as_millis() / 2).ok()?);
@@ -99,35 +106,43 @@ pub(super) fn shorter(plan: &Plan, step: usize) -> Option<Plan> {
     Some(plan)
 }
 
+/// Removes the node at index `node` from the fault of the schedule step at index `step`. Returns
+/// `None` if that node cannot be removed, for example because it is the only one.
 pub(super) fn without_node(plan: &Plan, step: usize, node: usize) -> Option<Plan> {
     let mut plan = plan.clone();
     let step = plan.nemesis.schedule.get_mut(step)?;
     let StepAction::Given { injection } = &mut step.act else {
         return None;
     };
-    // For a fault on links, `nodes` are those at the ends of its links.
+    // Removing a node would not change a fault on links, whose `nodes` merely lists the ends of
+    // those links.
     if injection.nodes.len() < 2 || !injection.links.is_empty() {
         return None;
     }
-    let all = injection.nodes.join(",");
+    let old_names = injection.nodes.join(",");
     let node = (node < injection.nodes.len()).then(|| injection.nodes.remove(node))?;
     if let Some(Json::Object(pids)) = injection.detail.get_mut("pids") {
         pids.remove(&*node);
     }
-    injection.what = injection.what.replace(&all, &injection.nodes.join(","));
+    injection.what = injection
+        .what
+        .replace(&old_names, &injection.nodes.join(","));
     Some(plan)
 }
 
-/// Removes two nodes; `None` if a fault would have no node left.
-pub(super) fn fewer_nodes(plan: &Plan) -> Option<Plan> {
+/// Shrinks the cluster by two nodes. Returns `None` if that is impossible, for example because a
+/// fault would have no node left.
+pub(super) fn remove_two_nodes(plan: &Plan) -> Option<Plan> {
+    // Removing two keeps an odd cluster size odd.
     let nodes = plan.nodes.checked_sub(2).filter(|n| *n >= NODES_MIN)?;
     let mut plan = plan.clone();
     plan.nodes = nodes;
-    // Groups of nodes have the sizes that the target gives them.
+    // If the target defines node groups of fixed sizes, it ignores `nodes`, and the cluster cannot
+    // shrink.
     if node_names(&plan).len() != nodes {
         return None;
     }
-    let gone: Vec<NodeId> = [nodes + 1, nodes + 2]
+    let removed: Vec<NodeId> = [nodes + 1, nodes + 2]
         .map(|n| NodeId::from(format!("n{n}")))
         .into();
     for step in &mut plan.nemesis.schedule {
@@ -135,21 +150,21 @@ pub(super) fn fewer_nodes(plan: &Plan) -> Option<Plan> {
             return None;
         };
         let had_links = !injection.links.is_empty();
-        injection.nodes.retain(|node| !gone.contains(node));
-        let stays = |(a, b): &(NodeId, NodeId)| !gone.contains(a) && !gone.contains(b);
+        injection.nodes.retain(|node| !removed.contains(node));
+        let stays = |(a, b): &(NodeId, NodeId)| !removed.contains(a) && !removed.contains(b);
         injection.links.retain(stays);
         if let Some(Json::Object(pids)) = injection.detail.get_mut("pids") {
-            pids.retain(|node, _| !gone.iter().any(|gone| **gone == **node));
+            pids.retain(|node, _| !removed.iter().any(|removed| **removed == **node));
         }
         if injection.nodes.is_empty() || (had_links && injection.links.is_empty()) {
             return None;
         }
-        injection.what = format!("{} (without {})", injection.what, gone.join(","));
+        injection.what = format!("{} (without {})", injection.what, removed.join(","));
     }
     Some(plan)
 }
 
-pub(super) fn fewer_clients(plan: &Plan) -> Option<Plan> {
+pub(super) fn halve_clients(plan: &Plan) -> Option<Plan> {
     let clients = plan.clients / 2;
     (clients >= CLIENTS_MIN).then(|| Plan {
         clients,
@@ -157,7 +172,7 @@ pub(super) fn fewer_clients(plan: &Plan) -> Option<Plan> {
     })
 }
 
-pub(super) fn slower(plan: &Plan) -> Option<Plan> {
+pub(super) fn halve_rate(plan: &Plan) -> Option<Plan> {
     let rate = (plan.rate / 2.0).round();
     (rate >= RATE_MIN).then(|| Plan {
         rate,
@@ -165,8 +180,8 @@ pub(super) fn slower(plan: &Plan) -> Option<Plan> {
     })
 }
 
-/// Options that are the share of one kind of operation.
-const SHARES: [&str; 9] = [
+/// Workload options that each set the fraction of operations that are of one kind.
+const SHARE_OPTIONS: [&str; 9] = [
     "cas_share",
     "try_share",
     "renew_share",
@@ -178,8 +193,12 @@ const SHARES: [&str; 9] = [
     "readers_share",
 ];
 
-/// For each of these options that the workload accepts, the plan without those operations.
-pub(super) fn fewer_kinds(plan: &Plan, allows: impl Fn(&Plan) -> bool) -> Vec<(String, Plan)> {
+/// Returns one candidate plan for each entry of `SHARE_OPTIONS` that the workload accepts. In each
+/// plan that option is 0, which disables one kind of operation.
+pub(super) fn without_operation_kinds(
+    plan: &Plan,
+    is_valid: impl Fn(&Plan) -> bool,
+) -> Vec<(String, Plan)> {
     let without = |share: &&str| {
         let mut fewer = plan.clone();
         let options = &mut fewer.workload.options;
@@ -190,13 +209,13 @@ pub(super) fn fewer_kinds(plan: &Plan, allows: impl Fn(&Plan) -> bool) -> Vec<(S
             .as_object_mut()?
             .insert((*share).into(), Json::from(0));
         let is_less = before.is_none_or(|before| before.as_f64() != Some(0.0));
-        (is_less && allows(&fewer)).then(|| ((*share).to_owned(), fewer))
+        (is_less && is_valid(&fewer)).then(|| ((*share).to_owned(), fewer))
     };
-    SHARES.iter().filter_map(without).collect()
+    SHARE_OPTIONS.iter().filter_map(without).collect()
 }
 
-/// Repeats a recorded step on other nodes until each was hit, `gap` apart.
-pub(super) fn in_turn(
+/// Repeats a recorded step on other nodes, `gap` apart, until every node has been affected.
+pub(super) fn rotate_over_nodes(
     step: &ScheduleStep,
     nodes: &[NodeId],
     gap: Duration,
@@ -205,18 +224,19 @@ pub(super) fn in_turn(
         return None;
     };
     let turns: Vec<Injection> = (0..nodes.len())
-        .map(|by| rotated(injection, nodes, by))
+        .map(|offset| rotate_nodes(injection, nodes, offset))
         .collect();
     let mut missed: BTreeSet<NodeId> = nodes.iter().cloned().collect();
     let (mut steps, mut at) = (Vec::new(), gap);
     while !missed.is_empty() {
-        let new = |turn: &&Injection| hit(turn, nodes).intersection(&missed).count();
-        // The first of those that hit the most new nodes.
+        let new = |turn: &&Injection| affected_nodes(turn, nodes).intersection(&missed).count();
+        // Greedy set cover. `max_by_key` returns the last maximum, so `rev` prefers the first.
         let best = turns.iter().rev().max_by_key(new)?;
+        // No rotation reaches the remaining nodes.
         if new(&best) == 0 {
             return None;
         }
-        missed = &missed - &hit(best, nodes);
+        missed = &missed - &affected_nodes(best, nodes);
         steps.push(ScheduleStep {
             start: StepStart::At(HumanDuration(at)),
             hold: step.hold,
@@ -229,8 +249,9 @@ pub(super) fn in_turn(
     Some(steps)
 }
 
-/// The nodes that a fault cuts off from most others, or else all of its nodes.
-fn hit(injection: &Injection, nodes: &[NodeId]) -> BTreeSet<NodeId> {
+/// Returns the nodes that a fault isolates from most other nodes. If it isolates none, returns all
+/// nodes that it was injected into.
+fn affected_nodes(injection: &Injection, nodes: &[NodeId]) -> BTreeSet<NodeId> {
     let out = cut_off(&injection.links, nodes);
     match out.is_empty() {
         true => injection.nodes.iter().cloned().collect(),
@@ -238,38 +259,39 @@ fn hit(injection: &Injection, nodes: &[NodeId]) -> BTreeSet<NodeId> {
     }
 }
 
-/// Replaces each node by the one `by` places further on, in a ring.
-pub(in crate::campaign) fn rotated(
+/// Returns the injection with each node replaced by the one `offset` positions later in `nodes`,
+/// wrapping around at the end.
+pub(in crate::campaign) fn rotate_nodes(
     injection: &Injection,
     nodes: &[NodeId],
-    by: usize,
+    offset: usize,
 ) -> Injection {
-    let other = |node: &str| {
-        let place = nodes.iter().position(|known| **known == *node)?;
-        nodes.get((place + by) % nodes.len()).cloned()
+    let substitute = |node: &str| {
+        let index = nodes.iter().position(|known| **known == *node)?;
+        nodes.get((index + offset) % nodes.len()).cloned()
     };
-    let renamed = |node: &NodeId| other(node).unwrap_or_else(|| node.clone());
+    let renamed = |node: &NodeId| substitute(node).unwrap_or_else(|| node.clone());
     Injection {
         fault: injection.fault.clone(),
         nodes: injection.nodes.iter().map(renamed).collect(),
         links: (injection.links.iter())
             .map(|(from, to)| (renamed(from), renamed(to)))
             .collect(),
-        what: words(&injection.what, &other),
-        detail: detail(&injection.detail, &other),
+        what: rename_in_text(&injection.what, &substitute),
+        detail: rename_in_json(&injection.detail, &substitute),
     }
 }
 
 type NodeSubstitution<'a> = dyn Fn(&str) -> Option<NodeId> + 'a;
 
 /// Renames nodes in a text, where their names are whole words.
-fn words(text: &str, other: &NodeSubstitution<'_>) -> String {
+fn rename_in_text(text: &str, substitute: &NodeSubstitution<'_>) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let (mut renamed, mut rest) = (String::new(), text);
     while !rest.is_empty() {
         let word = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
         let (name, tail) = rest.split_at(word);
-        renamed.push_str(other(name).as_deref().unwrap_or(name));
+        renamed.push_str(substitute(name).as_deref().unwrap_or(name));
         let between = tail.find(is_part).unwrap_or(tail.len());
         let (between, tail) = tail.split_at(between);
         renamed.push_str(between);
@@ -279,19 +301,27 @@ fn words(text: &str, other: &NodeSubstitution<'_>) -> String {
 }
 
 /// Renames nodes in JSON, both keys and values.
-fn detail(value: &Json, other: &NodeSubstitution<'_>) -> Json {
-    let name = |text: &String| other(text).map_or_else(|| text.clone(), |node| node.to_string());
+fn rename_in_json(value: &Json, substitute: &NodeSubstitution<'_>) -> Json {
+    let name =
+        |text: &String| substitute(text).map_or_else(|| text.clone(), |node| node.to_string());
     match value {
         Json::String(text) => Json::String(name(text)),
-        Json::Array(items) => items.iter().map(|item| detail(item, other)).collect(),
+        Json::Array(items) => items
+            .iter()
+            .map(|item| rename_in_json(item, substitute))
+            .collect(),
         Json::Object(map) => {
-            let renamed = map.iter().map(|(k, v)| (name(k), detail(v, other)));
+            let renamed = map
+                .iter()
+                .map(|(k, v)| (name(k), rename_in_json(v, substitute)));
             Json::Object(renamed.collect())
         }
         plain => plain.clone(),
     }
 }
 
+/// Delta debugging (Zeller and Hildebrandt's ddmin), testing complements only: splits the elements
+/// into `parts`, and tries to remove each part in turn.
 #[derive(Clone, Debug)]
 pub(super) struct Ddmin<T> {
     kept: Vec<T>,
@@ -302,10 +332,10 @@ pub(super) struct Ddmin<T> {
 }
 
 impl<T: Clone> Ddmin<T> {
-    /// `all` must fail.
-    pub(super) fn of(all: Vec<T>) -> Self {
+    /// The complete set of `items` must reproduce the failure.
+    pub(super) fn new(items: Vec<T>) -> Self {
         Self {
-            kept: all,
+            kept: items,
             parts: 2,
             next: 0,
             rejected: 0,
@@ -313,11 +343,12 @@ impl<T: Clone> Ddmin<T> {
     }
 
     /// The next subset to try; `None` if no single element can be removed.
-    pub(super) fn propose(&self) -> Option<Vec<T>> {
+    pub(super) fn next_subset(&self) -> Option<Vec<T>> {
         let count = self.kept.len();
         if count < 2 || self.rejected >= self.parts {
             return None;
         }
+        // Part `i` is `i * count / parts .. (i + 1) * count / parts`, so sizes differ by at most one.
         let (from, to) = (self.next * count, (self.next + 1) * count);
         let removed = (from / self.parts)..(to / self.parts);
         let rest = self.kept.iter().enumerate();
@@ -325,11 +356,12 @@ impl<T: Clone> Ddmin<T> {
         Some(rest.map(|(_, item)| item.clone()).collect())
     }
 
-    /// The proposed subset fails, too.
-    pub(super) fn accept(&mut self) {
-        if let Some(proposed) = self.propose() {
+    /// Records that the proposed subset reproduces the failure.
+    pub(super) fn accept_subset(&mut self) {
+        if let Some(proposed) = self.next_subset() {
             self.kept = proposed;
-            // One part fewer, and none of them empty.
+            // One part was removed, so reduce the number of parts by one, which keeps their size.
+            // There must not be more parts than elements.
             let most = self.kept.len().max(2);
             self.parts = (self.parts - 1).clamp(2, most);
             self.next %= self.parts;
@@ -337,10 +369,12 @@ impl<T: Clone> Ddmin<T> {
         }
     }
 
-    /// The proposed subset does not fail.
-    pub(super) fn reject(&mut self) {
+    /// Records that the proposed subset does not reproduce the failure.
+    pub(super) fn reject_subset(&mut self) {
         self.next = (self.next + 1) % self.parts;
         self.rejected += 1;
+        // No part can be removed, so halve their size. With single elements, `next_subset` ends
+        // the search, and the result is 1-minimal.
         if self.rejected >= self.parts && self.parts < self.kept.len() {
             self.parts = (self.parts * 2).min(self.kept.len());
             (self.next, self.rejected) = (0, 0);
@@ -379,12 +413,12 @@ mod tests {
         plan.nemesis
             .schedule
             .iter()
-            .map(|s| begins(s).as_millis())
+            .map(|s| start_time(s).as_millis())
             .collect()
     }
 
     #[test]
-    fn quiet_is_taken_out_and_overlap_stays() {
+    fn gaps_are_shortened_and_overlaps_preserved() {
         let plan = plan(json!([
             given("5s", &["n1"], &[]),
             given("5500ms", &["n2"], &[]),
@@ -399,7 +433,7 @@ mod tests {
         assert_eq!(times(&one), [300]);
         let long = with_steps(&plan, &all, Duration::from_secs(60));
         assert_eq!(times(&long), times(&plan));
-        assert_eq!(before(&all, Duration::from_secs(9)).len(), 2);
+        assert_eq!(steps_before(&all, Duration::from_secs(9)).len(), 2);
     }
 
     #[test]
@@ -410,11 +444,11 @@ mod tests {
         assert_eq!(left["injection"]["nodes"], json!(["n1"]));
         assert_eq!(left["injection"]["detail"]["pids"], json!({"n1": 1}));
         assert_eq!(without_node(&fewer, 0, 0), None);
-        let small = fewer_nodes(&plan).unwrap();
-        assert_eq!((small.nodes, fewer_nodes(&small)), (3, None));
+        let small = remove_two_nodes(&plan).unwrap();
+        assert_eq!((small.nodes, remove_two_nodes(&small)), (3, None));
         let mut halves = 0;
         let mut short = plan.clone();
-        while let Some(half) = shorter(&short, 0) {
+        while let Some(half) = halve_hold(&short, 0) {
             (short, halves) = (half, halves + 1);
         }
         assert_eq!(
@@ -422,23 +456,26 @@ mod tests {
             (5, HumanDuration::millis(31))
         );
         let mut few = plan;
-        while let Some(half) = fewer_clients(&few).or_else(|| slower(&few)) {
+        while let Some(half) = halve_clients(&few).or_else(|| halve_rate(&few)) {
             few = half;
         }
         assert_eq!((few.clients, few.rate), (2, 25.0));
     }
 
     #[test]
-    fn nobody_is_left_of_a_fault_on_a_node_that_is_gone() {
-        assert_eq!(fewer_nodes(&plan(json!([given("1s", &["n4"], &[])]))), None);
+    fn nodes_are_not_removed_if_a_fault_would_become_empty() {
+        assert_eq!(
+            remove_two_nodes(&plan(json!([given("1s", &["n4"], &[])]))),
+            None
+        );
         let cut = given("1s", &["n1", "n4"], &[("n1", "n4")]);
-        assert_eq!(fewer_nodes(&plan(json!([cut]))), None);
+        assert_eq!(remove_two_nodes(&plan(json!([cut]))), None);
     }
 
     #[test]
-    fn only_what_the_workload_knows_is_left_out() {
+    fn only_supported_share_options_are_set() {
         let plan = plan(json!([]));
-        let kinds = fewer_kinds(&plan, |plan| {
+        let kinds = without_operation_kinds(&plan, |plan| {
             let options = plan.workload.options.as_object().unwrap();
             options.contains_key("cas_share")
         });
@@ -455,20 +492,23 @@ mod tests {
         serde_json::from_value(step).unwrap()
     }
 
-    fn whats(steps: &[ScheduleStep]) -> Vec<String> {
-        let what = |step: &ScheduleStep| match &step.act {
+    fn descriptions(steps: &[ScheduleStep]) -> Vec<String> {
+        let describe = |step: &ScheduleStep| match &step.act {
             StepAction::Given { injection } => injection.what.clone(),
             StepAction::Drawn(_) => String::new(),
         };
-        steps.iter().map(what).collect()
+        steps.iter().map(describe).collect()
     }
 
     #[test]
     fn a_fault_is_aimed_at_each_node_in_turn() {
         let kill = step(json!({"fault": "kill", "nodes": ["n1", "n3"], "links": [],
             "what": "kill n1,n3", "detail": {"pids": {"n1": 1, "n3": 3}}}));
-        let steps = in_turn(&kill, &nodes(), Duration::from_millis(300)).unwrap();
-        assert_eq!(whats(&steps), ["kill n1,n3", "kill n2,n4", "kill n3,n5"]);
+        let steps = rotate_over_nodes(&kill, &nodes(), Duration::from_millis(300)).unwrap();
+        assert_eq!(
+            descriptions(&steps),
+            ["kill n1,n3", "kill n2,n4", "kill n3,n5"]
+        );
         let second = json!(steps[1]);
         assert_eq!(second["at"], "1600ms");
         assert_eq!(second["injection"]["nodes"], json!(["n2", "n4"]));
@@ -487,9 +527,9 @@ mod tests {
             json!({"fault": "partition", "nodes": nodes(), "links": links,
             "what": "partition {n1,n2} | {n3,n4,n5}", "detail": null}),
         );
-        let steps = in_turn(&cut, &nodes(), Duration::ZERO).unwrap();
+        let steps = rotate_over_nodes(&cut, &nodes(), Duration::ZERO).unwrap();
         assert_eq!(
-            whats(&steps),
+            descriptions(&steps),
             [
                 "partition {n1,n2} | {n3,n4,n5}",
                 "partition {n3,n4} | {n5,n1,n2}",
@@ -499,23 +539,23 @@ mod tests {
     }
 
     /// Searches the numbers below `n` for those `needed`; returns them and the number of trials.
-    fn minimum(n: u32, needed: &[u32]) -> (Vec<u32>, usize) {
-        let mut search = Ddmin::of((0..n).collect());
+    fn minimize(n: u32, needed: &[u32]) -> (Vec<u32>, usize) {
+        let mut search = Ddmin::new((0..n).collect());
         let mut tried = 0;
-        while let Some(proposed) = search.propose() {
+        while let Some(proposed) = search.next_subset() {
             tried += 1;
             match needed.iter().all(|number| proposed.contains(number)) {
-                true => search.accept(),
-                false => search.reject(),
+                true => search.accept_subset(),
+                false => search.reject_subset(),
             }
         }
         (search.kept, tried)
     }
 
     #[test]
-    fn exactly_what_is_needed_is_left() {
+    fn ddmin_keeps_exactly_the_needed_elements() {
         for needed in [&[17][..], &[0, 19], &[3, 4, 5], &[0, 7, 13, 19]] {
-            let (left, tried) = minimum(20, needed);
+            let (left, tried) = minimize(20, needed);
             assert_eq!(left, needed);
             assert!(tried <= 60, "{needed:?} took {tried}");
         }
@@ -524,16 +564,16 @@ mod tests {
     #[test]
     fn one_of_many_is_found_by_halving() {
         for needed in 0..64 {
-            let (left, tried) = minimum(64, &[needed]);
+            let (left, tried) = minimize(64, &[needed]);
             assert_eq!(left, [needed]);
             assert!(tried <= 14, "{needed} took {tried}");
         }
     }
 
     #[test]
-    fn what_is_needed_as_a_whole_stays() {
+    fn ddmin_keeps_a_set_that_is_already_minimal() {
         let all: Vec<u32> = (0..9).collect();
-        assert_eq!(minimum(9, &all).0, all);
-        assert_eq!(minimum(1, &[0]).0, [0]);
+        assert_eq!(minimize(9, &all).0, all);
+        assert_eq!(minimize(1, &[0]).0, [0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks a history file: one of ours, or one that another tool saved.
+//! Checks a history file that Tribunal or another tool wrote.
 
 use std::path::{Path, PathBuf};
 
@@ -6,76 +6,82 @@ use tribunal_results::RunRecord;
 use tribunal_results::history::long::LongHistory;
 use tribunal_results::import::{self, ImportedHistory, ImportedObjectKind};
 
-use super::{CheckArgs, CheckMethod, judge_history, long, messages, name_of};
+use super::{CheckArgs, CheckMethod, judge_history, long, read_messages, record_display_name};
+use crate::cli::history_input::{self, CheckProgress};
 use crate::cli::maelstrom::store::MaelstromStore;
-use crate::cli::outside::{self, CheckProgress};
 use crate::cli::{CliError, CliResult};
 
-/// `record` is what the user named: the file, or its directory.
+/// Checks the history in `file`, and returns the exit code. `record` is the path that the user
+/// gave: the file, or its directory.
 pub(super) fn check_file(args: &CheckArgs, record: &Path, file: PathBuf) -> CliResult {
-    let progress = CheckProgress::of("reading");
-    let store = MaelstromStore::around(&file);
+    let progress = CheckProgress::start("reading");
+    let store = MaelstromStore::detect(&file);
     let better = store
         .as_ref()
-        .and_then(|store| store.better_history(record));
+        .and_then(|store| store.more_complete_history(record));
     let file = better.unwrap_or(file);
-    let object = store.as_ref().and_then(MaelstromStore::object);
-    let (mut imported, long) = read(args, &file, object, &progress).map_err(CliError::usage)?;
+    let object = store.as_ref().and_then(MaelstromStore::object_kind);
+    let (mut imported, long) =
+        read_history(args, &file, object, &progress).map_err(CliError::usage)?;
     imported.name_places();
     for note in &imported.notes {
-        note!("{}: {note}", name_of(record));
+        note!("{}: {note}", record_display_name(record));
     }
-    let mut method = CheckMethod::of(args, imported.timed)?;
+    let mut method = CheckMethod::from_args(args, imported.timed)?;
     let store = store.filter(|_| long.is_none());
-    if let Some(checks) = store.and_then(|store| store.checks(&file, &imported)) {
-        if method.are_usual() {
+    if let Some(checks) = store.and_then(|store| store.select_checks(&file, &imported)) {
+        if method.is_default() {
             if let Some(other) = checks.unchecked_level {
                 return Err(usage!(
-                    "{}: the run names the levels {} and {other}, and neither implies the other; \
+                    "{}: the run specifies the levels {} and {other}, and neither implies the other; \
                      check each with --isolation",
-                    name_of(record),
+                    record_display_name(record),
                     checks.assume.isolation.unwrap_or_default()
                 ));
             }
-            note!("{}: {}", name_of(record), checks.note);
+            note!("{}: {}", record_display_name(record), checks.note);
             imported.assume = checks.assume;
             method = CheckMethod::Models(checks.checkers);
         } else {
-            // Whichever checkers the user chose, the replicas settled as Maelstrom lets them.
+            // Use the recorded run's settle time (how long replicas may take to converge),
+            // whichever checkers the user chose.
             imported.assume.settle_ms = checks.assume.settle_ms;
             imported.assume.monotone = checks.assume.monotone;
         }
     }
-    let doubt = imported.partial && !args.ignore_unknown;
-    let mut assume = method.assume(imported.assume, args)?;
+    let has_skipped = imported.partial && !args.ignore_unknown;
+    let mut assume = method.merged_assumptions(imported.assume, args)?;
     if imported.implied.is_some() && assume.initial.is_some() {
+        // The importer has already applied the initial value that the format implies, so `--assume`
+        // cannot change it.
         if assume.initial != imported.implied {
             return Err(usage!(
-                "{}: in this format every key holds 0 at first; leave out --assume initial",
-                name_of(record)
+                "{}: this format fixes every initial value at 0; remove --assume initial",
+                record_display_name(record)
             ));
         }
         assume.initial = None;
     }
-    let judged = RunRecord {
+    let run_record = RunRecord {
         assume,
         history: imported.history,
-        messages: messages(args, None)?,
+        messages: read_messages(args, None)?,
         ..RunRecord::default()
     };
-    let done = match &long {
-        Some(long) => long::judge(args, record, long, &judged.assume, &progress),
-        None => judge_history(args, record, &method, &judged, doubt, &progress),
+    let result = match &long {
+        Some(long) => long::check_long_history(args, record, long, &run_record.assume, &progress),
+        None => judge_history(args, record, &method, &run_record, has_skipped, &progress),
     };
     if args.records.len() == 1 {
-        // The process ends next: freeing a million calls one by one would only take time.
-        std::mem::forget((judged, long));
+        // The process is about to exit, and freeing millions of calls would only take time.
+        std::mem::forget((run_record, long));
     }
-    done
+    result
 }
 
-/// Reads the file, in compact form if it is long and each of its keys can be judged alone.
-fn read(
+/// Reads the history file. A long history whose keys can be checked independently is returned as a
+/// `LongHistory`, which needs less memory.
+fn read_history(
     args: &CheckArgs,
     file: &Path,
     object: Option<ImportedObjectKind>,
@@ -87,10 +93,12 @@ fn read(
         .as_deref()
         .and_then(ImportedObjectKind::find)
         .or(object);
+    // Linearizability is local (Herlihy & Wing), so each key can be checked on its own.
     let is_local = args.models.iter().all(|model| model == "linearizable");
     if is_local && args.isolation.is_none() && !args.strongest && args.messages.is_none() {
-        outside::read_long(file, format, object, progress)
+        history_input::import_long_history(file, format, object, progress)
     } else {
-        outside::read(file, format, object, progress).map(|whole| (whole, None))
+        history_input::import_history(file, format, object, progress)
+            .map(|imported| (imported, None))
     }
 }

@@ -15,58 +15,62 @@ use crate::suite::size::MemoryFormat;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct CheckLimits {
-    /// The longest that checking a record may take, such as 5m. More than 60s also lets searches go
-    /// on for longer [default: unlimited; in a run: as in its suite]
+    /// Time limit for checking a record, such as 5m. A limit above 60s also raises the checkers'
+    /// search budget [default: unlimited; in a run: as in its suite]
     #[arg(long, value_name = "TIME", value_parser = HumanDuration::parse)]
     time: Option<HumanDuration>,
-    /// The most memory to use, such as 4GiB [default: unlimited; in a run: as in its suite]
+    /// Memory limit, such as 4GiB [default: unlimited; in a run: as in its suite]
     #[arg(long, value_name = "SIZE", value_parser = MemoryFormat::parse)]
     memory: Option<u64>,
 }
 
 impl CheckLimits {
-    /// Other limits, with those that are given.
-    pub(super) fn within(&self, others: JudgePlan) -> JudgePlan {
+    /// Overrides `defaults` with the limits of the command line.
+    pub(super) fn apply_to(&self, defaults: JudgePlan) -> JudgePlan {
         JudgePlan {
-            time: self.time.unwrap_or(others.time),
-            memory_mib: self.memory.unwrap_or(others.memory_mib),
-            ..others
+            time: self.time.unwrap_or(defaults.time),
+            memory_mib: self.memory.unwrap_or(defaults.memory_mib),
+            ..defaults
         }
     }
 
-    pub(in crate::cli) fn budget(&self) -> Budget {
-        child::budget(&self.within(JudgePlan::default()))
+    pub(in crate::cli) fn search_budget(&self) -> Budget {
+        child::search_budget(&self.apply_to(JudgePlan::default()))
     }
 
     pub(super) fn limit_memory(&self) -> anyhow::Result<()> {
         self.memory.map_or(Ok(()), limit_memory)
     }
 
-    /// Starts the time, which runs until the result is dropped. If it is over before, the process
-    /// ends with the exit code for the verdicts so far.
+    /// Starts a timer for `--time`, which is cancelled by dropping the returned sender. If the
+    /// timer expires, the process exits with the exit code for the verdicts so far.
     #[expect(
         clippy::disallowed_methods,
-        reason = "the thread that checks cannot be interrupted"
+        reason = "exiting the process is the only way to stop a running checker"
     )]
-    pub(super) fn start_time(&self) -> anyhow::Result<Option<Sender<()>>> {
+    pub(super) fn start_deadline(&self) -> anyhow::Result<Option<Sender<()>>> {
         let Some(time) = self.time else {
             return Ok(None);
         };
         let (running, ended) = mpsc::channel::<()>();
         let wait = move || {
+            // Nothing is ever sent. Dropping the sender ends the wait with `Disconnected`.
             if ended.recv_timeout(time.0) == Err(RecvTimeoutError::Timeout) {
-                note!("checking took longer than {time}; --time allows more");
-                std::process::exit(abort::abort_code().into());
+                note!("checking took longer than {time}; raise the limit with --time");
+                std::process::exit(abort::abort_exit_code().into());
             }
         };
         let thread = std::thread::Builder::new().name("deadline".into());
-        thread.spawn(wait).context("cannot limit the time")?;
+        thread
+            .spawn(wait)
+            .context("cannot start the thread that enforces --time")?;
         Ok(Some(running))
     }
 }
 
 pub(super) fn limit_memory(mib: u64) -> anyhow::Result<()> {
-    let (_, most) = getrlimit(Resource::RLIMIT_AS).context("cannot limit memory")?;
-    let bytes = mib.saturating_mul(1 << 20).min(most);
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_AS).context("cannot limit memory")?;
+    // An unprivileged process cannot raise its hard limit.
+    let bytes = mib.saturating_mul(1 << 20).min(hard_limit);
     setrlimit(Resource::RLIMIT_AS, bytes, bytes).context("cannot limit memory")
 }

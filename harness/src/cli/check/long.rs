@@ -1,30 +1,35 @@
-//! Checks long histories of registers, some keys at a time.
+//! Checks long register histories in batches of keys.
 
 use std::path::Path;
 
 use tribunal_results::Assumptions;
 use tribunal_results::history::long::LongHistory;
 
-use super::{CheckArgs, class_of, print_verdicts};
+use super::{CheckArgs, print_verdicts, result_class_for};
 use crate::cli::CliResult;
-use crate::cli::outside::CheckProgress;
+use crate::cli::history_input::CheckProgress;
 use crate::judge::child;
 
-/// Judges a history that is kept in compact form.
-pub(super) fn judge(
+/// Checks a compact history for linearizability, prints the verdict, and returns the exit code.
+pub(super) fn check_long_history(
     args: &CheckArgs,
-    of: &Path,
+    path: &Path,
     history: &LongHistory,
     assume: &Assumptions,
     progress: &CheckProgress,
 ) -> CliResult {
-    /// So many calls take little space, and keep all threads busy.
-    const PART: usize = 1 << 19;
-    let _deadline = args.limits.start_time()?;
-    progress.now("checking: linearizable");
-    let verdict = tribunal_checkers::judge_parts(history.parts(PART), assume, args.limits.budget());
-    let verdict = child::with_options(verdict, "--time and --memory");
-    let class = class_of(verdict.validity);
-    print_verdicts(&[verdict], 0, args, of)?;
+    /// Number of operations that are checked per batch: few enough to need little memory, and
+    /// enough to keep all threads busy.
+    const CALLS_PER_BATCH: usize = 1 << 19;
+    let _deadline = args.limits.start_deadline()?;
+    progress.set_phase("checking: linearizable");
+    let verdict = tribunal_checkers::judge_parts(
+        history.parts(CALLS_PER_BATCH),
+        assume,
+        args.limits.search_budget(),
+    );
+    let verdict = child::add_budget_hint(verdict, "--time and --memory");
+    let class = result_class_for(verdict.validity);
+    print_verdicts(&[verdict], 0, args, path)?;
     Ok(class.exit_code())
 }

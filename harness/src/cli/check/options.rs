@@ -6,40 +6,41 @@ use serde_json::Value as Json;
 use tribunal_checkers::{ModelStatus, ModelVerdict, find, level_called, levels, other_names};
 use tribunal_results::{Assumptions, ResultClass};
 
-use super::{CheckArgs, name_of, print_json};
+use super::{CheckArgs, print_json, record_display_name};
 use crate::cli::{CliError, CliResult, exit, output};
 
-/// Replaces some assumptions. A value is JSON, or else text.
-pub(in crate::cli) fn assume(
+/// Applies the `--assume` options. Each value is parsed as JSON, or else taken as a string.
+pub(in crate::cli) fn apply_assume_options(
     assume: Assumptions,
     given: &[String],
 ) -> Result<Assumptions, CliError> {
     if given.is_empty() {
         return Ok(assume);
     }
-    let mut all = serde_json::to_value(assume).map_err(CliError::usage)?;
-    for one in given {
-        let (name, value) = one.split_once('=').unwrap_or((one, ""));
+    let mut fields = serde_json::to_value(assume).map_err(CliError::usage)?;
+    for assignment in given {
+        let (name, value) = assignment.split_once('=').unwrap_or((assignment, ""));
         let known = Assumptions::fields();
-        if !known.iter().any(|field| field == name) || !one.contains('=') {
+        if !known.iter().any(|field| field == name) || !assignment.contains('=') {
             return Err(usage!(
-                "--assume {one}: write FIELD=VALUE, where FIELD is one of {}",
+                "--assume {assignment}: write FIELD=VALUE, where FIELD is one of {}",
                 known.join(", ")
             ));
         }
         let value = serde_json::from_str(value).unwrap_or_else(|_| Json::from(value));
-        all[name] = value;
-        serde_json::from_value::<Assumptions>(all.clone())
-            .map_err(|e| usage!("--assume {one}: {e}"))?;
+        fields[name] = value;
+        // Validate after each option, so that the error names the wrong one.
+        serde_json::from_value::<Assumptions>(fields.clone())
+            .map_err(|e| usage!("--assume {assignment}: {e}"))?;
     }
-    serde_json::from_value(all).map_err(CliError::usage)
+    serde_json::from_value(fields).map_err(CliError::usage)
 }
 
-/// The name of a level, which may be called differently elsewhere.
-pub(in crate::cli) fn level(name: &str) -> Result<String, CliError> {
+/// Resolves the name of an isolation level, or one of its aliases.
+pub(in crate::cli) fn resolve_level(name: &str) -> Result<String, CliError> {
     level_called(name).ok_or_else(|| {
         let hint = match find(name) {
-            Some(_) => format!("it is a checker: use --model {name}"),
+            Some(_) => format!("`{name}` is a checker, so use --model {name}"),
             None => {
                 let others = other_names().map(|(name, _)| name.to_owned());
                 let names: Vec<String> = levels().chain(others).collect();
@@ -50,7 +51,8 @@ pub(in crate::cli) fn level(name: &str) -> Result<String, CliError> {
     })
 }
 
-/// Prints the status of every model. The result is inconclusive if one of them is unknown.
+/// Prints for each consistency model whether the history satisfies it. Returns the exit code, which
+/// is that of an inconclusive result if this is unknown for any model.
 pub(super) fn print_models(models: &[ModelVerdict], args: &CheckArgs, record: &Path) -> CliResult {
     let standing = |standing: ModelStatus| match standing {
         ModelStatus::Holds => (output::GOOD, "holds"),
@@ -66,7 +68,7 @@ pub(super) fn print_models(models: &[ModelVerdict], args: &CheckArgs, record: &P
         print_json(&serde_json::json!({ "models": models }), args, record)?;
     } else {
         if args.records.len() > 1 {
-            say!("{}:", name_of(record));
+            say!("{}:", record_display_name(record));
         }
         let width = models.iter().map(|m| m.model.len()).max().unwrap_or(0);
         for m in models {

@@ -1,32 +1,33 @@
-//! Makes the suite from the command line.
+//! Builds a suite from Maelstrom's command line.
 
 use std::path::Path;
 
 use serde_json::{Map, Value as Json, json};
-use tribunal_targets::maelstrom::MaelstromWorkload;
+use tribunal_targets::custom::maelstrom::MaelstromWorkload;
 
 use super::{Concurrency, LatencyDistribution, MaelstromTestArgs};
 
 pub(super) const SUITE: &str = "maelstrom";
 /// The default number of nodes.
-const NODES: usize = 5;
-/// The time in which nodes must recover, in milliseconds.
+const DEFAULT_NODES: usize = 5;
+/// Time limit for nodes to recover after all faults are healed, in milliseconds.
 const RECOVERY_MS: f64 = 10_000.0;
 /// The shortest timeout of an operation, in milliseconds.
 const TIMEOUT_MS: f64 = 1_000.0;
-/// With this many operations, the default evidence can be required.
-const ENOUGH: f64 = 250.0;
+/// A test with at least this many planned operations must meet the default minimum evidence. For
+/// smaller tests, the minimum is lowered.
+const FULL_EVIDENCE_OPERATIONS: f64 = 250.0;
 
-/// Makes the suite, as YAML.
-pub(super) fn suite(test: &MaelstromTestArgs) -> Result<String, String> {
-    let run = run(test)?;
+/// Builds the suite, as YAML.
+pub(super) fn build_suite(test: &MaelstromTestArgs) -> Result<String, String> {
+    let run = build_run(test)?;
     let suite = json!({ "suite": SUITE, "runs": [run] });
     let yaml = serde_yaml::to_string(&suite).map_err(|e| e.to_string())?;
     Ok(format!("# Written by `tribunal maelstrom test`.\n{yaml}"))
 }
 
-fn run(test: &MaelstromTestArgs) -> Result<Json, String> {
-    positive("--time-limit", test.time_limit)?;
+fn build_run(test: &MaelstromTestArgs) -> Result<Json, String> {
+    check_positive("--time-limit", test.time_limit)?;
     if test.rate == 0.0 {
         return Err(
             "--rate must be greater than zero: without operations a run shows nothing. Use \
@@ -34,36 +35,36 @@ fn run(test: &MaelstromTestArgs) -> Result<Json, String> {
                 .into(),
         );
     }
-    positive("--rate", test.rate)?;
-    positive("--nemesis-interval", test.nemesis_interval)?;
+    check_positive("--rate", test.rate)?;
+    check_positive("--nemesis-interval", test.nemesis_interval)?;
     if !(0.0..=60.0).contains(&test.settle) {
         return Err("--settle must be from 0 to 60 seconds".into());
     }
     if !(0.0..=60_000.0).contains(&test.latency) {
         return Err("--latency must be from 0 to 60000 milliseconds".into());
     }
-    let (first, nodes) = nodes(test)?;
+    let (first, nodes) = node_range(test)?;
     let clients = match test.concurrency {
-        Concurrency::InAll(clients) => clients,
-        Concurrency::ForEachNode(each) => each * nodes,
+        Concurrency::Total(clients) => clients,
+        Concurrency::PerNode(each) => each * nodes,
     };
     let mut run = json!({
         "name": test.workload.name(),
-        "target": { "type": "maelstrom", "options": options(test, first)? },
-        "workload": workload(test),
+        "target": { "type": "maelstrom", "options": target_options(test, first)? },
+        "workload": build_workload(test),
         "nodes": nodes,
         "clients": clients,
         "rate": test.rate,
-        "time": millis(test.time_limit * 1e3),
-        "timeout": millis((10.0 * test.latency).max(TIMEOUT_MS)),
-        // Includes the time to settle, in which clients do nothing.
-        "recovery": millis(test.settle * 1e3 + RECOVERY_MS),
+        "time": format_millis(test.time_limit * 1e3),
+        "timeout": format_millis((10.0 * test.latency).max(TIMEOUT_MS)),
+        // The recovery time limit includes `--settle`, during which clients invoke no operations.
+        "recovery": format_millis(test.settle * 1e3 + RECOVERY_MS),
         "messages": true,
-        "nemesis": nemesis(test),
-        "evidence": evidence(test, nodes, clients),
+        "nemesis": build_nemesis(test),
+        "evidence": min_evidence(test, nodes, clients),
     });
     if test.latency > 0.0 {
-        run["topology"] = latency(test);
+        run["topology"] = latency_topology(test);
     }
     if let Some(share) = test.availability {
         run["gates"] = json!({ "ok_rate": { "min": share } });
@@ -71,27 +72,27 @@ fn run(test: &MaelstromTestArgs) -> Result<Json, String> {
     Ok(run)
 }
 
-fn positive(name: &str, value: f64) -> Result<(), String> {
+fn check_positive(name: &str, value: f64) -> Result<(), String> {
     match value.is_finite() && value > 0.0 {
         true => Ok(()),
         false => Err(format!("{name} must be greater than zero")),
     }
 }
 
-fn millis(millis: f64) -> String {
+fn format_millis(millis: f64) -> String {
     format!("{}ms", millis.round().max(1.0))
 }
 
-/// The number of the first node, and how many nodes there are.
-fn nodes(test: &MaelstromTestArgs) -> Result<(usize, usize), String> {
+/// Returns the number in the first node's name (0 for `n0`, 1 for `n1`), and the number of nodes.
+fn node_range(test: &MaelstromTestArgs) -> Result<(usize, usize), String> {
     if let Some(count) = test.node_count {
         return Ok((0, count));
     }
     let names: Vec<&str> = test.nodes.iter().map(|name| name.trim()).collect();
     let first = usize::from(names.first() != Some(&"n0"));
-    let is_right = |(nth, name): (usize, &&str)| **name == format!("n{}", first + nth);
-    match (names.len(), names.iter().enumerate().all(is_right)) {
-        (0, _) => Ok((first, NODES)),
+    let is_consecutive = |(nth, name): (usize, &&str)| **name == format!("n{}", first + nth);
+    match (names.len(), names.iter().enumerate().all(is_consecutive)) {
+        (0, _) => Ok((first, DEFAULT_NODES)),
         (count, true) => Ok((first, count)),
         (count, false) => Err(format!(
             "--nodes must be n1,n2,… or n0,n1,…, not {}; or use --node-count {count}",
@@ -100,15 +101,15 @@ fn nodes(test: &MaelstromTestArgs) -> Result<(usize, usize), String> {
     }
 }
 
-fn options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, String> {
-    // The suite may be run from another directory.
-    let whole = |path: &Path| {
+fn target_options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, String> {
+    // Make paths absolute, since the suite may be run from another directory.
+    let absolute = |path: &Path| {
         let path = std::path::absolute(path).map_err(|e| format!("{}: {e}", path.display()))?;
         Ok::<_, String>(path.display().to_string())
     };
     let mut options = json!({
         "bin": match test.bin.contains('/') {
-            true => whole(Path::new(&test.bin))?,
+            true => absolute(Path::new(&test.bin))?,
             false => test.bin.clone(),
         },
         "speaks": test.workload.name(),
@@ -119,7 +120,7 @@ fn options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, String> 
         add("args", json!(test.args));
     }
     if let Some(cwd) = &test.node_cwd {
-        add("cwd", json!(whole(cwd)?));
+        add("cwd", json!(absolute(cwd)?));
     }
     if test.workload == MaelstromWorkload::Broadcast {
         add("neighbours", json!(test.topology));
@@ -127,12 +128,12 @@ fn options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, String> 
     if test.fifo {
         add("fifo", json!(true));
     }
-    for (name, is_so) in [
+    for (name, is_enabled) in [
         ("strict_protocol", test.strict_protocol),
         ("log_sent", test.log_net_send),
         ("log_received", test.log_net_recv),
     ] {
-        if is_so {
+        if is_enabled {
             add(name, json!(true));
         }
     }
@@ -140,7 +141,7 @@ fn options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, String> 
 }
 
 /// The workload of the suite, with the sizes from the command line.
-fn workload(test: &MaelstromTestArgs) -> Json {
+fn build_workload(test: &MaelstromTestArgs) -> Json {
     let settle_ms = (test.settle * 1e3).round() as u64;
     let mut workload = equivalent_workload(test.workload, settle_ms, test.consistency_models);
     let sizes = [
@@ -148,6 +149,8 @@ fn workload(test: &MaelstromTestArgs) -> Json {
         ("steps", test.max_txn_length),
         ("writes_per_key", test.max_writes_per_key),
     ];
+    // Each workload accepts only some of the options in `sizes`; this is how many, counted from the
+    // first.
     let supported = match test.workload {
         MaelstromWorkload::TxnListAppend | MaelstromWorkload::TxnRwRegister => sizes.len(),
         MaelstromWorkload::Kafka => 1,
@@ -161,7 +164,8 @@ fn workload(test: &MaelstromTestArgs) -> Json {
     workload
 }
 
-/// Our workload for one of Maelstrom's. It decides how both a run and a saved history are judged.
+/// Returns the Tribunal workload, with its options, that is equivalent to a Maelstrom workload. It
+/// determines the checkers both for new runs and for histories that Maelstrom saved.
 pub(super) fn equivalent_workload(
     workload: MaelstromWorkload,
     settle_ms: u64,
@@ -186,27 +190,28 @@ pub(super) fn equivalent_workload(
     }
 }
 
-fn nemesis(test: &MaelstromTestArgs) -> Json {
+fn build_nemesis(test: &MaelstromTestArgs) -> Json {
     if test.nemesis.is_empty() {
         return json!("none");
     }
-    // At least two faults begin and end within the time limit.
-    let most = test.time_limit / 5.0;
-    let time = millis(test.nemesis_interval.min(most) * 1e3);
+    // Limit fault durations and pauses to a fifth of the time limit, so that at least two faults
+    // begin and end within it.
+    let max_interval = test.time_limit / 5.0;
+    let time = format_millis(test.nemesis_interval.min(max_interval) * 1e3);
     let faults: Vec<&str> = test.nemesis.iter().map(|name| name.trim()).collect();
     json!({ "faults": faults, "quiet": time, "hold": time })
 }
 
 /// Lowers the required evidence for short, slow and small tests.
-fn evidence(test: &MaelstromTestArgs, nodes: usize, clients: usize) -> Json {
-    let asked = test.rate * test.time_limit;
-    let mut floor = Map::new();
-    let mut least = |name: &str, count: u64| floor.insert(name.into(), json!(count));
-    if asked < ENOUGH {
-        least("ok_operations", (asked / 5.0).floor().max(1.0) as u64);
+fn min_evidence(test: &MaelstromTestArgs, nodes: usize, clients: usize) -> Json {
+    let operations = test.rate * test.time_limit;
+    let mut minimums = Map::new();
+    let mut set_minimum = |name: &str, count: u64| minimums.insert(name.into(), json!(count));
+    if operations < FULL_EVIDENCE_OPERATIONS {
+        set_minimum("ok_operations", (operations / 5.0).floor().max(1.0) as u64);
     }
-    if asked < ENOUGH || clients < 2 {
-        least("concurrency", 1);
+    if operations < FULL_EVIDENCE_OPERATIONS || clients < 2 {
+        set_minimum("concurrency", 1);
     }
     if nodes < 2
         || matches!(
@@ -215,34 +220,38 @@ fn evidence(test: &MaelstromTestArgs, nodes: usize, clients: usize) -> Json {
         )
     {
         // A single node, or nodes that exchange no messages, cannot be partitioned.
-        least("faults_of_each", 0);
+        set_minimum("faults_of_each", 0);
     }
-    if asked < ENOUGH || clients < 2 || test.workload == MaelstromWorkload::Echo {
-        least("cross_observations", 0);
+    if operations < FULL_EVIDENCE_OPERATIONS
+        || clients < 2
+        || test.workload == MaelstromWorkload::Echo
+    {
+        set_minimum("cross_observations", 0);
     }
-    Json::Object(floor)
+    Json::Object(minimums)
 }
 
-fn latency(test: &MaelstromTestArgs) -> Json {
+fn latency_topology(test: &MaelstromTestArgs) -> Json {
     let mean = test.latency;
     let spread = |base: f64, jitter: f64, distribution: &str| {
-        json!({ "type": "mesh", "latency": micros(base), "jitter": micros(jitter),
+        json!({ "type": "mesh", "latency": format_as_micros(base), "jitter": format_as_micros(jitter),
                 "distribution": distribution })
     };
     match test.latency_dist {
         LatencyDistribution::Constant => spread(mean, 0.0, "constant"),
         LatencyDistribution::Uniform => spread(0.0, 2.0 * mean, "uniform"),
-        // The mean of our exponential distribution is a fifth of the jitter.
+        // The mean of Tribunal's exponential delay is a fifth of the `jitter` setting, hence the
+        // factor 5.
         LatencyDistribution::Exponential => spread(0.0, 5.0 * mean, "exponential"),
     }
 }
 
-fn micros(millis: f64) -> String {
+fn format_as_micros(millis: f64) -> String {
     format!("{}us", (millis * 1e3).round())
 }
 
-/// The levels that can be checked, the strictest first. Each has the names that are checked at this
-/// level: synonyms, and stricter levels that cannot be checked themselves.
+/// The levels that can be checked, the strictest first. Each lists the other names that map to it:
+/// synonyms, and stricter levels that cannot be checked themselves.
 static LEVELS: [(&str, &str); 11] = [
     ("strict-serializable", "strong-serializable PL-SS"),
     ("strong-session-serializable", ""),
@@ -275,37 +284,38 @@ static LEVELS: [(&str, &str); 11] = [
     ),
 ];
 
-/// The level at which a model is checked.
-pub(super) fn level(model: &str) -> Result<&'static str, String> {
-    let is_it = |(level, others): &&(&str, &str)| {
+/// Maps the name of a Maelstrom consistency model to the isolation level at which it is checked.
+pub(super) fn parse_level(model: &str) -> Result<&'static str, String> {
+    let is_match = |(level, others): &&(&str, &str)| {
         *level == model || others.split_whitespace().any(|other| other == model)
     };
-    if let Some((level, _)) = LEVELS.iter().find(is_it) {
+    if let Some((level, _)) = LEVELS.iter().find(is_match) {
         return Ok(level);
     }
     let names: Vec<&str> = LEVELS.iter().map(|(level, _)| *level).collect();
     let names = names.join(", ");
     Err(match model.contains(',') {
         true => format!(
-            "a run is checked at one level: name the strictest, and check others afterwards with \
+            "a run is checked at one level: specify the strictest, and check others afterwards with \
              `tribunal check RUN --isolation LEVEL`; the levels are {names}"
         ),
         false => format!("unknown isolation level {model:?}; the levels are {names}"),
     })
 }
 
-/// The levels of comma-separated models, without those that the strictest one implies.
+/// Maps comma-separated Maelstrom consistency models to isolation levels. Returns the strictest
+/// level, followed by those that it does not imply.
 pub(super) fn strictest_levels(models: &str) -> Vec<&'static str> {
     let named: Vec<&str> = models
         .split(',')
-        .filter_map(|model| level(model).ok())
+        .filter_map(|model| parse_level(model).ok())
         .collect();
     let levels = LEVELS.iter().map(|(level, _)| *level);
     let mut levels = levels.filter(|level| named.contains(level));
     let Some(first) = levels.next() else {
         return Vec::new();
     };
-    // Apart from these pairs, a level implies those after it in `LEVELS`.
+    // A level implies all levels after it in `LEVELS`, except for the pairs that are listed here.
     let is_independent = |other: &&str| match *other {
         "strong-snapshot-isolation" => first != "strict-serializable",
         "strong-session-snapshot-isolation" => first == "serializable",
@@ -330,9 +340,11 @@ mod tests {
             ("cursor-stability", "read-committed"),
             ("parallel-snapshot-isolation", "read-atomic"),
         ] {
-            assert_eq!(level(model), Ok(expected));
+            assert_eq!(parse_level(model), Ok(expected));
         }
-        assert!(level("linearizable").is_err_and(|why| why.contains("read-committed")));
-        assert!(level("serializable,PL-2").is_err_and(|why| why.contains("--isolation")));
+        assert!(parse_level("linearizable").is_err_and(|reason| reason.contains("read-committed")));
+        assert!(
+            parse_level("serializable,PL-2").is_err_and(|reason| reason.contains("--isolation"))
+        );
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The operations alone are not enough: those of `g-counter` are the same as those of a linearizable
 //! counter. The workload is taken from the command line in `jepsen.log`, or else from the name of the
-//! store's directory, or else from marks in the history.
+//! store's directory, or else from Maelstrom-specific operations in the history.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -11,17 +11,20 @@ use std::path::{Path, PathBuf};
 use tribunal_checkers::Checker;
 use tribunal_results::import::{ImportedHistory, ImportedObjectKind};
 use tribunal_results::{Assumptions, OperationKind};
-use tribunal_targets::maelstrom::MaelstromWorkload;
+use tribunal_targets::custom::maelstrom::MaelstromWorkload;
 
-use super::{dialect, plan};
+use super::{parse_workload, plan};
 
-/// Jepsen logs the command line and the test first.
+/// Number of bytes that are read from the start of `jepsen.log`, where Jepsen logs the command line
+/// and the test's options.
 const LOG_HEAD_BYTES: u64 = 64 << 10;
-/// Maelstrom pauses for 10 s before its final reads, and reads all the time until then.
+/// The default time that replicas get to converge after the last update, in milliseconds. It must
+/// be less than the 10 s for which Maelstrom pauses before its final reads, so that those count as
+/// final.
 const SETTLE_MS: u64 = 5_000;
 const DEFAULT_LEVEL: &str = "strict-serializable";
 
-/// What the files around a history say about the run of Maelstrom that may have saved it.
+/// Facts about a Maelstrom run, taken from the files next to its history.
 pub(in crate::cli) struct MaelstromStore {
     /// The beginning of `jepsen.log`.
     log: Option<String>,
@@ -32,15 +35,15 @@ pub(in crate::cli) struct MaelstromStore {
 pub(in crate::cli) struct StoreChecks {
     pub(in crate::cli) checkers: Vec<&'static dyn Checker>,
     pub(in crate::cli) assume: Assumptions,
-    /// Tells the user what was recognised.
+    /// A message for the user about the recognised workload.
     pub(in crate::cli) note: String,
     /// A second isolation level of the run, which the one in `assume` does not imply.
     pub(in crate::cli) unchecked_level: Option<&'static str>,
 }
 
 impl MaelstromStore {
-    /// `None` if the history is one of ours, or belongs to another test of Jepsen.
-    pub(in crate::cli) fn around(history: &Path) -> Option<Self> {
+    /// Returns `None` if the history is Tribunal's, or belongs to another Jepsen test.
+    pub(in crate::cli) fn detect(history: &Path) -> Option<Self> {
         if history
             .to_string_lossy()
             .trim_end_matches(".gz")
@@ -50,30 +53,32 @@ impl MaelstromStore {
         }
         let history = history.canonicalize().ok();
         let directory = history.as_deref().and_then(Path::parent);
-        let log = directory.and_then(log_head);
+        let log = directory.and_then(read_log_head);
         let is_maelstroms =
-            |log: &str| log.contains("maelstrom.") || option(log, &["--bin"]).is_some();
+            |log: &str| log.contains("maelstrom.") || logged_option(log, &["--bin"]).is_some();
         if !log.as_deref().is_none_or(is_maelstroms) {
             return None;
         }
         let name = log
             .as_deref()
-            .and_then(|log| option(log, &["-w", "--workload"]));
+            .and_then(|log| logged_option(log, &["-w", "--workload"]));
+        // Maelstrom stores a run in `store/WORKLOAD/TIME`.
         let name = name.or_else(|| directory?.parent()?.file_name()?.to_str());
-        let workload = name.and_then(|name| dialect(name).ok());
+        let workload = name.and_then(|name| parse_workload(name).ok());
         Some(Self { log, workload })
     }
 
-    /// A more complete history in the run's directory. Maelstrom's `history.edn` lacks the answers to
-    /// the final polls of `kafka`.
-    pub(in crate::cli) fn better_history(&self, directory: &Path) -> Option<PathBuf> {
+    /// Returns a more complete history file from the run's directory, if there is one. Maelstrom's
+    /// `history.edn` lacks the results of the final polls of `kafka`.
+    pub(in crate::cli) fn more_complete_history(&self, directory: &Path) -> Option<PathBuf> {
         let text = directory.join("history.txt");
         (self.workload == Some(MaelstromWorkload::Kafka) && text.is_file()).then_some(text)
     }
 
-    /// The kind of object. The events may mislead: a counter that is never read looks like a set, and
-    /// so does a register whose read returns a list.
-    pub(in crate::cli) fn object(&self) -> Option<ImportedObjectKind> {
+    /// Returns the data type that the run's workload operates on. Inferring it from the history
+    /// could go wrong: a counter that is never read looks like a set, and so does a register whose
+    /// read returns a list.
+    pub(in crate::cli) fn object_kind(&self) -> Option<ImportedObjectKind> {
         let mut operations = self.workload?.operations().iter();
         operations.find_map(|operation| match operation {
             OperationKind::Increment => Some(ImportedObjectKind::Counter),
@@ -83,47 +88,51 @@ impl MaelstromStore {
         })
     }
 
-    /// `None` if nothing shows that the history in `file` is Maelstrom's.
-    pub(in crate::cli) fn checks(
+    /// Chooses the checkers and assumptions for the history in `file`; `None` if nothing shows that
+    /// Maelstrom wrote it.
+    pub(in crate::cli) fn select_checks(
         &self,
         file: &Path,
         imported: &ImportedHistory,
     ) -> Option<StoreChecks> {
-        let workload = self.workload.filter(|workload| fits(*workload, imported));
-        let workload = workload.or_else(|| marked_workload(imported))?;
+        let workload = self
+            .workload
+            .filter(|workload| matches_workload(*workload, imported));
+        let workload = workload.or_else(|| infer_workload(imported))?;
         let models = self
             .log
             .as_deref()
-            .and_then(|log| option(log, &["--consistency-models"]));
+            .and_then(|log| logged_option(log, &["--consistency-models"]));
         let levels = models.map(plan::strictest_levels).unwrap_or_default();
         let level = levels.first().copied().unwrap_or(DEFAULT_LEVEL);
-        // Text logs have no times, but the last reads of a complete run are its final ones.
+        // Text logs have no timestamps from which final reads could be recognised. But if the run
+        // is known to have completed, its last reads are the final ones.
         let is_complete = imported.has_times()
             || imported.marks.final_reads_from.is_some()
             || file.ends_with("history.txt")
-            || has_completed(file);
+            || log_shows_completion(file);
         let settle_ms = match (imported.has_times(), is_complete) {
-            (true, _) => marked_pause_ms(imported).unwrap_or(SETTLE_MS),
+            (true, _) => final_read_pause_ms(imported).unwrap_or(SETTLE_MS),
             (false, true) => 0,
             (false, false) => SETTLE_MS,
         };
 
         let mut options = plan::equivalent_workload(workload, settle_ms, level);
         let name = options.as_object_mut()?.remove("type")?;
-        let ours = tribunal_workloads::find(name.as_str()?)?;
+        let equivalent = tribunal_workloads::find(name.as_str()?)?;
         let mut assume = Assumptions {
             monotone: false,
             ..imported.assume.clone()
         };
-        ours.assume(&options, &mut assume);
-        // These take the last read for a final one, whenever it was.
+        equivalent.assume(&options, &mut assume);
+        // These checkers treat the last read as final, which is only sound in a complete run.
         let is_sound = |name: &&&str| is_complete || !["set", "set-full"].contains(name);
-        let checkers = ours.judges(&options).iter().filter(is_sound);
+        let checkers = equivalent.judges(&options).iter().filter(is_sound);
         Some(StoreChecks {
             checkers: checkers
                 .filter_map(|name| tribunal_checkers::find(name))
                 .collect(),
-            note: note(workload, &assume, self.log.is_some(), is_complete),
+            note: describe_checks(workload, &assume, self.log.is_some(), is_complete),
             unchecked_level: levels
                 .get(1)
                 .copied()
@@ -133,7 +142,7 @@ impl MaelstromStore {
     }
 }
 
-fn note(
+fn describe_checks(
     workload: MaelstromWorkload,
     assume: &Assumptions,
     has_log: bool,
@@ -142,21 +151,25 @@ fn note(
     let detail = match (workload.operations(), &assume.isolation) {
         (_, Some(level)) if has_log => format!(", at {level}"),
         (_, Some(level)) => {
-            format!(", at {level}; without jepsen.log, name another level with --isolation")
+            format!(
+                ", at {level}; jepsen.log is missing, so specify any other level with --isolation"
+            )
         }
         ([OperationKind::Add | OperationKind::Increment, ..], _) if !is_complete => {
             ": the log lacks \"Run complete\", so no read counts as final".to_owned()
         }
         ([OperationKind::Add | OperationKind::Increment, ..], _) => {
-            ": reads may lag until the final ones (--model linearizable forbids that)".to_owned()
+            ": reads may be stale, except for the final reads (--model linearizable forbids stale reads)"
+                .to_owned()
         }
         _ => String::new(),
     };
     format!("judged as Maelstrom's workload {}{detail}", workload.name())
 }
 
-/// The time between the end of the last update and the first read that is marked as final.
-fn marked_pause_ms(imported: &ImportedHistory) -> Option<u64> {
+/// Returns the time between the end of the last update and the first read that is marked as final,
+/// in milliseconds, capped at `SETTLE_MS`.
+fn final_read_pause_ms(imported: &ImportedHistory) -> Option<u64> {
     let calls = imported.history.calls().iter();
     let updates = calls.filter(|call| call.operation.kind().mutates());
     let last = updates
@@ -166,22 +179,22 @@ fn marked_pause_ms(imported: &ImportedHistory) -> Option<u64> {
     Some((pause / 1_000_000).min(SETTLE_MS))
 }
 
-fn log_head(directory: &Path) -> Option<String> {
+fn read_log_head(directory: &Path) -> Option<String> {
     let mut head = Vec::new();
     let log = File::open(directory.join("jepsen.log")).ok()?;
     log.take(LOG_HEAD_BYTES).read_to_end(&mut head).ok()?;
     (!head.is_empty()).then(|| String::from_utf8_lossy(&head).into_owned())
 }
 
-fn has_completed(log: &Path) -> bool {
+fn log_shows_completion(log: &Path) -> bool {
     std::fs::read(log).is_ok_and(|log| memchr::memmem::find(&log, b"Run complete").is_some())
 }
 
 /// The value of an option in the logged command line. The last occurrence counts.
-fn option<'a>(log: &'a str, names: &[&str]) -> Option<&'a str> {
+fn logged_option<'a>(log: &'a str, names: &[&str]) -> Option<&'a str> {
     let (_, rest) = log.split_once("Command line:")?;
     let line = rest.lines().find(|line| !line.trim().is_empty())?;
-    // The arguments of the node follow `--`.
+    // Ignore the words after `--`, which are arguments of the node program.
     let words: Vec<&str> = line
         .split_whitespace()
         .take_while(|word| *word != "--")
@@ -199,15 +212,15 @@ fn option<'a>(log: &'a str, names: &[&str]) -> Option<&'a str> {
 }
 
 /// Whether all operations of the history belong to the workload.
-fn fits(workload: MaelstromWorkload, imported: &ImportedHistory) -> bool {
+fn matches_workload(workload: MaelstromWorkload, imported: &ImportedHistory) -> bool {
     let mut calls = imported.history.calls().iter();
     calls.all(|call| workload.operations().contains(&call.operation.kind()))
 }
 
-fn marked_workload(imported: &ImportedHistory) -> Option<MaelstromWorkload> {
+fn infer_workload(imported: &ImportedHistory) -> Option<MaelstromWorkload> {
     let is_marked = imported.marks.has_broadcasts || imported.marks.final_reads_from.is_some();
     let eventual = [MaelstromWorkload::Broadcast, MaelstromWorkload::PnCounter];
     eventual
         .into_iter()
-        .find(|workload| is_marked && fits(*workload, imported))
+        .find(|workload| is_marked && matches_workload(*workload, imported))
 }

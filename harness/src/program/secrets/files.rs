@@ -4,46 +4,47 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::path::Path;
 
-use super::{mask, registry};
+use super::{mask_secrets, registry};
 
-/// A longer line is masked in pieces, in bytes.
+/// Lines longer than this many bytes are masked in pieces.
 const LINE_MAX: u64 = 1 << 20;
-/// In a node's data, larger files are not configuration, and may be gigabytes.
+/// Larger files in a node's data are skipped: they are not configuration, and may be huge.
 const DATA_FILE_MAX: u64 = 1 << 20;
 
 /// Masks the secrets in a file, or in all files below a directory. Links are not followed.
 pub(crate) fn mask_files(path: &Path) {
     if !registry().is_empty() {
-        mask_below(path, false);
+        mask_tree(path, false);
     }
 }
 
-fn mask_below(path: &Path, is_data: bool) {
+fn mask_tree(path: &Path, is_node_data: bool) {
     let Ok(metadata) = fs::symlink_metadata(path) else {
         return;
     };
     if metadata.is_dir() {
-        let is_log_folder = !is_data && path.join("stderr").is_file();
+        let is_log_folder = !is_node_data && path.join("stderr").is_file();
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-            // A node's directory has its logs; the directories in it have its data.
+            // The files in a node's directory are logs, and its subdirectories hold data.
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            mask_below(&entry.path(), is_data || (is_log_folder && is_folder));
+            mask_tree(&entry.path(), is_node_data || (is_log_folder && is_folder));
         }
     } else if metadata.is_file()
-        && (!is_data || metadata.len() <= DATA_FILE_MAX)
-        && let Err(error) = mask_file(path, is_data)
+        && (!is_node_data || metadata.len() <= DATA_FILE_MAX)
+        && let Err(error) = mask_file(path, is_node_data)
     {
         note!("{} may contain secrets: {error}", path.display());
     }
 }
 
-fn mask_file(path: &Path, is_data: bool) -> io::Result<()> {
-    // Masking would damage a binary format. Text in another encoding than UTF-8 has no NUL bytes.
+fn mask_file(path: &Path, is_node_data: bool) -> io::Result<()> {
+    // Skip binary data files, which masking would damage. They are recognized by NUL bytes rather
+    // than by invalid UTF-8, so that text in other encodings is still masked.
     let is_binary = |bytes: Vec<u8>| bytes.contains(&0);
-    if (is_data && is_binary(fs::read(path)?)) || !copy_masked(path, &mut io::sink())? {
+    if (is_node_data && is_binary(fs::read(path)?)) || !copy_masked(path, &mut io::sink())? {
         return Ok(());
     }
-    // A new file takes its place, since the old one may be a hard link to a file of the user.
+    // Replace the file instead of rewriting it: it may be a hard link to a user's file.
     let copy = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
     let mut output = BufWriter::new(copy.as_file());
     copy_masked(path, &mut output)?;
@@ -54,13 +55,13 @@ fn mask_file(path: &Path, is_data: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the file has a secret.
+/// Copies a file with its secrets masked. Returns whether it had any.
 fn copy_masked(path: &Path, output: &mut impl io::Write) -> io::Result<bool> {
     let mut input = BufReader::new(File::open(path)?);
     let (mut line, mut has_secret) = (Vec::new(), false);
     while (&mut input).take(LINE_MAX).read_until(b'\n', &mut line)? > 0 {
         for chunk in line.utf8_chunks() {
-            let masked = mask(chunk.valid());
+            let masked = mask_secrets(chunk.valid());
             has_secret |= masked != chunk.valid();
             output.write_all(masked.as_bytes())?;
             output.write_all(chunk.invalid())?;

@@ -1,7 +1,8 @@
 //! Finds credentials by their position in a text: in URLs, after names, and in command lines.
 //!
-//! A range may be longer than the credential. That is harmless, since a stored plan gets the whole
-//! range back from a variable; a range that is too short would leak.
+//! A reported byte range may be longer than the credential. That is harmless, because a stored plan
+//! replaces the whole range with a variable that restores it. A range that is too short would leak
+//! part of the credential.
 
 use std::ops::Range;
 
@@ -9,11 +10,12 @@ use std::ops::Range;
 const SUFFIXES: &str = "password passwords passwd passphrase secret secrets token apikey accesskey \
     secretkey privatekey accountkey masterkey credential credentials authorization cookie \
     requirepass masterauth sshpass dbpass";
-/// The same for whole words only, so that `bypass` and `oauth` do not count.
+/// Like `SUFFIXES`, but matched as whole words, so that `bypass` and `oauth` do not count.
 const LAST_WORDS: [&str; 6] = ["pass", "pwd", "pw", "auth", "jwt", "bearer"];
-/// Names that end in one of these say where a secret is, or what it is like: `PASSWORD_FILE`.
-const DESCRIPTIONS: &str = "file path dir name id length stdin encryption plugin policy";
-/// Values that switch a feature on or off.
+/// Names that end in one of these describe a secret without holding it: `PASSWORD_FILE`.
+const METADATA_WORDS: &str = "file path dir name id length stdin encryption plugin policy";
+/// Values that only switch a feature on or off, and so are not secrets even under a name such as
+/// `auth`.
 const SWITCHES: [&str; 8] = ["true", "false", "yes", "no", "on", "off", "none", "null"];
 /// The words before the credential in an `Authorization` header.
 const SCHEMES: [&str; 4] = ["bearer ", "basic ", "token ", "apikey "];
@@ -28,7 +30,7 @@ pub(crate) fn is_secret_name(name: &str) -> bool {
         return false;
     };
     let is_negated_flag = name.starts_with('-') && ["no", "skip", "ask"].contains(first);
-    if name == "PWD" || is_negated_flag || DESCRIPTIONS.split(' ').any(|word| word == *last) {
+    if name == "PWD" || is_negated_flag || METADATA_WORDS.split(' ').any(|word| word == *last) {
         return false;
     }
     let joined = words.concat();
@@ -39,20 +41,20 @@ pub(crate) fn is_secret_name(name: &str) -> bool {
 }
 
 /// The secrets in the value of a field, a variable or a header.
-pub(super) fn in_field(name: &str, text: &str) -> Vec<Range<usize>> {
-    let mut found = candidates(text);
+pub(super) fn secrets_in_field(name: &str, text: &str) -> Vec<Range<usize>> {
+    let mut ranges = candidate_secret_ranges(text);
     if is_secret_name(name) {
-        found.extend(named_value(name, text, 0..text.len()));
+        ranges.extend(credential_range(name, text, 0..text.len()));
     }
-    finish(text, found)
+    normalize_ranges(text, ranges)
 }
 
 /// The secrets in any text: a URL, a connection string, a script, a configuration file, YAML.
-pub(super) fn in_text(text: &str) -> Vec<Range<usize>> {
-    finish(text, candidates(text))
+pub(super) fn secrets_in_text(text: &str) -> Vec<Range<usize>> {
+    normalize_ranges(text, candidate_secret_ranges(text))
 }
 
-/// Finds the secrets in the arguments of a command, which it is given in order.
+/// Finds the secrets in a command's arguments, which must be passed in order.
 #[derive(Debug, Default)]
 pub(super) struct ArgumentScanner {
     /// The program's short flag for a password, such as `-a` of `redis-cli`.
@@ -63,31 +65,31 @@ pub(super) struct ArgumentScanner {
 }
 
 impl ArgumentScanner {
-    /// The secrets in the next argument. `name` is that of the list.
-    pub(super) fn next(&mut self, name: &str, argument: &str) -> Vec<Range<usize>> {
-        let mut found = in_field(name, argument);
-        found.extend(self.flag_value(argument));
-        finish(argument, found)
+    /// The byte ranges of the secrets in the next argument. `name` is the key of the argument list.
+    pub(super) fn scan_argument(&mut self, name: &str, argument: &str) -> Vec<Range<usize>> {
+        let mut ranges = secrets_in_field(name, argument);
+        ranges.extend(self.secret_flag_value(argument));
+        normalize_ranges(argument, ranges)
     }
 
-    fn flag_value(&mut self, argument: &str) -> Option<Range<usize>> {
+    fn secret_flag_value(&mut self, argument: &str) -> Option<Range<usize>> {
         let previous = std::mem::replace(&mut self.previous, argument.to_owned());
         let program = argument.rsplit('/').next().unwrap_or_default();
         let is_any = |names: &[&str]| names.iter().any(|name| program.starts_with(name));
         let end = argument.len();
         let is_flag = previous.starts_with('-') && !previous.contains(['=', ' ']);
         let is_directive = ["requirepass", "masterauth"].contains(&previous.as_str());
-        // In `-pMyPassword`, the name is the value.
+        // In `-pMyPassword`, the word "Password" is part of the value, not of a flag's name.
         let is_name = previous.starts_with("--") || !self.is_attached;
         if (is_flag && is_name && is_secret_name(&previous)) || is_directive {
             let value = (!argument.starts_with("--")).then_some(0..end);
-            return named_value(&previous, argument, value?);
+            return credential_range(&previous, argument, value?);
         }
         if let Some(flag) = self.short_flag {
             if self.is_attached && argument.starts_with(flag) {
                 return Some(flag.len()..end);
             } else if !self.is_attached && previous == flag {
-                return named_value(flag, argument, 0..end);
+                return credential_range(flag, argument, 0..end);
             }
         }
         if is_any(&["mysql", "mariadb"]) {
@@ -97,29 +99,30 @@ impl ArgumentScanner {
         } else if is_any(&["sshpass", "mongosh", "cqlsh"]) {
             (self.short_flag, self.is_attached) = (Some("-p"), false);
         }
-        // `curl -u NAME:PASSWORD`. Numbers are a user and a group, as in `docker run -u 0:0`.
+        // The password in `curl -u NAME:PASSWORD`. A numeric name is skipped, since it means a user
+        // id and a group id, as in `docker run -u 0:0`.
         if ["-u", "--user"].contains(&previous.as_str()) || argument.starts_with("--user=") {
             let (user, _) = argument.split_once(':')?;
             return (user.parse::<u32>().is_err()).then_some(user.len() + 1..end);
         }
         let (flag, _) = argument.split_once('=')?;
         let is_secret = flag.starts_with('-') && !flag.contains(' ') && is_secret_name(flag);
-        named_value(flag, argument, is_secret.then_some(flag.len() + 1..end)?)
+        credential_range(flag, argument, is_secret.then_some(flag.len() + 1..end)?)
     }
 }
 
-fn candidates(text: &str) -> Vec<Range<usize>> {
-    let mut found = url_passwords(text);
-    found.extend(assignments(text));
-    found.extend(shell_arguments(text));
-    found
+fn candidate_secret_ranges(text: &str) -> Vec<Range<usize>> {
+    let mut ranges = url_passwords(text);
+    ranges.extend(assigned_secrets(text));
+    ranges.extend(shell_secrets(text));
+    ranges
 }
 
 /// Merges ranges that overlap, and removes the `{{…}}` variables from them.
-fn finish(text: &str, mut found: Vec<Range<usize>>) -> Vec<Range<usize>> {
-    found.sort_by_key(|range| range.start);
+fn normalize_ranges(text: &str, mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
+    ranges.sort_by_key(|range| range.start);
     let mut merged: Vec<Range<usize>> = Vec::new();
-    for range in found {
+    for range in ranges {
         match merged.last_mut() {
             Some(last) if range.start <= last.end => last.end = last.end.max(range.end),
             _ => merged.push(range),
@@ -130,7 +133,7 @@ fn finish(text: &str, mut found: Vec<Range<usize>>) -> Vec<Range<usize>> {
     for range in merged {
         for literal in &literals {
             let part = range.start.max(literal.start)..range.end.min(literal.end);
-            // Punctuation between variables is no secret.
+            // A part that consists only of punctuation between two variables is not a secret.
             let is_secret = |value: &str| part == range || value.contains(char::is_alphanumeric);
             if !part.is_empty() && text.get(part.clone()).is_some_and(is_secret) {
                 secrets.push(part);
@@ -143,10 +146,10 @@ fn finish(text: &str, mut found: Vec<Range<usize>>) -> Vec<Range<usize>> {
 /// The ranges of a text outside of its `{{…}}` variables.
 pub(super) fn literal_parts(text: &str) -> Vec<Range<usize>> {
     let (mut parts, mut start) = (Vec::new(), 0);
-    for (at, _) in text.match_indices("{{") {
-        if let Some(length) = variable_length(&text[at..]) {
-            parts.push(start..at);
-            start = at + length;
+    for (index, _) in text.match_indices("{{") {
+        if let Some(length) = variable_length(&text[index..]) {
+            parts.push(start..index);
+            start = index + length;
         }
     }
     parts.push(start..text.len());
@@ -160,44 +163,44 @@ fn variable_length(text: &str) -> Option<usize> {
     inner[end..].starts_with("}}").then_some(end + 4)
 }
 
-/// The passwords in `scheme://user:password@host` and in Go's `user:password@tcp(host)`. People do
+/// The passwords in `scheme://user:password@host` and in Go's `user:password@tcp(host)`. Users do
 /// not always percent-encode them, so a password extends to the last `@`.
 fn url_passwords(text: &str) -> Vec<Range<usize>> {
-    let mut found = Vec::new();
-    for (at, _) in text.match_indices("://") {
-        let start = at + 3;
+    let mut ranges = Vec::new();
+    for (index, _) in text.match_indices("://") {
+        let start = index + 3;
         let line = text[start..].lines().next().unwrap_or_default();
         let word = line.split(char::is_whitespace).next().unwrap_or_default();
         // A password may have spaces if the URL is the whole text.
-        let is_whole = text[..at].chars().all(is_name_char) && !word.contains(['@', '/']);
-        let url = if is_whole { line } else { word };
+        let is_whole_text = text[..index].chars().all(is_name_char) && !word.contains(['@', '/']);
+        let url = if is_whole_text { line } else { word };
         let url = url.split("://").next().unwrap_or_default();
         let Some((userinfo, _)) = url.rsplit_once('@') else {
             continue;
         };
-        let is_http = text[..at].ends_with("http") || text[..at].ends_with("https");
+        let is_http = text[..index].ends_with("http") || text[..index].ends_with("https");
         let Some((user, password)) = userinfo.split_once(':') else {
-            // `https://TOKEN@host`
-            let is_token = (is_http || text[..at].ends_with("nats")) && !userinfo.contains('/');
-            found.extend(is_token.then_some(start..start + userinfo.len()));
+            // A URL may have a token instead of a user and a password: `https://TOKEN@host`.
+            let is_token = (is_http || text[..index].ends_with("nats")) && !userinfo.contains('/');
+            ranges.extend(is_token.then_some(start..start + userinfo.len()));
             continue;
         };
-        // In `host:80/mail?to=a@b`, a port follows the colon.
+        // In `host:80/mail?to=a@b`, the text after the colon is a port and a path, not a password.
         let after_port = password.trim_start_matches(|c: char| c.is_ascii_digit());
         let after_port = &after_port[variable_length(after_port).unwrap_or(0)..];
         let is_port = after_port.len() < password.len()
             && after_port.starts_with(['/', '?', ' '])
             && (is_http || after_port.contains('='));
         if !is_port && !user.contains(['/', '[']) {
-            found.push(start + user.len() + 1..start + userinfo.len());
+            ranges.push(start + user.len() + 1..start + userinfo.len());
         }
     }
     for (end, _) in text.match_indices("@tcp(") {
         let word = text[..end].rsplit(char::is_whitespace).next();
         let password = word.and_then(|word| word.split_once(':'));
-        found.extend(password.map(|(_, password)| end - password.len()..end));
+        ranges.extend(password.map(|(_, password)| end - password.len()..end));
     }
-    found
+    ranges
 }
 
 fn is_name_char(c: char) -> bool {
@@ -205,26 +208,29 @@ fn is_name_char(c: char) -> bool {
 }
 
 /// The values in `password=X`, `password: X` and `"password": "X"`.
-fn assignments(text: &str) -> Vec<Range<usize>> {
-    let mut found = Vec::new();
-    for (at, separator) in text.match_indices(['=', ':']) {
-        let spaced = text[..at].trim_end_matches(' ');
+fn assigned_secrets(text: &str) -> Vec<Range<usize>> {
+    let mut ranges = Vec::new();
+    for (index, separator) in text.match_indices(['=', ':']) {
+        let spaced = text[..index].trim_end_matches(' ');
         let unquoted = spaced.trim_end_matches(['"', '\'', '\\']);
         let before = unquoted.trim_end_matches(is_name_char);
         let name = &unquoted[before.len()..];
-        let after = &text[at + 1..];
+        let after = &text[index + 1..];
         let value = after.trim_start_matches(' ');
         let is_operator = after.starts_with(separator) || after.starts_with("//");
-        // `token = grant()` is code, `://token:x@` a user, and `{{peers.auth:…}}` a variable.
-        let is_code = name == "token" && spaced.len() < at;
-        let is_other = before.ends_with("//") || before.ends_with("{{");
-        if is_operator || is_code || is_other || !is_secret_name(name) {
+        // Skip look-alikes: `token = grant()` is source code, `token` in `://token:x@` is a user
+        // name, and `{{peers.auth:…}}` is a variable.
+        let is_code = name == "token" && spaced.len() < index;
+        let is_user_or_variable = before.ends_with("//") || before.ends_with("{{");
+        if is_operator || is_code || is_user_or_variable || !is_secret_name(name) {
             continue;
         }
         let is_quoted_name = unquoted.len() < spaced.len();
         let open_quote = before.chars().last();
         let open_quote = open_quote.filter(|c| QUOTES.contains(c) && !is_quoted_name);
-        let range = if let Some(range) = quoted(value) {
+        // The value ends at its closing quote. Without quotes, it ends at a space after `=`, and at
+        // the end of the line or the enclosing collection after `:`.
+        let range = if let Some(range) = quoted_range(value) {
             range
         } else if separator == "=" {
             let is_query = before.ends_with(['?', '&']);
@@ -245,34 +251,34 @@ fn assignments(text: &str) -> Vec<Range<usize>> {
         };
         let start = text.len() - value.len();
         if !is_shell_variable(&value[range.clone()]) {
-            found.extend(named_value(
+            ranges.extend(credential_range(
                 name,
                 text,
                 start + range.start..start + range.end,
             ));
         }
     }
-    found
+    ranges
 }
 
-/// The length of a value up to its delimiter. Variables and escaped characters delimit nothing.
+/// The length of a value up to its delimiter, ignoring variables and escaped characters.
 fn value_length(text: &str, is_delimiter: impl Fn(char) -> bool) -> usize {
     let (mut skip_until, mut is_escaped) = (0, false);
-    for (at, c) in text.char_indices() {
-        if at < skip_until || std::mem::take(&mut is_escaped) {
+    for (index, c) in text.char_indices() {
+        if index < skip_until || std::mem::take(&mut is_escaped) {
             continue;
-        } else if let Some(length) = variable_length(&text[at..]) {
-            skip_until = at + length;
+        } else if let Some(length) = variable_length(&text[index..]) {
+            skip_until = index + length;
         } else if is_delimiter(c) {
-            return at;
+            return index;
         }
         is_escaped = c == '\\';
     }
     text.len()
 }
 
-/// The content of the quoted string at the start of a text; it ends with the line at the latest.
-fn quoted(text: &str) -> Option<Range<usize>> {
+/// The content of the quoted string at the start of a text. An unclosed one ends with its line.
+fn quoted_range(text: &str) -> Option<Range<usize>> {
     if let Some(inner) = text.strip_prefix("\\\"") {
         return Some(2..2 + inner.find("\\\"")?);
     }
@@ -280,7 +286,7 @@ fn quoted(text: &str) -> Option<Range<usize>> {
     let mut end = 1;
     loop {
         end += value_length(&text[end..], |c| c == quote || c == '\n');
-        // SQL and YAML double a quote within a string; a shell leaves the string for it.
+        // SQL and YAML escape a quote by doubling it; a shell writes `'\''`.
         let escapes = ["'\\''", "''"];
         match escapes.iter().find(|it| text[end..].starts_with(**it)) {
             Some(escape) => end += escape.len(),
@@ -295,10 +301,13 @@ fn is_shell_variable(value: &str) -> bool {
     })
 }
 
-/// Narrows the value of a secret name to the credential; `None` if it has none.
-fn named_value(name: &str, text: &str, range: Range<usize>) -> Option<Range<usize>> {
+/// Given the `range` of the value that is assigned to the secret-looking `name`, returns the range
+/// of the credential within it, without a scheme such as `Bearer`. Returns `None` if the value is
+/// not a credential.
+fn credential_range(name: &str, text: &str, range: Range<usize>) -> Option<Range<usize>> {
     let value = text.get(range.clone())?.to_ascii_lowercase();
-    // A fencing token is a number, and an HTTP client names it by a JSON pointer.
+    // A field named `token` may be a fencing token, which is not secret. Its value is then a
+    // number, or a JSON pointer that tells an HTTP client where to find the number.
     let is_number = value.trim().chars().all(|c| c.is_ascii_digit());
     let is_fencing = name == "token" && (is_number || value.starts_with('/'));
     if is_fencing || SWITCHES.contains(&value.trim()) {
@@ -309,38 +318,41 @@ fn named_value(name: &str, text: &str, range: Range<usize>) -> Option<Range<usiz
 }
 
 /// The values of flags in a command line, written for a shell or as a YAML list.
-fn shell_arguments(text: &str) -> Vec<Range<usize>> {
-    let (mut found, mut scanner, mut at) = (Vec::new(), ArgumentScanner::default(), 0);
+fn shell_secrets(text: &str) -> Vec<Range<usize>> {
+    let (mut ranges, mut scanner, mut index) = (Vec::new(), ArgumentScanner::default(), 0);
     loop {
-        let rest = text[at..].trim_start_matches(|c: char| c.is_whitespace() || ",[".contains(c));
+        let rest =
+            text[index..].trim_start_matches(|c: char| c.is_whitespace() || ",[".contains(c));
         if rest.is_empty() {
-            return found;
+            return ranges;
         }
         let start = text.len() - rest.len();
-        let range = match quoted(rest) {
+        let range = match quoted_range(rest) {
             Some(range) => {
-                let inner = shell_arguments(&rest[range.clone()]).into_iter();
+                // A quoted argument may be a command line itself, as in `sh -c '…'`.
+                let inner = shell_secrets(&rest[range.clone()]).into_iter();
                 let offset = start + range.start;
-                found.extend(inner.map(|it| offset + it.start..offset + it.end));
-                at = start + range.end;
-                at += usize::from(text[at..].starts_with(QUOTES));
+                ranges.extend(inner.map(|secret| offset + secret.start..offset + secret.end));
+                index = start + range.end;
+                index += usize::from(text[index..].starts_with(QUOTES));
                 range
             }
             None => {
                 let length = value_length(rest, char::is_whitespace);
-                at = start + length;
+                index = start + length;
                 0..rest[..length].trim_end_matches([',', ';']).len()
             }
         };
         let (word, offset) = (&rest[range.clone()], start + range.start);
         // A dash begins an item of a YAML list.
         if word != "-"
-            && let Some(value) = scanner.flag_value(word)
-            // `assignments` knows where a quoted value ends.
+            && let Some(value) = scanner.secret_flag_value(word)
+            // Quoted values after `=` are left to `assigned_secrets`, which finds their closing
+            // quote.
             && !(word[..value.start].ends_with('=') && word[value.clone()].starts_with(QUOTES))
             && !is_shell_variable(&word[value.clone()])
         {
-            found.push(offset + value.start..offset + value.end);
+            ranges.push(offset + value.start..offset + value.end);
         }
     }
 }
@@ -384,7 +396,7 @@ postgres://app:{{env.PW}}@db --password {{ env.PW }} password=$PW Authorization:
         for example in EXAMPLES.lines() {
             let text = example.replace(['«', '»'], "");
             let mut marked = text.clone();
-            for range in in_text(&text).into_iter().rev() {
+            for range in secrets_in_text(&text).into_iter().rev() {
                 marked.insert(range.end, '»');
                 marked.insert(range.start, '«');
             }
@@ -398,7 +410,7 @@ postgres://app:{{env.PW}}@db --password {{ env.PW }} password=$PW Authorization:
             text in r#"(password|--token|://|mysql -p|@tcp\(|\{\{|\}\}|[=:@"'\\ \n,é1-]){0,16}"#
         ) {
             let mut end = 0;
-            for range in ArgumentScanner::default().next("", &text) {
+            for range in ArgumentScanner::default().scan_argument("", &text) {
                 assert!(end <= range.start && text.get(range.clone()).is_some());
                 end = range.end;
             }

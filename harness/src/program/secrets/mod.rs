@@ -2,9 +2,9 @@
 //!
 //! Secrets are found where they enter the process: in suites, arguments and the environment. Then:
 //!
-//! - Plans and injections, which must run again, are stored with a reference `{{env.NAME}}` in place
-//!   of each secret ([`conceal`]). A literal secret gets a generated variable.
-//! - Errors, logs and command lines, which are only read, get `***` ([`mask`]).
+//! - Plans and injections must be replayable, so each secret in them is stored as a reference
+//!   `{{env.NAME}}` ([`conceal_secrets`]). A literal secret gets a generated variable.
+//! - In errors, logs and command lines, each secret becomes `***` ([`mask_secrets`]).
 //!
 //! Operations and their results are never changed.
 //!
@@ -32,10 +32,11 @@ pub(crate) use self::find::is_secret_name;
 use self::registry::{SecretRegistry, TextPosition};
 use super::lock;
 
-/// The start of the variables that are generated for literal secrets.
+/// The prefix of the variables that are generated for literal secrets.
 pub(crate) const GENERATED_PREFIX: &str = "TRIBUNAL_SECRET_";
 const MASK: &str = "***";
-/// Options that decide a verdict. They are stored as they are, so that a run can be judged again.
+/// The key in a suite under which options affect the verdict. These options are stored unmasked, so
+/// that a run can be judged again with the same result.
 pub(crate) const VERBATIM_KEY: &str = "crash";
 
 static REGISTRY: LazyLock<Mutex<SecretRegistry>> =
@@ -46,93 +47,96 @@ fn registry() -> MutexGuard<'static, SecretRegistry> {
 }
 
 /// The environment variables that a text refers to by `{{env.NAME}}`.
-pub(crate) fn references(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn referenced_variables(text: &str) -> impl Iterator<Item = &str> {
     template::variables(text).filter_map(|name| name.strip_prefix("env."))
 }
 
 /// The value of a variable: as it was defined in this process, or from the environment.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    registry().variable(name)
+pub(crate) fn variable_value(name: &str) -> Option<String> {
+    registry().variable_value(name)
 }
 
-/// Defines a variable for this process, whatever the environment says.
-pub(crate) fn define(name: &str, value: &str) {
-    registry().define(name, value);
+/// Defines a variable for this process, overriding the environment.
+pub(crate) fn define_variable(name: &str, value: &str) {
+    registry().define_variable(name, value);
 }
 
-/// The variables that a stored plan refers to, as far as they have values.
-pub(crate) fn variables_of(yaml: &str) -> BTreeMap<String, String> {
-    let value = |name: &str| Some((name.to_owned(), variable(name)?));
-    references(yaml).filter_map(value).collect()
+/// The names and values of the variables that a stored plan refers to. Undefined ones are left out.
+pub(crate) fn variables_used_by(yaml: &str) -> BTreeMap<String, String> {
+    let value = |name: &str| Some((name.to_owned(), variable_value(name)?));
+    referenced_variables(yaml).filter_map(value).collect()
 }
 
-/// All variables that plans of this process refer to, for the processes that run these plans.
-pub(crate) fn variables() -> BTreeMap<String, String> {
+/// All variables that this process has defined or looked up. Child processes need them to run its
+/// plans.
+pub(crate) fn defined_variables() -> BTreeMap<String, String> {
     registry().variables.clone()
 }
 
-/// The suite file with the literal value of a generated variable.
-pub(crate) fn source(name: &str) -> Option<PathBuf> {
+/// The suite file that contains the literal value of a generated variable.
+pub(crate) fn source_file(name: &str) -> Option<PathBuf> {
     registry().sources.get(name).cloned()
 }
 
-pub(crate) fn set_source(name: &str, file: &Path) {
+pub(crate) fn set_source_file(name: &str, file: &Path) {
     registry().sources.insert(name.into(), file.into());
 }
 
-/// Declares a text, such as the name of a run, as public. A password that is a part of it is masked
-/// only where its position shows that it is one.
-pub(crate) fn add_public(text: &str) {
+/// Declares a text, such as the name of a run, as public. A password that is a substring of this
+/// text is then masked only where its context identifies it as a password, such as after
+/// `password=`.
+pub(crate) fn mark_public(text: &str) {
     registry().public.insert(text.to_owned());
 }
 
-/// Notes the secrets in options that are never stored, so that they are masked.
-pub(crate) fn learn(options: &Json) {
+/// Registers the secrets in options that are never stored, so that they are masked.
+pub(crate) fn register_secrets(options: &Json) {
     let mut registry = registry();
-    visit(&mut options.clone(), "", "", &mut |text, position| {
-        registry.learn(text, &position.secrets);
+    visit_strings(&mut options.clone(), "", "", &mut |text, position| {
+        registry.add_secret_ranges(text, &position.secrets);
     });
 }
 
-/// Replaces the references in the options of a suite with their values, and notes how to store each
-/// text. References without a value stay. `path` is the place of the options in the suite, and `key`
-/// its last key. Returns the variables that were generated for literal secrets.
-pub(crate) fn expand(options: &mut Json, path: &str, key: &str) -> Vec<String> {
+/// Replaces the `{{env.NAME}}` references in a suite's options with their values, and remembers for
+/// each string the form in which a plan stores it. References to undefined variables stay
+/// unchanged. `path` locates the options in the suite, and `key` is the last component of `path`.
+/// Returns the names of the variables generated for literal secrets.
+pub(crate) fn expand_references(options: &mut Json, path: &str, key: &str) -> Vec<String> {
     let mut registry = registry();
     let mut generated = Vec::new();
-    visit(options, path, key, &mut |text, position| {
-        generated.extend(registry.expand(text, position));
+    visit_strings(options, path, key, &mut |text, position| {
+        generated.extend(registry.expand_references(text, position));
     });
     generated
 }
 
-/// The variables that [`expand`] would generate, with their values.
-pub(crate) fn literals(options: &mut Json, path: &str, key: &str) -> Vec<(String, String)> {
+/// The variables that [`expand_references`] would generate, with their values.
+pub(crate) fn literal_secrets(options: &mut Json, path: &str, key: &str) -> Vec<(String, String)> {
     let mut literals = Vec::new();
-    visit(options, path, key, &mut |text, position| {
+    visit_strings(options, path, key, &mut |text, position| {
         let named = position.named_secrets(text).into_iter();
         literals.extend(named.map(|(name, range)| (name, text[range].to_owned())));
     });
     literals
 }
 
-/// Replaces the secrets in options with references, which [`expand`] turns into the same values.
-pub(crate) fn conceal(options: &mut Json) {
+/// Replaces the secrets in options with references. [`expand_references`] restores them.
+pub(crate) fn conceal_secrets(options: &mut Json) {
     let mut registry = registry();
-    visit(options, "", "", &mut |text, position| {
-        registry.conceal(text, position);
+    visit_strings(options, "", "", &mut |text, position| {
+        registry.conceal_secrets(text, position);
     });
 }
 
 /// Replaces the known secrets in a text with `***`.
-pub(crate) fn mask(text: &str) -> String {
-    replace(text, registry().occurrences(text), |_| MASK.into())
+pub(crate) fn mask_secrets(text: &str) -> String {
+    replace_ranges(text, registry().find_occurrences(text), |_| MASK.into())
 }
 
-/// Masks all texts in a value.
+/// Masks all strings in a JSON value.
 pub(crate) fn mask_json(value: &mut Json) {
     match value {
-        Json::String(text) => *text = mask(text),
+        Json::String(text) => *text = mask_secrets(text),
         Json::Array(items) => items.iter_mut().for_each(mask_json),
         Json::Object(map) => map.values_mut().for_each(mask_json),
         _ => {}
@@ -143,27 +147,28 @@ pub(crate) fn mask_json(value: &mut Json) {
 pub(crate) fn mask_arguments(arguments: &[String]) -> Vec<String> {
     let mut scanner = ArgumentScanner::default();
     let masked = arguments.iter().map(|argument| {
-        let secrets = scanner.next("", argument);
-        mask(&replace(argument, secrets, |_| MASK.into()))
+        let secrets = scanner.scan_argument("", argument);
+        mask_secrets(&replace_ranges(argument, secrets, |_| MASK.into()))
     });
     masked.collect()
 }
 
-/// Masks the secrets in the text of a file, which need not be valid. All byte offsets stay the same.
+/// Masks the secrets in a source file, which need not parse. All byte offsets stay the same.
 pub(crate) fn mask_source(text: &str) -> String {
-    let mut secrets = find::in_text(text);
+    let mut secrets = find::secrets_in_text(text);
     let mut registry = registry();
-    // The message beside the source may quote a value.
-    registry.learn(text, &secrets);
-    secrets.extend(registry.occurrences(text));
-    replace(text, secrets, |secret| {
+    // Register the secrets too, since the error message that is shown with this source may quote
+    // one of them.
+    registry.add_secret_ranges(text, &secrets);
+    secrets.extend(registry.find_occurrences(text));
+    replace_ranges(text, secrets, |secret| {
         let lines = secret.split('\n').map(|line| "*".repeat(line.len()));
         lines.collect::<Vec<_>>().join("\n")
     })
 }
 
 /// Replaces ranges of a text, which may overlap.
-fn replace(
+fn replace_ranges(
     text: &str,
     mut ranges: Vec<Range<usize>>,
     mut replacement: impl FnMut(&str) -> String,
@@ -181,8 +186,8 @@ fn replace(
     result + &text[end..]
 }
 
-/// Calls `visitor` for each text in options.
-fn visit(
+/// Calls `visitor` for each string in a JSON value.
+fn visit_strings(
     value: &mut Json,
     path: &str,
     key: &str,
@@ -194,7 +199,7 @@ fn visit(
                 path,
                 key,
                 previous: "",
-                secrets: find::in_field(key, text),
+                secrets: find::secrets_in_field(key, text),
             };
             visitor(text, &position);
         }
@@ -203,16 +208,17 @@ fn visit(
             for (index, item) in items.iter_mut().enumerate() {
                 let path = &format!("{path}[{index}]");
                 let Json::String(text) = item else {
-                    visit(item, path, key, visitor);
+                    visit_strings(item, path, key, visitor);
                     continue;
                 };
                 let position = TextPosition {
                     path,
                     key,
                     previous: &previous,
-                    secrets: scanner.next(key, text),
+                    secrets: scanner.scan_argument(key, text),
                 };
-                // Only a flag is the same before and after references are replaced.
+                // Use this item as context for the next one only if it is a plain flag, because a
+                // plain flag stays the same when references are expanded.
                 let is_flag = text.starts_with('-') && !text.contains(['=', '{']);
                 let flag = (is_flag && position.secrets.is_empty()).then(|| text.clone());
                 visitor(text, &position);
@@ -221,7 +227,7 @@ fn visit(
         }
         Json::Object(map) => {
             for (key, value) in map.iter_mut().filter(|(key, _)| *key != VERBATIM_KEY) {
-                visit(value, &format!("{path}.{key}"), key, visitor);
+                visit_strings(value, &format!("{path}.{key}"), key, visitor);
             }
         }
         _ => {}

@@ -9,12 +9,13 @@ use serde_json::Value as Json;
 use tribunal_results::template;
 
 use super::find::{self, ArgumentScanner};
-use super::{GENERATED_PREFIX, replace};
-use crate::program::cache::hash;
+use super::{GENERATED_PREFIX, replace_ranges};
+use crate::program::cache::hash_bytes;
 
-/// A secret that mixes letters with digits or symbols is masked everywhere from this length on.
+/// A secret that mixes letters with digits or symbols is masked everywhere if it is this long.
 const MIXED_LENGTH_MIN: usize = 6;
-/// The same for words and numbers. Shorter ones, such as `postgres`, occur in ordinary text.
+/// A secret that is a plain word or number is masked everywhere if it has at least this length.
+/// Shorter ones, such as `postgres`, also occur in ordinary text.
 const PLAIN_LENGTH_MIN: usize = 12;
 /// What URLs encode: all but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
@@ -23,32 +24,34 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// Where a text stands in options.
+/// The position of a string in a suite's options.
 pub(super) struct TextPosition<'a> {
     pub(super) path: &'a str,
     pub(super) key: &'a str,
     /// The flag before it in a list, if any.
     pub(super) previous: &'a str,
-    /// Its literal secrets, in order.
+    /// The byte ranges of the literal secrets in the string, in order.
     pub(super) secrets: Vec<Range<usize>>,
 }
 
 impl TextPosition<'_> {
-    /// Names each secret after its surroundings. The name reveals nothing about the value, and
-    /// changes if the suite is edited so that the place may hold a secret for something else.
+    /// Generates a variable name for each secret, by hashing its position and the surrounding text.
+    /// The name reveals nothing about the value. Editing the surroundings changes the name, so an
+    /// old secret is not reused for another purpose.
     pub(super) fn named_secrets(&self, text: &str) -> Vec<(String, Range<usize>)> {
-        let surroundings = replace(text, self.secrets.clone(), |_| "\0".into());
+        let surroundings = replace_ranges(text, self.secrets.clone(), |_| "\0".into());
         let name = |index: usize| {
             let place = format!("{} {} {index} {surroundings}", self.path, self.previous);
-            let digest = hash(place.as_bytes()).to_uppercase();
+            let digest = hash_bytes(place.as_bytes()).to_uppercase();
             format!("{GENERATED_PREFIX}{}", &digest[..8])
         };
         let secrets = self.secrets.iter().cloned().enumerate();
         secrets.map(|(index, range)| (name(index), range)).collect()
     }
 
-    /// Identifies a text in a suite and in its plans, whose paths differ.
-    fn identity(&self, text: &str) -> [String; 3] {
+    /// The key under which a text's stored form is cached. It omits the path, which differs between
+    /// a suite and its plans.
+    fn template_key(&self, text: &str) -> [String; 3] {
         [self.key, self.previous, text].map(str::to_owned)
     }
 }
@@ -60,24 +63,27 @@ pub(super) struct SecretRegistry {
     pub(super) variables: BTreeMap<String, String>,
     pub(super) sources: BTreeMap<String, PathBuf>,
     pub(super) public: BTreeSet<String>,
-    /// The stored form of each text of a plan that has one.
+    /// Maps each string of a plan that contains secrets or variables to its stored form.
     templates: BTreeMap<[String; 3], String>,
 }
 
 impl SecretRegistry {
-    /// Knows the secrets in the arguments and the environment, which nodes inherit.
+    /// Registers the secrets in the arguments and in the environment, which nodes inherit.
     pub(super) fn from_process() -> Self {
         let mut registry = Self::default();
         for (name, value) in std::env::vars_os() {
             let value = value.to_string_lossy();
-            if !is_path(&value) {
-                registry.learn(&value, &find::in_field(&name.to_string_lossy(), &value));
+            if !is_existing_path(&value) {
+                registry.add_secret_ranges(
+                    &value,
+                    &find::secrets_in_field(&name.to_string_lossy(), &value),
+                );
             }
         }
         let mut scanner = ArgumentScanner::default();
         for argument in std::env::args_os() {
             let argument = argument.to_string_lossy();
-            registry.learn(&argument, &scanner.next("", &argument));
+            registry.add_secret_ranges(&argument, &scanner.scan_argument("", &argument));
         }
         let directory = std::env::current_dir().unwrap_or_default();
         registry.public.insert(directory.display().to_string());
@@ -88,19 +94,21 @@ impl SecretRegistry {
         self.values.is_empty()
     }
 
-    pub(super) fn learn(&mut self, text: &str, secrets: &[Range<usize>]) {
+    pub(super) fn add_secret_ranges(&mut self, text: &str, secrets: &[Range<usize>]) {
         for range in secrets {
-            self.add(&text[range.clone()]);
+            self.add_secret(&text[range.clone()]);
         }
     }
 
-    fn add(&mut self, secret: &str) {
+    /// Registers a secret, in each encoding in which a program may print it.
+    fn add_secret(&mut self, secret: &str) {
         let decoded = percent_decode_str(secret).decode_utf8_lossy();
-        // The range may include the rest of a connection string, a list or a quoted text.
+        // The detected secret may extend into the rest of a connection string, list or quoted text,
+        // so also register its first part.
         let first = secret.split([';', ',', '&']).next().unwrap_or_default();
         let first = first.trim_end_matches(['"', '\'', ']', '}', ' ']);
         let forms = [secret, &decoded, first, &secret.replace('\\', "")];
-        // Logs are masked line by line.
+        // Logs are masked line by line, so each line of a multi-line secret is registered too.
         for form in forms.into_iter().chain(secret.lines()) {
             let json = Json::from(form).to_string();
             let json = &json[1..json.len() - 1];
@@ -109,7 +117,7 @@ impl SecretRegistry {
                 form.to_owned(),
                 json.to_owned(),
                 escape_non_ascii(json),
-                // Python's `repr`.
+                // The secret as Python's `repr` escapes it.
                 form.replace('\\', r"\\").replace('\'', r"\'"),
                 form.replace('\'', r"'\''"),
                 encoded.replace("%20", "+"),
@@ -119,29 +127,35 @@ impl SecretRegistry {
         self.values.remove("");
     }
 
-    pub(super) fn variable(&mut self, name: &str) -> Option<String> {
+    pub(super) fn variable_value(&mut self, name: &str) -> Option<String> {
         if !self.variables.contains_key(name) {
-            self.define(name, &std::env::var(name).ok()?);
+            self.define_variable(name, &std::env::var(name).ok()?);
         }
         self.variables.get(name).cloned()
     }
 
-    pub(super) fn define(&mut self, name: &str, value: &str) {
-        // Of a URL, only the password is secret. Another value may be one as a whole,
+    pub(super) fn define_variable(&mut self, name: &str, value: &str) {
+        // In a URL, only the password is secret. Any other value counts as a secret as a whole,
         // unless it is a plain word or number.
-        let secrets = find::in_field(name, value);
-        self.learn(value, &secrets);
+        let secrets = find::secrets_in_field(name, value);
+        self.add_secret_ranges(value, &secrets);
         let is_generated = name.starts_with(GENERATED_PREFIX);
-        if is_generated || (secrets.is_empty() && is_mixed(value) && !is_path(value)) {
-            self.add(value);
+        if is_generated
+            || (secrets.is_empty() && has_mixed_characters(value) && !is_existing_path(value))
+        {
+            self.add_secret(value);
         }
         self.variables.insert(name.into(), value.into());
     }
 
     /// Replaces the references in a text, and remembers its stored form. Returns the new variables.
-    pub(super) fn expand(&mut self, text: &mut String, position: &TextPosition<'_>) -> Vec<String> {
-        let (stored, generated) = self.with_references(text, position);
-        *text = template::substitute(text, |name| self.variable(name.strip_prefix("env.")?));
+    pub(super) fn expand_references(
+        &mut self,
+        text: &mut String,
+        position: &TextPosition<'_>,
+    ) -> Vec<String> {
+        let (stored, generated) = self.replace_literals(text, position);
+        *text = template::substitute(text, |name| self.variable_value(name.strip_prefix("env.")?));
         if stored != *text {
             let is_flag_value = find::is_secret_name(position.previous);
             let name = if is_flag_value {
@@ -149,33 +163,36 @@ impl SecretRegistry {
             } else {
                 position.key
             };
-            self.learn(text, &find::in_field(name, text));
-            self.templates.insert(position.identity(text), stored);
+            self.add_secret_ranges(text, &find::secrets_in_field(name, text));
+            self.templates.insert(position.template_key(text), stored);
         }
         generated
     }
 
-    /// Replaces a text with its stored form.
-    pub(super) fn conceal(&mut self, text: &mut String, position: &TextPosition<'_>) {
+    /// Replaces a text with the form in which a plan stores it, where each secret is an
+    /// `{{env.NAME}}` reference.
+    pub(super) fn conceal_secrets(&mut self, text: &mut String, position: &TextPosition<'_>) {
         // A plan may have been built or changed after its suite was read.
-        let known = self.templates.get(&position.identity(text)).cloned();
-        *text = known.unwrap_or_else(|| self.with_references(text, position).0);
-        // The same secret may also stand where nothing shows that it is one.
+        let known = self.templates.get(&position.template_key(text)).cloned();
+        *text = known.unwrap_or_else(|| self.replace_literals(text, position).0);
+        // A known secret may also occur in a context that does not identify it as a secret, so
+        // search for its value too.
         for (name, value) in &self.variables {
             if self.values.contains(value) && self.is_distinctive(value) {
                 let parts = find::literal_parts(text).into_iter();
-                let found = parts.flat_map(|part| {
+                let ranges = parts.flat_map(|part| {
                     let matches = text[part.clone()].match_indices(value.as_str());
-                    matches.map(move |(at, _)| part.start + at..part.start + at + value.len())
+                    matches
+                        .map(move |(index, _)| part.start + index..part.start + index + value.len())
                 });
-                let found = found.filter(|range| !text[..range.start].ends_with('{'));
-                *text = replace(text, found.collect(), |_| reference(name));
+                let ranges = ranges.filter(|range| !text[..range.start].ends_with('{'));
+                *text = replace_ranges(text, ranges.collect(), |_| format_reference(name));
             }
         }
     }
 
     /// Defines a variable for each literal secret. Returns the text with references, and the names.
-    fn with_references(
+    fn replace_literals(
         &mut self,
         text: &str,
         position: &TextPosition<'_>,
@@ -183,21 +200,26 @@ impl SecretRegistry {
         let mut names = Vec::new();
         for (mut name, range) in position.named_secrets(text) {
             let value = &text[range];
-            // Two suites may have different secrets at the same place.
-            while self.variables.get(&name).is_some_and(|it| it != value) {
+            // Two suites may have different secrets at the same position, which then need different
+            // variable names.
+            while self
+                .variables
+                .get(&name)
+                .is_some_and(|known| known != value)
+            {
                 name.push('X');
             }
-            self.define(&name, value);
+            self.define_variable(&name, value);
             names.push(name);
         }
-        let mut references = names.iter().map(|name| reference(name));
+        let mut references = names.iter().map(|name| format_reference(name));
         let next = |_: &str| references.next().unwrap_or_default();
-        (replace(text, position.secrets.clone(), next), names)
+        (replace_ranges(text, position.secrets.clone(), next), names)
     }
 
-    /// Whether a text can be taken for this secret wherever it occurs.
+    /// Whether a secret is unusual enough to be masked wherever it occurs.
     fn is_distinctive(&self, secret: &str) -> bool {
-        let length_min = if is_mixed(secret) {
+        let length_min = if has_mixed_characters(secret) {
             MIXED_LENGTH_MIN
         } else {
             PLAIN_LENGTH_MIN
@@ -205,25 +227,33 @@ impl SecretRegistry {
         secret.len() >= length_min && !self.public.iter().any(|text| text.contains(secret))
     }
 
-    /// Where secrets occur in a text: distinctive ones anywhere, others in the position of a secret.
-    pub(super) fn occurrences(&self, text: &str) -> Vec<Range<usize>> {
-        let (mut found, mut positions) = (Vec::new(), None);
-        for secret in self.values.iter().filter(|it| text.contains(it.as_str())) {
-            // A line with nothing else is a password file, or a program that echoes its password.
+    /// The byte ranges of known secrets in a text. Distinctive secrets match anywhere; others only
+    /// where a secret is expected, such as after `password=`.
+    pub(super) fn find_occurrences(&self, text: &str) -> Vec<Range<usize>> {
+        let (mut ranges, mut positions) = (Vec::new(), None);
+        for secret in self
+            .values
+            .iter()
+            .filter(|value| text.contains(value.as_str()))
+        {
+            // A secret alone on a line comes from a password file, or from a program that echoes it.
             let is_alone = secret.len() >= MIXED_LENGTH_MIN && text.trim() == secret.as_str();
             if is_alone || self.is_distinctive(secret) {
                 let matches = text.match_indices(secret.as_str());
-                found.extend(matches.map(|(at, _)| at..at + secret.len()));
+                ranges.extend(matches.map(|(index, _)| index..index + secret.len()));
                 continue;
             }
-            for position in positions.get_or_insert_with(|| find::in_text(text)).iter() {
+            for position in positions
+                .get_or_insert_with(|| find::secrets_in_text(text))
+                .iter()
+            {
                 let rest = text[position.start..].strip_prefix(secret.as_str());
                 if rest.is_some_and(|rest| !rest.starts_with(char::is_alphanumeric)) {
-                    found.push(position.start..position.start + secret.len());
+                    ranges.push(position.start..position.start + secret.len());
                 }
             }
         }
-        found
+        ranges
     }
 }
 
@@ -237,17 +267,17 @@ fn escape_non_ascii(text: &str) -> String {
 }
 
 /// Whether a text mixes letters with digits or symbols.
-fn is_mixed(text: &str) -> bool {
+fn has_mixed_characters(text: &str) -> bool {
     text.contains(char::is_alphabetic)
         && text.contains(|c: char| !c.is_alphabetic() && !"-_ ".contains(c))
 }
 
-fn reference(name: &str) -> String {
+fn format_reference(name: &str) -> String {
     format!("{{{{env.{name}}}}}")
 }
 
-/// A variable that names a file is no secret, and messages need the path.
-fn is_path(value: &str) -> bool {
+/// Whether a value is an existing absolute path. Paths are not masked, since messages need them.
+fn is_existing_path(value: &str) -> bool {
     value.starts_with('/') && Path::new(value).exists()
 }
 
@@ -257,8 +287,8 @@ mod tests {
 
     fn masked(secret: &str, text: &str) -> String {
         let mut registry = SecretRegistry::default();
-        registry.add(secret);
-        replace(text, registry.occurrences(text), |_| "***".into())
+        registry.add_secret(secret);
+        replace_ranges(text, registry.find_occurrences(text), |_| "***".into())
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Collects what assertions inside nodes and clients write, with the time at which it was seen.
+//! Collects the assertion records of nodes and clients, and timestamps them as they are read.
 //!
-//! Each start of a program has a [file](assertion_files) of its own, named in its environment. The
-//! SDKs write a failure only once, so a record that is lost or damaged must prevent a pass.
+//! Each time a node or client process starts, it gets its own [file](assertion_files), whose path
+//! is passed in its environment. The Antithesis SDKs report each failed assertion only once, so a
+//! lost or damaged record must prevent the run from passing.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -36,14 +37,17 @@ use crate::program::clock::RunClock;
 use crate::program::lock;
 use crate::record::{self, ASSERTIONS};
 
-/// The longest pause between polls, and so the precision of the times of violations.
+/// The longest pause between polls of the assertion files. It bounds the error in the timestamp of
+/// a violation.
 const SLOW_POLL: Duration = Duration::from_millis(50);
-/// The pause once an SDK writes: a record must be read before a child process truncates it.
+/// The pause between polls once an SDK has written anything. It is short, because a record must be
+/// read before a child process truncates the file.
 const FAST_POLL: Duration = Duration::from_millis(5);
-/// With more files, fast polling would cost too much.
+/// The maximum number of assertion files for which fast polling is used. With more files it would
+/// use too much CPU time.
 const FAST_FILES_MAX: usize = 64;
 
-/// Collects until it is ended.
+/// Polls all assertion files in the background until it is finished.
 #[derive(Debug)]
 pub(super) struct AssertionCollector {
     sources: Arc<Mutex<Vec<AssertionSource>>>,
@@ -51,7 +55,7 @@ pub(super) struct AssertionCollector {
     task: AbortHandle,
 }
 
-/// A node, or all clients.
+/// The assertion files of one node, or those of all clients together.
 #[derive(Debug, Default)]
 struct AssertionSource {
     dir: PathBuf,
@@ -65,7 +69,7 @@ impl AssertionCollector {
     pub(super) fn start(dir: &RunDir, nodes: &[NodeId], clock: RunClock) -> Self {
         let nodes = nodes.iter().map(|id| dir.node(id));
         let sources = nodes
-            .chain([record::clients(dir)])
+            .chain([record::clients_dir(dir)])
             .map(AssertionSource::new);
         let sources = Arc::new(Mutex::new(sources.collect::<Vec<_>>()));
         let polled = Arc::clone(&sources);
@@ -83,11 +87,11 @@ impl AssertionCollector {
     }
 
     /// Collects the last records and removes the SDKs' files. Returns the harness errors.
-    pub(super) fn end(self) -> Vec<String> {
+    pub(super) fn finish(self) -> Vec<String> {
         self.task.abort();
         let mut errors = Vec::new();
         for source in lock(&self.sources).iter_mut() {
-            if let Err(error) = source.end(self.clock.now()) {
+            if let Err(error) = source.finish(self.clock.now()) {
                 let path = source.dir.join(ASSERTIONS);
                 errors.push(format!("cannot write {}: {error}", path.display()));
             }
@@ -96,9 +100,9 @@ impl AssertionCollector {
     }
 }
 
-/// Returns the pause before the next poll.
+/// Polls every source, and returns the pause before the next poll.
 fn poll_all(sources: &mut [AssertionSource], now: Nanos) -> Duration {
-    sources.iter_mut().for_each(|source| source.poll(now));
+    sources.iter_mut().for_each(|source| source.poll_files(now));
     let files = || sources.iter().flat_map(|source| source.files.values());
     if files().count() <= FAST_FILES_MAX && files().any(FileTail::has_output) {
         FAST_POLL
@@ -115,37 +119,38 @@ impl AssertionSource {
         }
     }
 
-    /// Ignores read errors: [`end`](Self::end) reads everything again, and reports them.
-    fn poll(&mut self, now: Nanos) {
+    /// Reads new records from all files. Read errors are ignored: `finish` reads everything again
+    /// and reports them.
+    fn poll_files(&mut self, now: Nanos) {
         for number in assertion_files::numbers(&self.dir).unwrap_or_default() {
-            let _retried = self.read(number, now, false);
+            let _retried = self.read_file(number, now, false);
         }
-        self.write();
+        self.write_pending_lines();
     }
 
-    fn read(&mut self, start: u32, time: Nanos, is_last: bool) -> io::Result<()> {
-        let path = assertion_files::path(&self.dir, start);
-        let (file, store) = (self.files.entry(start).or_default(), &mut self.store);
-        let high_water = file.high_water();
+    fn read_file(&mut self, start_number: u32, time: Nanos, is_final_read: bool) -> io::Result<()> {
+        let path = assertion_files::path(&self.dir, start_number);
+        let (file, store) = (self.files.entry(start_number).or_default(), &mut self.store);
+        let high_water = file.max_offset_read();
         let mut sink = |offset: u64, segment: Segment| {
             let origin = RecordOrigin {
                 time,
-                start,
+                start: start_number,
                 offset,
                 is_reread: offset <= high_water,
             };
             for record in parse::parse_segment(&segment) {
-                store.add(record, origin);
+                store.add_record(record, origin);
             }
         };
-        if is_last {
-            file.drain(&path, &mut sink)
+        if is_final_read {
+            file.read_to_end(&path, &mut sink)
         } else {
-            file.poll(&path, &mut sink)
+            file.read_new_data(&path, &mut sink)
         }
     }
 
-    fn write(&mut self) {
+    fn write_pending_lines(&mut self) {
         let lines = std::mem::take(&mut self.store.pending);
         if lines.is_empty() {
             return;
@@ -157,12 +162,12 @@ impl AssertionSource {
         }
     }
 
-    fn end(&mut self, now: Nanos) -> io::Result<()> {
-        self.drain(now);
+    fn finish(&mut self, now: Nanos) -> io::Result<()> {
+        self.drain_files(now);
         let total = |count: fn(&FileTail) -> u64| self.files.values().map(count).sum::<u64>();
         let (lost, rewrites) = (total(|file| file.lost_bytes), total(|file| file.rewrites));
         if lost > 0 {
-            let text = format!("truncated its assertion file before {lost} bytes were read");
+            let text = format!("truncated its assertion file, so {lost} unread bytes were lost");
             self.store.add_problem(now, text);
         }
         if rewrites > 0 {
@@ -170,7 +175,7 @@ impl AssertionSource {
             self.store.add_omission(now, text);
         }
         self.store.add_summary(now);
-        self.write();
+        self.write_pending_lines();
         if let Some(error) = self.write_error.take() {
             return Err(error);
         }
@@ -183,19 +188,21 @@ impl AssertionSource {
         Ok(())
     }
 
-    fn drain(&mut self, now: Nanos) {
+    /// Reads every file to its end, and records a problem if any is unreadable.
+    fn drain_files(&mut self, now: Nanos) {
         let mut errors = Vec::new();
         let mut numbers = assertion_files::numbers(&self.dir).unwrap_or_else(|error| {
             errors.push(error);
             Vec::new()
         });
-        // Empty files of test commands are removed; any other file must still exist.
+        // A test command's file is removed if it stayed empty. Every file that had output must
+        // still exist, so include it even if it is no longer listed.
         let written = self.files.iter().filter(|(_, file)| file.has_output());
         numbers.extend(written.map(|(number, _)| *number));
         numbers.sort_unstable();
         numbers.dedup();
         for number in numbers {
-            errors.extend(self.read(number, now, true).err());
+            errors.extend(self.read_file(number, now, true).err());
         }
         if let Some(first) = errors.first() {
             let text = format!("has unreadable assertion files ({}): {first}", errors.len());

@@ -1,4 +1,5 @@
-//! Interprets the segments of an SDK's output, and decides whether a damaged one matters.
+//! Interprets the segments of an SDK's output, and decides whether a damaged segment could hide a
+//! failed assertion.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +7,10 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value as Json};
 use tribunal_results::assertion::{Assertion, SourceLocation};
 
-use super::scanner::Segment;
+use super::scanner::{ASSERT, Segment};
 
-/// The name of the record of an assertion.
-pub(super) const ASSERT: &str = "antithesis_assert";
 const ASSERT_START: &str = "{\"antithesis_assert\"";
-/// Texts that identify the remains of an assertion.
+/// Substrings that identify a fragment of an assertion.
 const ASSERTION_MARKS: [&str; 4] = [ASSERT, "assert_type", "must_hit", "\"condition\""];
 const QUOTED_MAX: usize = 120;
 
@@ -20,9 +19,9 @@ pub(super) enum SdkRecord {
     Assertion(Box<Assertion>),
     /// Any other object: an event, guidance, the SDK's version.
     Event(Map<String, Json>),
-    /// Unparsable text that could be a failed assertion, with its beginning.
+    /// Unparsable text that could be a failed assertion. Holds the beginning of the text.
     Suspect(String),
-    /// Unparsable text that cannot be one.
+    /// Unparsable text that cannot be a failed assertion.
     Noise,
 }
 
@@ -31,8 +30,8 @@ pub(super) fn parse_segment(segment: &Segment) -> Vec<SdkRecord> {
     if let Some(record) = parse_object(&text) {
         return vec![record];
     }
-    // A whole assertion may follow a torn record on the same line.
-    let starts = text.match_indices(ASSERT_START).map(|(at, _)| at);
+    // A complete assertion may follow a partly written record on the same line.
+    let starts = text.match_indices(ASSERT_START).map(|(index, _)| index);
     let mut bounds: Vec<usize> = [0].into_iter().chain(starts).chain([text.len()]).collect();
     bounds.dedup();
     let pieces = bounds.windows(2).map(|pair| &text[pair[0]..pair[1]]);
@@ -40,7 +39,7 @@ pub(super) fn parse_segment(segment: &Segment) -> Vec<SdkRecord> {
         .map(|piece| parse_object(piece).unwrap_or_else(|| classify_fragment(piece)))
         .collect();
     if segment.omits_assertion {
-        records.push(suspect(&text));
+        records.push(suspect_record(&text));
     }
     records
 }
@@ -57,7 +56,8 @@ fn parse_object(text: &str) -> Option<SdkRecord> {
     parse_assertion(&fields).map(|assertion| SdkRecord::Assertion(Box::new(assertion)))
 }
 
-/// Values that only other parsers accept, such as `1e999` and lone surrogates, become texts.
+/// Parses the values of an object. Values that `serde_json` rejects, such as `1e999` and lone
+/// surrogates, become strings.
 fn parse_values(fields: BTreeMap<String, &RawValue>) -> Map<String, Json> {
     let parse =
         |raw: &RawValue| serde_json::from_str(raw.get()).unwrap_or_else(|_| Json::from(raw.get()));
@@ -65,17 +65,20 @@ fn parse_values(fields: BTreeMap<String, &RawValue>) -> Map<String, Json> {
     fields.map(|(name, raw)| (name, parse(raw))).collect()
 }
 
-/// Returns `None` if the fields do not tell whether the assertion held.
+/// Returns `None` if the fields do not determine whether the assertion held.
 fn parse_assertion(fields: &Map<String, Json>) -> Option<Assertion> {
     let flag = |name: &str| fields.get(name).map(is_truthy);
-    let assert_type = text_of(fields.get("assert_type")).unwrap_or_default();
+    let assert_type = value_as_text(fields.get("assert_type")).unwrap_or_default();
     let hit = flag("hit").unwrap_or(true);
     let is_decidable = match assert_type.as_str() {
         "always" => flag("condition").is_some(),
         "reachability" => flag("must_hit").is_some(),
         other => other == "sometimes",
     };
-    let (id, message) = (text_of(fields.get("id")), text_of(fields.get("message")));
+    let (id, message) = (
+        value_as_text(fields.get("id")),
+        value_as_text(fields.get("message")),
+    );
     let location = |name: &str| fields.get("location")?.get(name);
     (is_decidable || !hit).then(|| Assertion {
         id: id.clone().or_else(|| message.clone()).unwrap_or_default(),
@@ -85,15 +88,15 @@ fn parse_assertion(fields: &Map<String, Json>) -> Option<Assertion> {
         hit,
         condition: flag("condition").unwrap_or(false),
         location: SourceLocation {
-            file: text_of(location("file")).unwrap_or_default(),
-            function: text_of(location("function")).unwrap_or_default(),
+            file: value_as_text(location("file")).unwrap_or_default(),
+            function: value_as_text(location("function")).unwrap_or_default(),
             begin_line: location("begin_line").and_then(Json::as_i64).unwrap_or(0),
         },
         details: fields.get("details").cloned().unwrap_or_default(),
     })
 }
 
-fn text_of(value: Option<&Json>) -> Option<String> {
+fn value_as_text(value: Option<&Json>) -> Option<String> {
     match value? {
         Json::Null => None,
         Json::String(text) => Some(text.clone()),
@@ -101,8 +104,8 @@ fn text_of(value: Option<&Json>) -> Option<String> {
     }
 }
 
-/// The Python SDK writes a condition as it gets it, and judges it by Python's rules. The text
-/// `"false"` comes from shell scripts.
+/// Whether a value counts as true by Python's rules, since the Python SDK accepts any value as a
+/// condition. The string `"false"`, which shell scripts write, is false too.
 fn is_truthy(value: &Json) -> bool {
     match value {
         Json::Null => false,
@@ -145,19 +148,19 @@ fn classify_fragment(text: &str) -> SdkRecord {
         }
     };
     if could_be_violation {
-        suspect(text)
+        suspect_record(text)
     } else {
         SdkRecord::Noise
     }
 }
 
-/// Whether the first fields of a torn assertion rule out a violation.
+/// Whether the surviving first fields of a partly written assertion prove that it was not violated.
 fn is_known_to_hold(fields: &str) -> bool {
-    // If fields repeat, the output of two threads is mixed.
+    // Repeated fields mean that the output of two threads is interleaved.
     let is_mixed = ASSERTION_MARKS
         .iter()
         .any(|mark| fields.matches(mark).count() > 1);
-    // `details` may have fields with the same names.
+    // Look only at the text before `details`, since that object may have fields with the same names.
     let head = fields.split("\"details\"").next().unwrap_or_default();
     let has = |field: &str| head.contains(field);
     !is_mixed
@@ -167,6 +170,6 @@ fn is_known_to_hold(fields: &str) -> bool {
             || (has("\"assert_type\":\"always\"") && has("\"condition\":true")))
 }
 
-fn suspect(text: &str) -> SdkRecord {
+fn suspect_record(text: &str) -> SdkRecord {
     SdkRecord::Suspect(text.trim().chars().take(QUOTED_MAX).collect())
 }

@@ -5,13 +5,16 @@
 
 use serde_json::Value as Json;
 
-/// The longest field of an object, in bytes. A longer one is replaced by a text with its beginning,
-/// because the fields that decide an assertion may follow its `details`.
+/// The key that marks an assertion record.
+pub(super) const ASSERT: &str = "antithesis_assert";
+/// The longest field of an object, in bytes. A longer one is replaced by a preview, and scanning
+/// continues, because the fields that decide an assertion may follow its `details`.
 const FIELD_MAX: usize = 16 << 10;
 const FIELD_PREVIEW: usize = 1 << 10;
 /// The longest object after its fields were shortened, in bytes.
 const OBJECT_MAX: usize = 256 << 10;
-/// Deeper fields are shortened, too: JSON parsers refuse them.
+/// The maximum nesting depth. More deeply nested fields are replaced by a preview, since JSON
+/// parsers reject them.
 const DEPTH_MAX: u32 = 64;
 /// The depth of the fields in `{"antithesis_assert":{"field":…}}`.
 const FIELD_DEPTH: u32 = 2;
@@ -21,7 +24,8 @@ const FIELD_DEPTH: u32 = 2;
 pub(super) struct Segment {
     /// An object with balanced brackets, an unfinished one, or the text between objects.
     pub(super) bytes: Vec<u8>,
-    /// Whether the name of an assertion record occurred in bytes that were left out.
+    /// Whether the key that marks an assertion record occurred in bytes that were dropped from this
+    /// segment.
     pub(super) omits_assertion: bool,
 }
 
@@ -34,31 +38,32 @@ pub(super) struct ObjectScanner {
     /// Where the value of the current field begins in the segment.
     field_start: Option<usize>,
     is_field_cut: bool,
-    /// How much of the name of an assertion record the last bytes match.
+    /// The length of the prefix of `ASSERT` that the last bytes match.
     matched: usize,
 }
 
 impl ObjectScanner {
-    /// Takes the next byte, and returns the segment that it completes, if any.
-    pub(super) fn push(&mut self, byte: u8) -> Option<Segment> {
-        // Zeros fill the hole that a writer leaves after another process truncated the file.
+    /// Consumes the next byte, and returns the segment that it completes, if any.
+    pub(super) fn push_byte(&mut self, byte: u8) -> Option<Segment> {
+        // Zero bytes also end a segment. They appear when a writer continues at its old offset
+        // after another process has truncated the file.
         if byte == b'\n' || byte == 0 {
-            return self.finish();
+            return self.take_segment();
         }
         if self.depth == 0 {
-            let text = (byte == b'{').then(|| self.finish()).flatten();
+            let text = (byte == b'{').then(|| self.take_segment()).flatten();
             self.depth = u32::from(byte == b'{');
-            self.append(byte);
+            self.append_byte(byte);
             return text;
         }
         if self.in_string {
             self.in_string = self.is_escaped || byte != b'"';
             self.is_escaped = !self.is_escaped && byte == b'\\';
-            self.append(byte);
+            self.append_byte(byte);
             return None;
         }
         if self.depth == FIELD_DEPTH && matches!(byte, b',' | b'}' | b']') {
-            self.end_field();
+            self.finish_field();
         }
         match byte {
             b'"' => self.in_string = true,
@@ -66,15 +71,15 @@ impl ObjectScanner {
             b'}' | b']' => self.depth -= 1,
             _ => {}
         }
-        self.append(byte);
+        self.append_byte(byte);
         if self.depth == FIELD_DEPTH && byte == b':' && self.field_start.is_none() {
             self.field_start = Some(self.segment.bytes.len());
         }
-        (self.depth == 0).then(|| self.finish()).flatten()
+        (self.depth == 0).then(|| self.take_segment()).flatten()
     }
 
-    /// Returns the unfinished segment, if any, and starts anew.
-    pub(super) fn finish(&mut self) -> Option<Segment> {
+    /// Returns the unfinished segment, if any, and resets the scanner.
+    pub(super) fn take_segment(&mut self) -> Option<Segment> {
         if self.segment.bytes.is_empty() {
             return None;
         }
@@ -82,13 +87,13 @@ impl ObjectScanner {
         (!segment.bytes.trim_ascii().is_empty()).then_some(segment)
     }
 
-    fn append(&mut self, byte: u8) {
+    fn append_byte(&mut self, byte: u8) {
         let length = self.segment.bytes.len();
         if let Some(start) = self.field_start {
             self.is_field_cut |= length - start >= FIELD_MAX || self.depth > DEPTH_MAX;
         }
         let is_omitted = self.is_field_cut || length >= OBJECT_MAX;
-        let name = super::parse::ASSERT.as_bytes();
+        let name = ASSERT.as_bytes();
         self.matched = if name.get(self.matched) == Some(&byte) {
             self.matched + 1
         } else {
@@ -100,11 +105,12 @@ impl ObjectScanner {
         }
     }
 
-    fn end_field(&mut self) {
+    /// Ends the current field. If its value was too long or too deep, replaces it with a preview.
+    fn finish_field(&mut self) {
         let is_cut = std::mem::take(&mut self.is_field_cut);
         if let Some(start) = self.field_start.take().filter(|_| is_cut) {
             let mut value = self.segment.bytes.split_off(start);
-            let name = super::parse::ASSERT.as_bytes();
+            let name = ASSERT.as_bytes();
             self.segment.omits_assertion |= memchr::memmem::find(&value, name).is_some();
             value.truncate(FIELD_PREVIEW);
             let preview = format!("{}…", String::from_utf8_lossy(value.trim_ascii()));

@@ -10,14 +10,15 @@ use tokio::time::sleep;
 use tribunal_nemesis::schedule::StepTriggers;
 use tribunal_targets::target::assertion_files;
 
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REQUEST_BYTES_MAX: u64 = 64;
-/// Longer than any run, and short enough to add to an instant.
+/// The longest time for which a request can suspend faults. It is longer than any run, but small
+/// enough that adding it to an `Instant` cannot overflow.
 const QUIET_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Serves the test commands whose files are in these directories, until it is dropped. A request
-/// is acknowledged, by removing its file, when no fault is in force.
-pub(crate) async fn serve(directories: Vec<PathBuf>, triggers: Arc<StepTriggers>) {
+/// Polls these directories for requests to suspend faults, until the future is dropped.
+/// Acknowledges each request by removing its file once no fault is active.
+pub(crate) async fn serve_stop_requests(directories: Vec<PathBuf>, triggers: Arc<StepTriggers>) {
     let listen = |directory: &PathBuf| {
         let folder = assertion_files::accept_stop_requests(directory);
         folder
@@ -34,7 +35,10 @@ pub(crate) async fn serve(directories: Vec<PathBuf>, triggers: Arc<StepTriggers>
             .flatten()
             .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
             .map(|entry| entry.path())
-            .filter(|path| path.extension().is_some_and(|it| it == "request"))
+            .filter(|path| {
+                path.extension()
+                    .is_some_and(|extension| extension == "request")
+            })
             .collect();
         for request in &requests {
             match read_request(request) {
@@ -45,7 +49,7 @@ pub(crate) async fn serve(directories: Vec<PathBuf>, triggers: Arc<StepTriggers>
                 tracing::warn!("cannot remove {}: {error}", request.display());
             }
         }
-        sleep(POLL_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -9,11 +9,12 @@ use tribunal_results::assertion::{Assertion, AssertionLine, OMISSION};
 
 use super::parse::SdkRecord;
 
-/// The bytes that are kept of violations, and again of other assertions. Each kind has its own
-/// limit, so that a flood of one cannot displace another.
+/// The limit in bytes for violations, and separately for other assertions, so that a flood of one
+/// kind cannot displace the other.
 const ASSERTION_BYTES_MAX: usize = 8 << 20;
 const EVENT_BYTES_MAX: usize = 1 << 20;
-/// After this many violations, those that an earlier start reported are not kept again.
+/// Once this many violations are stored, an assertion that is violated again after a process
+/// restart is no longer stored again.
 const REPEATS_MAX: usize = 256;
 /// How many unparsable records are remembered, to count each only once.
 const UNPARSABLE_MAX: usize = 1 << 16;
@@ -51,31 +52,32 @@ pub(super) struct RecordStore {
     noise: u64,
 }
 
-fn hash_of(value: impl Hash) -> u64 {
+fn compute_hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
 }
 
 impl RecordStore {
-    pub(super) fn add(&mut self, record: SdkRecord, origin: RecordOrigin) {
+    pub(super) fn add_record(&mut self, record: SdkRecord, origin: RecordOrigin) {
         match record {
             SdkRecord::Assertion(assertion) => self.add_assertion(*assertion, origin),
             SdkRecord::Event(fields) => self.add_event(fields, origin),
             SdkRecord::Suspect(text) => {
-                let is_new = self.note_unparsable(hash_of((origin.start, origin.offset, &text)));
+                let is_new =
+                    self.register_unparsable(compute_hash((origin.start, origin.offset, &text)));
                 self.suspects += u64::from(is_new || self.suspects == 0);
                 self.first_suspect.get_or_insert(text);
             }
             SdkRecord::Noise => {
-                let is_new = self.note_unparsable(hash_of((origin.start, origin.offset)));
+                let is_new = self.register_unparsable(compute_hash((origin.start, origin.offset)));
                 self.noise += u64::from(is_new);
             }
         }
     }
 
-    /// Returns whether the record is new.
-    fn note_unparsable(&mut self, key: u64) -> bool {
+    /// Remembers an unparsable record, and returns whether it is new.
+    fn register_unparsable(&mut self, key: u64) -> bool {
         if self.unparsable.len() < UNPARSABLE_MAX {
             self.unparsable.insert(key)
         } else {
@@ -86,16 +88,17 @@ impl RecordStore {
     fn add_assertion(&mut self, assertion: Assertion, origin: RecordOrigin) {
         let is_violated = assertion.is_violated();
         let flags = [assertion.hit, assertion.must_hit, assertion.condition];
-        let key = hash_of((
+        let key = compute_hash((
             &assertion.id,
             &assertion.message,
             &assertion.assert_type,
             flags,
         ));
-        let key_of_start = hash_of((key, origin.start));
+        let key_in_start = compute_hash((key, origin.start));
+        // A violation is kept once per process start, and any other assertion once per run.
         let is_repeat_wanted = is_violated && self.violations_kept < REPEATS_MAX;
         if self.kept.contains(if is_repeat_wanted {
-            &key_of_start
+            &key_in_start
         } else {
             &key
         }) {
@@ -103,16 +106,17 @@ impl RecordStore {
         }
         let line = AssertionLine {
             assertion: Some(assertion),
-            ..line_at(origin)
+            ..empty_line_at(origin)
         };
         let quota = if is_violated {
             &mut self.violations
         } else {
             &mut self.assertions
         };
-        if append_within(&mut self.pending, &line, quota, ASSERTION_BYTES_MAX) {
-            self.kept.extend([key, key_of_start]);
+        if append_within_quota(&mut self.pending, &line, quota, ASSERTION_BYTES_MAX) {
+            self.kept.extend([key, key_in_start]);
             self.violations_kept += usize::from(is_violated);
+        // Do not count a dropped record again when the same part of the file is read again.
         } else if !origin.is_reread || quota.dropped == 0 {
             quota.dropped += 1;
         }
@@ -132,36 +136,37 @@ impl RecordStore {
         };
         let line = AssertionLine {
             others: fields.into_iter().map(rename).collect(),
-            ..line_at(origin)
+            ..empty_line_at(origin)
         };
         let content = serde_json::to_string(&line.others).unwrap_or_default();
         if self
             .kept
-            .insert(hash_of((origin.start, origin.offset, content)))
-            && !append_within(&mut self.pending, &line, &mut self.events, EVENT_BYTES_MAX)
+            .insert(compute_hash((origin.start, origin.offset, content)))
+            && !append_within_quota(&mut self.pending, &line, &mut self.events, EVENT_BYTES_MAX)
         {
             self.events.dropped += 1;
         }
     }
 
-    /// Records a loss that could hide a violation.
+    /// Records that assertion data was lost in a way that could hide a violation. This prevents the
+    /// run from passing.
     pub(super) fn add_problem(&mut self, time: Nanos, problem: String) {
         let line = AssertionLine {
             time,
             problem: Some(problem),
             ..AssertionLine::default()
         };
-        self.pending.extend(serialize(&line));
+        self.pending.extend(to_json_line(&line));
     }
 
-    /// Records something that was left out, but does not prevent a pass.
+    /// Records that harmless data was left out. This does not prevent the run from passing.
     pub(super) fn add_omission(&mut self, time: Nanos, omission: String) {
         let line = AssertionLine {
             time,
             others: [(OMISSION.to_owned(), Json::from(omission))].into(),
             ..AssertionLine::default()
         };
-        self.pending.extend(serialize(&line));
+        self.pending.extend(to_json_line(&line));
     }
 
     /// Records the counts of everything that was left out.
@@ -176,15 +181,15 @@ impl RecordStore {
         if let count @ 1.. = self.violations.dropped {
             self.add_problem(
                 time,
-                format!("violated more assertions than are kept ({count} dropped)"),
+                format!("violated more assertions than can be stored ({count} dropped)"),
             );
         }
         for (count, text) in [
             (
                 self.assertions.dropped,
-                "wrote more passing assertions than are kept",
+                "wrote more passing assertions than can be stored",
             ),
-            (self.events.dropped, "wrote more events than are kept"),
+            (self.events.dropped, "wrote more events than can be stored"),
             (
                 self.noise,
                 "wrote unparsable records that are not failed assertions",
@@ -197,7 +202,7 @@ impl RecordStore {
     }
 }
 
-fn line_at(origin: RecordOrigin) -> AssertionLine {
+fn empty_line_at(origin: RecordOrigin) -> AssertionLine {
     AssertionLine {
         time: origin.time,
         start: origin.start,
@@ -205,17 +210,22 @@ fn line_at(origin: RecordOrigin) -> AssertionLine {
     }
 }
 
-fn serialize(line: &AssertionLine) -> Vec<u8> {
+fn to_json_line(line: &AssertionLine) -> Vec<u8> {
     // Cannot fail: all keys are strings.
     let mut bytes = serde_json::to_vec(line).unwrap_or_default();
     bytes.push(b'\n');
     bytes
 }
 
-/// Returns whether the line fitted into the quota.
-fn append_within(lines: &mut Vec<u8>, line: &AssertionLine, quota: &mut Quota, max: usize) -> bool {
-    let bytes = serialize(line);
-    let fits = quota.bytes + bytes.len() <= max;
+/// Appends a line if the quota allows it, and returns whether it did.
+fn append_within_quota(
+    lines: &mut Vec<u8>,
+    line: &AssertionLine,
+    quota: &mut Quota,
+    max_bytes: usize,
+) -> bool {
+    let bytes = to_json_line(line);
+    let fits = quota.bytes + bytes.len() <= max_bytes;
     if fits {
         quota.bytes += bytes.len();
         lines.extend(bytes);

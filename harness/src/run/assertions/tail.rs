@@ -11,10 +11,11 @@ use std::time::SystemTime;
 
 use super::scanner::{ObjectScanner, Segment};
 
-/// The most bytes that one poll reads, so that a flood does not delay the clients.
-const STEP: u64 = 256 << 10;
-/// How many bytes at each end of the part that was read are compared to detect a rewrite.
-const SAMPLE: usize = 1 << 10;
+/// The maximum number of bytes that one poll reads, so that a flood of records does not delay the
+/// clients.
+const READ_MAX: u64 = 256 << 10;
+/// A rewrite is detected by comparing this many bytes at each end of the part already read.
+const SAMPLE_BYTES: usize = 1 << 10;
 /// After this many bytes were read, their disk space is freed.
 pub(super) const RELEASE_AFTER: u64 = 16 << 20;
 
@@ -43,56 +44,58 @@ impl FileTail {
         self.high_water > 0
     }
 
-    pub(super) const fn high_water(&self) -> u64 {
+    pub(super) const fn max_offset_read(&self) -> u64 {
         self.high_water
     }
 
-    /// Reads some of what is new. Segments are repeated after a rewrite.
-    pub(super) fn poll(&mut self, path: &Path, sink: SegmentSink<'_>) -> io::Result<()> {
+    /// Reads a chunk of new data. After a rewrite, segments are delivered again.
+    pub(super) fn read_new_data(&mut self, path: &Path, sink: SegmentSink<'_>) -> io::Result<()> {
         let metadata = path.symlink_metadata()?;
         let modified = metadata.modified().ok();
         if metadata.len() == self.offset && modified == self.modified {
             return Ok(());
         }
-        let file = open(path)?;
-        self.detect_rewrite(&file, sink)?;
-        // Another process may write into the hole.
-        if self.has_hole && self.offset < STEP && modified != self.modified {
+        let file = open_regular_file(path)?;
+        self.rewind_if_rewritten(&file, sink)?;
+        // Another process may have written into the zero-filled hole that a truncation left, so
+        // read the file again from its start.
+        if self.has_hole && self.offset < READ_MAX && modified != self.modified {
             self.rewind();
         }
         self.modified = modified;
-        self.read_step(&file, sink)?;
-        self.release(&file);
+        self.read_chunk(&file, sink)?;
+        self.free_disk_space(&file);
         Ok(())
     }
 
-    /// Reads the rest when the writers have ended.
-    pub(super) fn drain(&mut self, path: &Path, sink: SegmentSink<'_>) -> io::Result<()> {
-        let file = open(path)?;
-        self.detect_rewrite(&file, sink)?;
-        // The samples miss changes in the middle, so everything that still exists is read again.
+    /// Reads the rest of the file, after the writers have exited.
+    pub(super) fn read_to_end(&mut self, path: &Path, sink: SegmentSink<'_>) -> io::Result<()> {
+        let file = open_regular_file(path)?;
+        self.rewind_if_rewritten(&file, sink)?;
+        // Comparing only both ends of the file misses changes in the middle. So read the whole file
+        // again, unless part of it has been deallocated.
         if self.released == 0 {
             self.rewind();
         }
         let length = file.metadata()?.len();
-        while self.offset < length && self.read_step(&file, sink)? > 0 {}
-        self.flush(sink);
+        while self.offset < length && self.read_chunk(&file, sink)? > 0 {}
+        self.flush_segment(sink);
         Ok(())
     }
 
-    fn detect_rewrite(&mut self, file: &File, sink: SegmentSink<'_>) -> io::Result<()> {
+    fn rewind_if_rewritten(&mut self, file: &File, sink: SegmentSink<'_>) -> io::Result<()> {
         let tail_start = self.offset - self.tail.len() as u64;
-        if !has_bytes(file, 0, &self.head)? || !has_bytes(file, tail_start, &self.tail)? {
+        if !has_bytes_at(file, 0, &self.head)? || !has_bytes_at(file, tail_start, &self.tail)? {
             self.rewrites += 1;
             self.released = 0;
-            self.flush(sink);
+            self.flush_segment(sink);
             self.rewind();
         }
         Ok(())
     }
 
-    fn flush(&mut self, sink: SegmentSink<'_>) {
-        if let Some(segment) = self.scanner.finish() {
+    fn flush_segment(&mut self, sink: SegmentSink<'_>) {
+        if let Some(segment) = self.scanner.take_segment() {
             sink(self.offset, segment);
         }
     }
@@ -105,34 +108,43 @@ impl FileTail {
         self.scanner = ObjectScanner::default();
     }
 
-    fn read_step(&mut self, file: &File, sink: SegmentSink<'_>) -> io::Result<usize> {
+    fn read_chunk(&mut self, file: &File, sink: SegmentSink<'_>) -> io::Result<usize> {
         let unread = file.metadata()?.len().saturating_sub(self.offset);
-        let mut bytes = vec![0; unread.min(STEP) as usize];
+        let mut bytes = vec![0; unread.min(READ_MAX) as usize];
         let count = file.read_at(&mut bytes, self.offset)?;
         bytes.truncate(count);
         for &byte in &bytes {
             self.offset += 1;
+            // A zero byte is a hole left by truncation. Its data is lost unless it was read before.
             if byte == 0 {
                 self.has_hole = true;
                 self.lost_bytes += u64::from(self.offset > self.high_water);
             }
-            if let Some(segment) = self.scanner.push(byte) {
+            if let Some(segment) = self.scanner.push_byte(byte) {
                 sink(self.offset, segment);
             }
         }
         self.high_water = self.high_water.max(self.offset);
-        let room = SAMPLE - self.head.len();
+        let room = SAMPLE_BYTES - self.head.len();
         self.head.extend(bytes.iter().take(room));
-        self.tail.extend(&bytes[count.saturating_sub(SAMPLE)..]);
-        self.tail.drain(..self.tail.len().saturating_sub(SAMPLE));
+        self.tail
+            .extend(&bytes[count.saturating_sub(SAMPLE_BYTES)..]);
+        self.tail
+            .drain(..self.tail.len().saturating_sub(SAMPLE_BYTES));
         Ok(count)
     }
 
-    /// Frees the disk space between the samples. Truncating would lose concurrent writes.
-    fn release(&mut self, file: &File) {
+    /// Deallocates the part of the file that was already read, except for the bytes at both ends
+    /// that are compared to detect a rewrite. It punches a hole, since truncating would lose
+    /// concurrent writes.
+    fn free_disk_space(&mut self, file: &File) {
         if self.offset.saturating_sub(self.released) > RELEASE_AFTER {
             self.released = self.offset;
-            punch_hole(file, SAMPLE as u64, self.offset - 2 * SAMPLE as u64);
+            punch_hole(
+                file,
+                SAMPLE_BYTES as u64,
+                self.offset - 2 * SAMPLE_BYTES as u64,
+            );
         }
     }
 }
@@ -151,8 +163,9 @@ fn punch_hole(file: &File, start: u64, length: u64) {
 #[cfg(not(target_os = "linux"))]
 fn punch_hole(_: &File, _: u64, _: u64) {}
 
-/// The program may have replaced the file by a link or a pipe.
-fn open(path: &Path) -> io::Result<File> {
+/// Opens a file without following links or blocking, since the program may have replaced it by a
+/// link or a pipe.
+fn open_regular_file(path: &Path) -> io::Result<File> {
     let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
     let open = |write| {
         File::options()
@@ -161,7 +174,7 @@ fn open(path: &Path) -> io::Result<File> {
             .custom_flags(flags)
             .open(path)
     };
-    // Only freeing space needs write access.
+    // Write access is needed only to free disk space, so fall back to opening the file read-only.
     let file = open(true).or_else(|_| open(false))?;
     if file.metadata()?.is_file() {
         Ok(file)
@@ -170,10 +183,10 @@ fn open(path: &Path) -> io::Result<File> {
     }
 }
 
-fn has_bytes(file: &File, offset: u64, expected: &[u8]) -> io::Result<bool> {
-    let mut found = vec![0; expected.len()];
-    match file.read_exact_at(&mut found, offset) {
+fn has_bytes_at(file: &File, offset: u64, expected: &[u8]) -> io::Result<bool> {
+    let mut actual = vec![0; expected.len()];
+    match file.read_exact_at(&mut actual, offset) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        result => result.map(|()| found == expected),
+        result => result.map(|()| actual == expected),
     }
 }

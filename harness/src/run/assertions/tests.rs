@@ -1,4 +1,4 @@
-//! The collector against the ways in which SDKs and their processes damage a file.
+//! Tests the collector against the ways in which SDKs and their processes damage a file.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -30,7 +30,7 @@ impl Fixture {
 
     fn write_and_poll(&mut self, content: &str) {
         std::fs::write(&self.path, content).unwrap();
-        self.source.poll(1);
+        self.source.poll_files(1);
     }
 
     fn write_at(&self, offset: usize, content: &str) {
@@ -39,8 +39,8 @@ impl Fixture {
             .unwrap();
     }
 
-    fn end(mut self) -> Collected {
-        self.source.end(2).unwrap();
+    fn finish(mut self) -> Collected {
+        self.source.finish(2).unwrap();
         assert!(!self.path.exists());
         let text = std::fs::read_to_string(self.dir.path().join(ASSERTIONS)).unwrap();
         let mut collected = Collected::default();
@@ -59,8 +59,8 @@ impl Fixture {
 fn collect(content: impl AsRef<[u8]>) -> Collected {
     let mut fixture = Fixture::new();
     std::fs::write(&fixture.path, content).unwrap();
-    fixture.source.poll(1);
-    fixture.end()
+    fixture.source.poll_files(1);
+    fixture.finish()
 }
 
 /// An assertion with its fields in the order of the Rust SDK.
@@ -88,25 +88,25 @@ fn conditions_follow_the_rules_of_python() {
         );
     }
     for condition in ["true", "2", "\"n1\"", "[0]", "{\"a\":0}", "NaN"] {
-        let found = collect(always("a", condition, "1"));
+        let collected = collect(always("a", condition, "1"));
         assert!(
-            found.violated.is_empty() && found.problems.is_empty(),
+            collected.violated.is_empty() && collected.problems.is_empty(),
             "{condition}"
         );
     }
 }
 
 #[test]
-fn no_details_hide_a_violation() {
+fn malformed_details_do_not_hide_a_violation() {
     for details in [
         "[Infinity, -Infinity, NaN, \"NaN \\\" NaN\"]".to_owned(),
         "[1e999, \"\\ud800\"]".to_owned(),
         format!("\"{}\"", "}\\\"é".repeat(300_000)),
         format!("{}{}", "[".repeat(500), "]".repeat(500)),
     ] {
-        let found = collect(always("a", "false", &details));
-        assert_eq!(found.violated, ["a"]);
-        assert!(found.problems.is_empty(), "{found:?}");
+        let collected = collect(always("a", "false", &details));
+        assert_eq!(collected.violated, ["a"]);
+        assert!(collected.problems.is_empty(), "{collected:?}");
     }
     let invalid = always("a", "false", "\"?\"").into_bytes();
     let invalid: Vec<u8> = invalid
@@ -118,19 +118,19 @@ fn no_details_hide_a_violation() {
 
 #[test]
 fn a_violation_is_found_after_other_text_on_its_line() {
-    let whole = passed();
-    for length in 0..=whole.len() {
-        let found = collect(format!("{}{}\n", &whole[..length], failed()));
-        assert_eq!(found.violated, ["a"], "{length}");
+    let record = passed();
+    for length in 0..=record.len() {
+        let collected = collect(format!("{}{}\n", &record[..length], failed()));
+        assert_eq!(collected.violated, ["a"], "{length}");
     }
     assert_eq!(collect(format!("say \"{}", failed())).violated, ["a"]);
 }
 
 #[test]
 fn every_part_of_a_violation_prevents_a_pass() {
-    let whole = failed();
-    for cut in 1..whole.len() {
-        for part in [&whole[..cut], &whole[cut..]] {
+    let record = failed();
+    for cut in 1..record.len() {
+        for part in [&record[..cut], &record[cut..]] {
             assert_eq!(collect(part).problems.len(), 1, "{part}");
         }
     }
@@ -142,12 +142,15 @@ fn every_part_of_a_violation_prevents_a_pass() {
 fn harmless_text_is_counted_but_allows_a_pass() {
     let torn = &passed()[..70];
     let nested = format!("{{\"problem\":{}}}", failed());
-    let found = collect(format!("no JSON\n[1]\n{{\"event\":{{\"a\n{nested}\n{torn}"));
+    let collected = collect(format!("no JSON\n[1]\n{{\"event\":{{\"a\n{nested}\n{torn}"));
     assert!(
-        found.problems.is_empty() && found.violated.is_empty(),
-        "{found:?}"
+        collected.problems.is_empty() && collected.violated.is_empty(),
+        "{collected:?}"
     );
-    assert!(found.omissions[0].contains("4 dropped"), "{found:?}");
+    assert!(
+        collected.omissions[0].contains("4 dropped"),
+        "{collected:?}"
+    );
 }
 
 #[test]
@@ -157,16 +160,16 @@ fn a_flood_neither_hides_a_violation_nor_fills_the_disk() {
     let small = "{\"event\":1}\n".repeat(40_000);
     let flood = small + &event.repeat(1 + tail::RELEASE_AFTER as usize / 100_000);
     fixture.write_and_poll(&flood);
-    (0..100).for_each(|_| fixture.source.poll(1));
+    (0..100).for_each(|_| fixture.source.poll_files(1));
     let used = fixture.path.metadata().unwrap().blocks() * 512;
     assert!(
         used < tail::RELEASE_AFTER || !cfg!(target_os = "linux"),
         "{used}"
     );
     fixture.write_at(flood.len(), &failed());
-    let found = fixture.end();
-    assert_eq!(found.violated, ["a"]);
-    assert!(found.problems.is_empty() && found.omissions[0].contains("more events"));
+    let collected = fixture.finish();
+    assert_eq!(collected.violated, ["a"]);
+    assert!(collected.problems.is_empty() && collected.omissions[0].contains("more events"));
 }
 
 #[test]
@@ -175,11 +178,11 @@ fn a_rewritten_file_is_read_again() {
     fixture.write_and_poll(&passed());
     fixture.write_and_poll(&format!("{}\n{}\n", failed(), passed()));
     fixture.write_and_poll("");
-    let found = fixture.end();
-    assert_eq!(found.violated, ["a"]);
+    let collected = fixture.finish();
+    assert_eq!(collected.violated, ["a"]);
     assert!(
-        found.problems.is_empty() && found.omissions[0].contains("2 ×"),
-        "{found:?}"
+        collected.problems.is_empty() && collected.omissions[0].contains("2 ×"),
+        "{collected:?}"
     );
 }
 
@@ -191,13 +194,13 @@ fn a_hole_is_a_loss_only_if_it_was_never_read() {
         fixture.write_and_poll(&first);
         fixture.write_and_poll("");
         fixture.write_at(first.len() + unread, &passed());
-        fixture.source.poll(1);
+        fixture.source.poll_files(1);
         fixture.write_at(0, &failed());
-        let found = fixture.end();
+        let collected = fixture.finish();
         assert_eq!(
-            (found.violated.len(), found.problems.len()),
+            (collected.violated.len(), collected.problems.len()),
             (1, problems),
-            "{found:?}"
+            "{collected:?}"
         );
     }
 }
@@ -207,5 +210,5 @@ fn a_removed_file_prevents_a_pass() {
     let mut fixture = Fixture::new();
     fixture.write_and_poll(&passed());
     std::fs::remove_file(&fixture.path).unwrap();
-    assert!(fixture.end().problems[0].contains("unreadable"));
+    assert!(fixture.finish().problems[0].contains("unreadable"));
 }

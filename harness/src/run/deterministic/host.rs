@@ -1,8 +1,8 @@
-//! Has the deterministic machine record a run.
+//! Records a run in the deterministic machine.
 //!
-//! A machine boots once, and starts the nodes once for all runs with the same nodes. Every run
-//! continues from a snapshot of its memory. If many runs continue from one instant, there is a
-//! snapshot of that, too.
+//! A machine boots only once, and starts the nodes only once for all runs that have the same nodes.
+//! Every run resumes from a snapshot of the machine's memory. If many runs fork from the same
+//! instant, that instant gets its own snapshot.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,13 +12,13 @@ use anyhow::{Context as _, bail, ensure};
 use tribunal_results::Nanos;
 use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir, RunInfo};
 
-use super::programs::{GuestPrograms, add_named, list};
-use super::{ENDING, GuestReport, has_programs, with_variables};
+use super::programs::{GuestPrograms, add_suite_files, format_paths};
+use super::{ENDING, GuestReport, prepend_variables, uses_external_programs};
 use crate::judge::ExecutionOutcome;
 use crate::program::clock::nanos;
 use crate::program::secrets;
 use crate::run::context::{ActiveRun, PhaseTimer};
-use crate::run::stage::{Recording, unless_stopped};
+use crate::run::resources::{Recording, unless_stopped};
 use crate::run::status::StatusDisplay;
 use crate::suite;
 use crate::suite::plan::{MachinePlan, Plan, ProcessorSpeed, node_names};
@@ -29,39 +29,40 @@ use crate::vm::session::MachineSession;
 use crate::vm::snapshot::{MachineSnapshot, SnapshotMetadata};
 use crate::vm::work::{GuestWork, RunPart};
 
-/// How often a run is tried if its nodes look for files that the machine does not have.
-const ATTEMPTS: usize = 4;
-const STOPPED: &str = "stopped before it began";
+/// How often a run is attempted if its nodes access files that the machine lacks.
+const ATTEMPTS_MAX: usize = 4;
+const STOPPED_MESSAGE: &str = "the run was stopped before it started";
 /// The file in the run directory with the output of the machine's console.
 pub(super) const CONSOLE: &str = "console.log";
 /// The entry of `run.json` with the version of the emulator.
 pub(super) const EMULATOR: &str = "emulator";
-/// Marks a run in `run.json` that the user stopped: no replay ends at the same instruction.
-pub(super) const ENDED_BY_HAND: &str = "ended by hand";
+/// The entry of `run.json` that marks a run as interrupted by the user. A replay cannot end such a
+/// run at the same instruction.
+pub(super) const INTERRUPTED_KEY: &str = "ended by hand";
 
-pub(in crate::run) async fn run(
+pub(in crate::run) async fn run_in_machine(
     run: ActiveRun<'_>,
     phases: &mut PhaseTimer,
     info: &mut RunInfo,
 ) -> ExecutionOutcome {
-    let mut done = try_run(run, phases, info).await;
+    let mut result = try_run_in_machine(run, phases, info).await;
     secrets::mask_files(&run.dir.path().join(CONSOLE));
     let interrupted = *run.context.stop.borrow();
-    if done.is_err() && interrupted && !run.dir.history().exists() {
-        done = record_nothing(run.plan, run.dir).await;
+    if result.is_err() && interrupted && !run.dir.history().exists() {
+        result = write_empty_history(run.plan, run.dir).await;
     }
-    done.unwrap_or_else(|error| ExecutionOutcome {
-        error: Some(secrets::mask(&format!("{error:#}"))),
+    result.unwrap_or_else(|error| ExecutionOutcome {
+        error: Some(secrets::mask_secrets(&format!("{error:#}"))),
         interrupted,
         frozen: None,
     })
 }
 
 /// Writes an empty history for a run that the user stopped before it began.
-async fn record_nothing(plan: &Plan, dir: &RunDir) -> anyhow::Result<ExecutionOutcome> {
-    let (recording, reports) = Recording::begin(plan, dir)?;
+async fn write_empty_history(plan: &Plan, dir: &RunDir) -> anyhow::Result<ExecutionOutcome> {
+    let (recording, reports) = Recording::create(plan, dir)?;
     drop(reports);
-    let problems = recording.end().await;
+    let problems = recording.finish().await;
     Ok(ExecutionOutcome {
         error: (!problems.is_empty()).then(|| problems.join("; ")),
         interrupted: true,
@@ -69,52 +70,54 @@ async fn record_nothing(plan: &Plan, dir: &RunDir) -> anyhow::Result<ExecutionOu
     })
 }
 
-/// The machine only has programs and files that this one has.
-fn check_nodes(plan: &Plan) -> anyhow::Result<()> {
+/// Rejects containers and external nodes: the machine has only this host's programs and files.
+fn check_nodes_supported(plan: &Plan) -> anyhow::Result<()> {
     const ADVICE: &str = "run the suite without `--deterministic`";
     ensure!(
-        plan.images().is_empty(),
+        plan.container_images().is_empty(),
         "nodes in containers cannot run in the deterministic machine: {ADVICE}"
     );
-    let system = plan.system()?;
+    let system = plan.configured_system()?;
     let runs_elsewhere = |node: String| system.runs_at(&node.into()).is_some();
     ensure!(
         !node_names(plan).into_iter().any(runs_elsewhere),
-        "nodes that run already cannot be in the deterministic machine: {ADVICE}"
+        "external nodes cannot run in the deterministic machine: {ADVICE}"
     );
     Ok(())
 }
 
-async fn try_run(
+async fn try_run_in_machine(
     run: ActiveRun<'_>,
     phases: &mut PhaseTimer,
     info: &mut RunInfo,
 ) -> anyhow::Result<ExecutionOutcome> {
     let (plan, dir) = (run.plan, run.dir);
     run.status.phase("preparing the machine");
-    check_nodes(plan)?;
+    check_nodes_supported(plan)?;
     let emulator = Emulator::find()?;
     let mut programs = None;
-    if has_programs(plan) {
-        let found = GuestPrograms::find(run);
-        programs = Some(phases.during("trial", found).await?);
+    if uses_external_programs(plan) {
+        let search = GuestPrograms::discover(run);
+        programs = Some(phases.measure("trial", search).await?);
     }
     let mut missing = BTreeSet::new();
-    for _ in 0..ATTEMPTS {
-        let machine = prepare(plan, programs.as_ref(), &emulator, run.status);
+    for _ in 0..ATTEMPTS_MAX {
+        let machine = prepare_machine(plan, programs.as_ref(), &emulator, run.status);
         let mut stop = run.context.stop.clone();
-        let machine = phases.during("machine", unless_stopped(&mut stop, machine));
-        let (about, machine) = machine.await.context(STOPPED)??;
-        describe(&about, info);
-        let emulated = emulate(run, &machine);
-        let report = phases.during("emulation", emulated).await?;
+        let machine = phases.measure("machine", unless_stopped(&mut stop, machine));
+        let (metadata, machine) = machine.await.context(STOPPED_MESSAGE)??;
+        record_machine_facts(&metadata, info);
+        let emulated = emulate_run(run, &machine);
+        let report = phases.measure("emulation", emulated).await?;
         missing = match &mut programs {
-            Some(programs) => programs.learn(dir)?,
+            Some(programs) => programs.add_missing_files(dir)?,
             None => BTreeSet::new(),
         };
         if missing.is_empty() {
-            phases.add(report.phases);
+            phases.add_phases(report.phases);
             let ends = plan.deterministic.as_ref().and_then(|machine| machine.ends);
+            // An early end that the plan schedules also uses the stop signal, but does not count as
+            // an interruption by the user.
             if ends.is_some() && !*run.context.stop.borrow() {
                 return Ok(ExecutionOutcome {
                     interrupted: false,
@@ -122,57 +125,64 @@ async fn try_run(
                 });
             }
             if report.ending.interrupted {
-                info.machine.insert(ENDED_BY_HAND.into(), "yes".into());
+                info.machine.insert(INTERRUPTED_KEY.into(), "yes".into());
             }
             return Ok(report.ending);
         }
         // The missing files may have made the system fail, so this run does not count.
         fs::remove_file(dir.history())?;
-        note!("the machine lacked {}", list(&missing));
+        note!(
+            "the deterministic machine was missing {}",
+            format_paths(&missing)
+        );
         if *run.context.stop.borrow() {
             break;
         }
     }
     bail!(
-        "nodes or clients looked for files that the machine did not have: {}; it will have them when this \
-         is run again",
-        list(&missing)
+        "nodes or clients looked for files that the machine did not have: {}; run again to \
+         add them",
+        format_paths(&missing)
     );
 }
 
-async fn emulate(run: ActiveRun<'_>, machine: &PreparedMachine) -> anyhow::Result<GuestReport> {
+async fn emulate_run(run: ActiveRun<'_>, machine: &PreparedMachine) -> anyhow::Result<GuestReport> {
     let ActiveRun {
         plan, dir, status, ..
     } = run;
     let yaml = suite::plan_to_yaml(plan)?;
     let mut stop = run.context.stop.clone();
     let console = dir.path().join(CONSOLE);
-    let begun = machine.run(plan, yaml, Nanos::MAX, &console, status);
-    let mut session = unless_stopped(&mut stop, begun).await.context(STOPPED)??;
-    session.wait(&mut stop, |line| status.relay(line)).await?;
-    session.unpack(dir.path())?;
+    let starting = machine.start_run(plan, yaml, Nanos::MAX, &console, status);
+    let mut session = unless_stopped(&mut stop, starting)
+        .await
+        .context(STOPPED_MESSAGE)??;
+    session
+        .wait_for_exit(&mut stop, |line| status.relay_line(line))
+        .await?;
+    session.extract_files(dir.path())?;
     let path = dir.path().join(ENDING);
-    let report = fs::read(&path).context("the machine did not say how the run ended")?;
+    let report = fs::read(&path).context("the machine did not report how the run ended")?;
     fs::remove_file(path)?;
     Ok(serde_json::from_slice(&report)?)
 }
 
-/// Boots a machine for the plan, or finds its snapshot, starts the nodes, and says what it has.
-async fn prepare(
+/// Boots a machine for the plan, or finds its snapshot, and starts the nodes.
+async fn prepare_machine(
     plan: &Plan,
     programs: Option<&GuestPrograms>,
     emulator: &Emulator,
     status: &StatusDisplay,
 ) -> anyhow::Result<(SnapshotMetadata, PreparedMachine)> {
-    let kernel = Kernel::find()?;
+    let kernel = Kernel::find_or_fetch()?;
     let mut files = ImageFiles::new(&plan.parts.program()?, &kernel)?;
     if let Some(programs) = programs {
-        programs.add_to(&mut files)?;
+        programs.add_to_image(&mut files)?;
     }
     if let Some(machine) = &plan.deterministic {
-        add_named(machine, &mut files)?;
+        add_suite_files(machine, &mut files)?;
     }
-    let (count, bytes) = files.size();
+    let (count, bytes) = files.count_and_size();
     status.phase(&format!(
         "starting the machine: {count} files, {} MiB",
         bytes >> 20
@@ -184,13 +194,14 @@ async fn prepare(
         ProcessorSpeed::Half => 2,
         ProcessorSpeed::Quarter => 3,
     });
-    let booted = MachineSnapshot::of(emulator, &kernel, &files, speed).await?;
-    let about = booted.about.clone();
-    let machine = PreparedMachine::start(emulator.clone(), booted, plan, status).await?;
-    Ok((about, machine))
+    let booted = MachineSnapshot::find_or_boot(emulator, &kernel, &files, speed).await?;
+    let metadata = booted.metadata.clone();
+    let machine = PreparedMachine::start_nodes(emulator.clone(), booted, plan, status).await?;
+    Ok((metadata, machine))
 }
 
-/// The seed while nodes start. All runs with the same nodes share the start.
+/// The fixed seed that is used while nodes start, so that all runs with the same nodes can share
+/// one snapshot of the startup.
 const START_SEED: u64 = 0;
 
 #[derive(Debug)]
@@ -198,30 +209,31 @@ pub(super) struct PreparedMachine {
     emulator: Emulator,
     booted: MachineSnapshot,
     start: GuestWork,
-    /// The machine when the nodes are ready; `None` if the run ends before.
+    /// The snapshot at which the nodes are ready; `None` if the run ends earlier.
     ready: Option<MachineSnapshot>,
 }
 
 impl PreparedMachine {
-    /// Starts the nodes of a plan in a booted machine, unless there is a snapshot of this already.
-    pub(super) async fn start(
+    /// Starts the nodes of a plan in a booted machine, unless a snapshot with these nodes running
+    /// is already cached.
+    pub(super) async fn start_nodes(
         emulator: Emulator,
         booted: MachineSnapshot,
         plan: &Plan,
         status: &StatusDisplay,
     ) -> anyhow::Result<Self> {
-        let shared = plan.start();
+        let shared = plan.startup_plan();
         let start = GuestWork {
             seed: START_SEED,
             until: Nanos::MAX,
             part: RunPart::START,
-            plan: with_variables(suite::plan_to_yaml(&shared)?),
+            plan: prepend_variables(suite::plan_to_yaml(&shared)?),
         };
-        let said = |line: &str| match line.strip_prefix(&shared.name) {
-            Some(rest) => status.relay(&format!("{}{rest}", plan.name)),
-            None => status.relay(line),
+        let relay = |line: &str| match line.strip_prefix(&shared.name) {
+            Some(rest) => status.relay_line(&format!("{}{rest}", plan.name)),
+            None => status.relay_line(line),
         };
-        let ready = booted.after(&emulator, &start, said).await?;
+        let ready = booted.run_to_snapshot(&emulator, &start, relay).await?;
         Ok(Self {
             emulator,
             booted,
@@ -230,8 +242,8 @@ impl PreparedMachine {
         })
     }
 
-    /// Begins a run, which is stopped at the instant `until`. `yaml` is the plan as it was written.
-    pub(super) async fn run(
+    /// Starts a run that pauses at the instant `until`. `yaml` is the plan as it was stored.
+    pub(super) async fn start_run(
         &self,
         plan: &Plan,
         yaml: String,
@@ -254,19 +266,21 @@ impl PreparedMachine {
             seed: plan.seed,
             until,
             part,
-            plan: with_variables(yaml),
+            plan: prepend_variables(yaml),
         };
-        for (nth, fork) in forks.iter().enumerate() {
-            if nth == 0 {
-                work.plan = with_variables(suite::plan_to_yaml(&without_forks(plan))?);
+        // Run to each fork and take a snapshot there. The part before the first fork uses the plan
+        // without forks, so that all runs with that prefix share its cached snapshot.
+        for (index, fork) in forks.iter().enumerate() {
+            if index == 0 {
+                work.plan = prepend_variables(suite::plan_to_yaml(&without_forks(plan))?);
             }
             let before = GuestWork {
                 until: nanos(fork.at.0),
-                part: RunPart::BEFORE,
+                part: RunPart::UNTIL_FORK,
                 ..work.clone()
             };
-            let said = |line: &str| status.relay(line);
-            let Some(forked) = from.after(&self.emulator, &before, said).await? else {
+            let relay = |line: &str| status.relay_line(line);
+            let Some(forked) = from.run_to_snapshot(&self.emulator, &before, relay).await? else {
                 // The run ends before the fork.
                 break;
             };
@@ -277,8 +291,8 @@ impl PreparedMachine {
         MachineSession::start(&self.emulator, &from, &work, console).await
     }
 
-    /// Repeats the start, which is stopped at the instant `until`, before the nodes are ready.
-    pub(super) async fn start_until(
+    /// Replays only the startup, and pauses at the instant `until`, before the nodes are ready.
+    pub(super) async fn replay_startup_until(
         &self,
         until: Nanos,
         console: &Path,
@@ -291,7 +305,7 @@ impl PreparedMachine {
     }
 }
 
-/// The plan until its first fork or its early end, which all runs that continue from there share.
+/// The plan without its forks and early end. All runs that fork from it share this prefix.
 fn without_forks(plan: &Plan) -> Plan {
     let machine = plan.deterministic.as_ref().map(|machine| MachinePlan {
         forks: Vec::new(),
@@ -304,28 +318,28 @@ fn without_forks(plan: &Plan) -> Plan {
     }
 }
 
-/// Names the emulator and the kernel that this host has for the machine.
-pub(crate) fn look() -> anyhow::Result<String> {
+/// Describes the emulator and the kernel that are available on this host.
+pub(crate) fn describe_machine() -> anyhow::Result<String> {
     Ok(format!(
         "{} and {}",
         Emulator::find()?.version,
-        Kernel::look()?
+        Kernel::describe_available()?
     ))
 }
 
-/// Writes everything on which the history depends into the record.
-fn describe(about: &SnapshotMetadata, info: &mut RunInfo) {
-    let mut put = |name: &str, value: String| info.machine.insert(name.into(), value);
-    put(DETERMINISTIC_MACHINE, about.key.clone());
-    put(EMULATOR, about.emulator.clone());
-    put("emulated machine", about.machine_type().to_owned());
-    put(
+/// Writes everything that determines the history into `run.json`.
+fn record_machine_facts(metadata: &SnapshotMetadata, info: &mut RunInfo) {
+    let mut insert = |name: &str, value: String| info.machine.insert(name.into(), value);
+    insert(DETERMINISTIC_MACHINE, metadata.key.clone());
+    insert(EMULATOR, metadata.emulator.clone());
+    insert("emulated machine", metadata.machine_type().to_owned());
+    insert(
         "emulated kernel",
-        format!("{} ({})", about.kernel, about.kernel_hash),
+        format!("{} ({})", metadata.kernel, metadata.kernel_hash),
     );
-    let (files, mib) = (about.image_files, about.image_bytes >> 20);
-    put(
+    let (files, mib) = (metadata.image_files, metadata.image_bytes >> 20);
+    insert(
         "image",
-        format!("{} ({files} files, {mib} MiB)", about.image_hash),
+        format!("{} ({files} files, {mib} MiB)", metadata.image_hash),
     );
 }

@@ -1,9 +1,9 @@
-//! Delays threads in the deterministic machine, so that each seed shows other interleavings.
-//! Elsewhere, chance does that.
+//! Delays threads in the deterministic machine, so that each seed explores different interleavings.
+//! On a real machine, the scheduler's randomness does this.
 //!
-//! At random instants, one thread is stopped for some milliseconds while all others continue. It is
-//! either a running one, or any, which then wakes up late. To programs, this looks like a busy
-//! machine.
+//! At random instants, one thread is stopped for a few milliseconds while all others continue. It
+//! is either a runnable thread, or an arbitrary one, which then wakes up late. To programs, this
+//! looks like a busy machine.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -23,91 +23,101 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 
-use crate::run::cluster::{ProcessStat, numbered};
+use crate::cluster::{ProcessStat, numeric_entries};
 use crate::suite::seed;
 use crate::vm::BusyProcess;
 
 const PAUSE_MS: RangeInclusive<u16> = 1..=15;
 const DELAY_US: RangeInclusive<u64> = 500..=8_000;
-/// The length of a clock tick, in which the kernel counts the start of threads.
+/// The length of a clock tick in milliseconds. `/proc` reports the start times of threads in ticks.
 const TICK_MS: u64 = 10;
-/// Younger threads are never delayed, in ticks: their clocks may still be patched.
+/// The minimum age of a thread that may be delayed, in clock ticks. The controller may still be
+/// tracing a younger thread to patch its clocks.
 const AGE_MIN: u64 = 20;
-const LIST_EVERY: Duration = Duration::from_millis(200);
+const LIST_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Delays threads until it is dropped. A process of its own, since `waitpid` tells of each stop.
+/// A helper process that delays threads until this handle is dropped. It must be a separate
+/// process, because `waitpid` reports every ptrace stop to the tracer.
 #[derive(Debug)]
 pub(in crate::run) struct InterleavingProcess(Child);
 
 impl InterleavingProcess {
-    /// Delays threads of all processes that this one started, except for `awake`.
-    pub(in crate::run) fn begin(seed: u64, awake: &BusyProcess) -> io::Result<Self> {
+    /// Spawns the helper that delays threads of all processes that this one started, except for
+    /// `busy_process`.
+    pub(in crate::run) fn spawn(seed: u64, busy_process: &BusyProcess) -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["hold-up", &seed.to_string(), &awake.process().to_string()]);
+        command.args([
+            "hold-up",
+            &seed.to_string(),
+            &busy_process.process().to_string(),
+        ]);
         command.stdin(Stdio::piped()).spawn().map(Self)
     }
 
     pub(in crate::run) fn reseed(&self, seed: u64) {
         // If the process is gone, the run ends anyway.
-        let _gone = self
+        let _ignored = self
             .0
             .stdin
             .as_ref()
-            .map(|mut it| it.write_all(&seed.to_le_bytes()));
+            .map(|mut stdin| stdin.write_all(&seed.to_le_bytes()));
     }
 }
 
 impl Drop for InterleavingProcess {
     fn drop(&mut self) {
-        // It ends with its input, which `wait` closes.
+        // The helper exits when its standard input ends, and `wait` closes that input.
         let _ = self.0.wait();
     }
 }
 
-/// Delays threads of processes that were started after the parent of this one, except for the
-/// process `spared`. Reads new seeds from standard input, until that ends.
+/// Repeatedly delays a random thread of the processes that were started after this process's
+/// parent, except for the process `excluded_pid`. Reads new seeds from standard input, and returns
+/// when that input ends.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a thread is delayed for this time, and nothing ends it earlier"
+    reason = "`thread::sleep` is the injected delay itself"
 )]
-pub(crate) fn hold_up(seed: u64, spared: u32) {
-    let generator = |seed| Pcg64Mcg::seed_from_u64(seed::stream(seed, "interleavings"));
-    let mut random = generator(seed);
+pub(crate) fn delay_threads(seed: u64, excluded_pid: u32) {
+    let new_rng = |seed| Pcg64Mcg::seed_from_u64(seed::stream(seed, "interleavings"));
+    let mut rng = new_rng(seed);
     let mut input = io::stdin();
     let mut threads = DelayableThreads {
-        spared,
+        spared: excluded_pid,
         ..DelayableThreads::default()
     };
     loop {
-        let pause = PollTimeout::from(random.random_range(PAUSE_MS));
+        let pause = PollTimeout::from(rng.random_range(PAUSE_MS));
         let mut input_ready = [PollFd::new(input.as_fd(), PollFlags::POLLIN)];
         if !matches!(poll(&mut input_ready, pause), Ok(0) | Err(Errno::EINTR)) {
-            let mut other = [0; size_of::<u64>()];
-            if input.read_exact(&mut other).is_err() {
+            let mut new_seed = [0; size_of::<u64>()];
+            if input.read_exact(&mut new_seed).is_err() {
                 return;
             }
-            random = generator(u64::from_le_bytes(other));
+            rng = new_rng(u64::from_le_bytes(new_seed));
             continue;
         }
-        let is_busy = random.random();
-        let delay = Duration::from_micros(random.random_range(DELAY_US));
-        if let Some(thread) = threads.choose(&mut random, is_busy)
+        let is_busy = rng.random();
+        let delay = Duration::from_micros(rng.random_range(DELAY_US));
+        if let Some(thread) = threads.choose_thread(&mut rng, is_busy)
             && ptrace::seize(thread, ptrace::Options::empty()).is_ok()
         {
-            // If the thread has ended, this fails, and the thread must still be released.
+            // This fails if the thread has exited. The error is ignored, since the thread must be
+            // detached in either case.
             let _ = ptrace::interrupt(thread);
             std::thread::sleep(delay);
-            release(thread);
+            detach_thread(thread);
         }
     }
 }
 
-/// Continues a thread. If it has ended, its parent learns of that only after this.
-fn release(thread: Pid) {
+/// Detaches from a traced thread, which resumes it. If the thread has exited, its parent is
+/// notified only after this call.
+fn detach_thread(thread: Pid) {
     while ptrace::detach(thread, None).is_err() {
         match waitpid(thread, Some(WaitPidFlag::__WALL)) {
             Ok(WaitStatus::Exited(..) | WaitStatus::Signaled(..)) => return,
-            // The thread has stopped only now.
+            // The thread had not stopped yet when the detach was attempted. Try again.
             Ok(_) | Err(Errno::EINTR) => {}
             Err(_) => return,
         }
@@ -120,51 +130,56 @@ struct DelayableThreads {
     spared: u32,
     /// Each thread with its open `stat` file.
     known: Vec<(Pid, File)>,
-    /// When the threads were listed, since boot.
-    listed: Duration,
+    /// When the threads were last listed, as time since boot.
+    listed_at: Duration,
 }
 
 impl DelayableThreads {
-    /// Chooses a thread that runs or waits for the processor (`is_busy`), or any thread.
-    fn choose(&mut self, random: &mut Pcg64Mcg, is_busy: bool) -> Option<Pid> {
-        if is_busy && !others_run() {
+    /// Chooses a random thread. If `must_be_runnable`, only one that is running or waiting for the
+    /// CPU.
+    fn choose_thread(&mut self, rng: &mut Pcg64Mcg, must_be_runnable: bool) -> Option<Pid> {
+        if must_be_runnable && !has_other_runnable_threads() {
             return None;
         }
         let now = Duration::from(ClockId::CLOCK_BOOTTIME.now().ok()?);
-        if now >= self.listed + LIST_EVERY {
-            self.list(now);
+        if now >= self.listed_at + LIST_INTERVAL {
+            self.refresh_thread_list(now);
         }
-        self.known.shuffle(random);
-        let runs = |stat: &File| ProcessStat::read(stat).is_some_and(|it| it.state == 'R');
+        self.known.shuffle(rng);
+        let is_running =
+            |stat: &File| ProcessStat::from_file(stat).is_some_and(|current| current.state == 'R');
         let mut known = self.known.iter();
         known
-            .find(|(_, stat)| !is_busy || runs(stat))
+            .find(|(_, stat)| !must_be_runnable || is_running(stat))
             .map(|(thread, _)| *thread)
     }
 
     /// Lists the threads of processes that the run has started, except for new ones.
-    fn list(&mut self, now: Duration) {
+    fn refresh_thread_list(&mut self, now: Duration) {
         let ticks = now.as_millis() as u64 / TICK_MS;
         let (own, run) = (std::process::id(), parent_id());
-        let processes = numbered("/proc");
-        let processes = processes.filter(|it| *it > run && ![own, self.spared].contains(it));
+        let processes = numeric_entries("/proc");
+        let processes = processes.filter(|pid| *pid > run && ![own, self.spared].contains(pid));
         let threads = processes.flat_map(|process| {
             let folder = format!("/proc/{process}/task");
-            let threads = numbered(&folder);
+            let threads = numeric_entries(&folder);
             threads.filter_map(move |thread| {
                 let stat = File::open(format!("{folder}/{thread}/stat")).ok()?;
-                let is_old = ticks >= ProcessStat::read(&stat)?.since + AGE_MIN;
+                let is_old = ticks >= ProcessStat::from_file(&stat)?.start_time + AGE_MIN;
                 is_old.then_some((Pid::from_raw(i32::try_from(thread).ok()?), stat))
             })
         });
         self.known = threads.collect();
-        self.listed = now;
+        self.listed_at = now;
     }
 }
 
-/// Whether any thread runs besides this one and the one that keeps the processor busy.
-fn others_run() -> bool {
+/// Whether any thread is runnable besides this one and the one that keeps the CPU busy.
+fn has_other_runnable_threads() -> bool {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let running = load.split(' ').nth(3).and_then(|it| it.split_once('/'));
+    let running = load
+        .split(' ')
+        .nth(3)
+        .and_then(|field| field.split_once('/'));
     running.is_none_or(|(running, _)| running != "2")
 }

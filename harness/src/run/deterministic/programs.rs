@@ -19,52 +19,55 @@ use crate::program::secrets;
 use crate::run::context::{ActiveRun, RunContext};
 use crate::suite;
 use crate::suite::plan::{MachinePlan, Plan};
-use crate::vm::image::{ImageFiles, WorkEnvironment, plain};
-use crate::vm::selection::{FileLookups, FileSelection, real};
+use crate::vm::image::{ImageFiles, WorkEnvironment, normalize_path};
+use crate::vm::selection::{FileLookups, FileSelection, resolve_parent_links};
 
 const TRIAL_TIME: HumanDuration = HumanDuration::millis(1_500);
-/// How many files a message names; the others are counted.
+/// The maximum number of files that a message lists.
 const NAMED_MAX: usize = 5;
 
 /// The files and the environment that the nodes and clients of a plan need.
 pub(super) struct GuestPrograms {
-    place: WorkEnvironment,
+    environment: WorkEnvironment,
     named: BTreeSet<PathBuf>,
     /// The files that the suite adds to its machine.
     added: ImageFiles,
-    /// The name of the selection in the cache.
+    /// The name under which the selection of files is stored in the cache.
     name: String,
     selection: FileSelection,
 }
 
 impl GuestPrograms {
-    /// Finds them in the cache, or by a trial run.
-    pub(super) async fn find(run: ActiveRun<'_>) -> anyhow::Result<Self> {
+    /// Determines the needed files from the cache, or else by a trial run on the host.
+    pub(super) async fn discover(run: ActiveRun<'_>) -> anyhow::Result<Self> {
         let plan = run.plan;
-        let place = work_environment()?;
+        let environment = work_environment()?;
         let mut named = BTreeSet::new();
-        add_named_in(&plan.target.options, &mut named);
-        add_named_in(&plan.workload.options, &mut named);
-        let name = format!("{:?} {:?} {named:?} {place:?}", plan.target, plan.workload);
+        collect_option_paths(&plan.target.options, &mut named);
+        collect_option_paths(&plan.workload.options, &mut named);
+        let name = format!(
+            "{:?} {:?} {named:?} {environment:?}",
+            plan.target, plan.workload
+        );
         let mut added = ImageFiles::default();
         if let Some(machine) = &plan.deterministic {
-            add_named(machine, &mut added)?;
+            add_suite_files(machine, &mut added)?;
         }
-        let _lock = FileSelection::lock(&name).await?;
-        let selection = match FileSelection::kept(&name)? {
-            Some(kept) => kept,
+        let _lock = FileSelection::lock_cache_entry(&name).await?;
+        let selection = match FileSelection::load_cached(&name)? {
+            Some(cached) => cached,
             None => {
                 run.status
                     .phase("finding the files that the nodes need, by a trial run");
-                let lookups = run_trial(plan, &place, run.context).await?;
-                let chosen = FileSelection::of(lookups, &named)?;
-                chosen.keep(&name)?;
-                report_withheld(&missing_from(&added, chosen.withheld.clone()));
+                let lookups = run_trial(plan, &environment, run.context).await?;
+                let chosen = FileSelection::from_lookups(lookups, &named)?;
+                chosen.save_to_cache(&name)?;
+                warn_about_withheld(&paths_not_in_image(&added, chosen.withheld.clone()));
                 chosen
             }
         };
         Ok(Self {
-            place,
+            environment,
             named,
             added,
             name,
@@ -72,78 +75,85 @@ impl GuestPrograms {
         })
     }
 
-    pub(super) fn add_to(&self, files: &mut ImageFiles) -> anyhow::Result<()> {
+    pub(super) fn add_to_image(&self, files: &mut ImageFiles) -> anyhow::Result<()> {
         files.extend(self.selection.files.clone());
-        let mut place = self.place.clone();
-        if let Some(path) = place.variables.get_mut("PATH") {
+        let mut environment = self.environment.clone();
+        if let Some(path) = environment.variables.get_mut("PATH") {
             let folders = path
                 .split(':')
-                .filter(|folder| files.has(Path::new(folder)));
+                .filter(|folder| files.contains(Path::new(folder)));
             *path = folders.collect::<Vec<_>>().join(":");
         }
-        files.set_place(&place)
+        files.set_environment(&environment)
     }
 
-    /// Reads which files the machine looked for. It will have the missing ones from now on.
-    pub(super) fn learn(&mut self, dir: &RunDir) -> anyhow::Result<BTreeSet<PathBuf>> {
+    /// Adds the files that the machine looked for but lacked to the selection for later runs, and
+    /// returns their paths.
+    pub(super) fn add_missing_files(&mut self, dir: &RunDir) -> anyhow::Result<BTreeSet<PathBuf>> {
         let path = dir.path().join(LOOKUPS);
         let Ok(text) = fs::read(&path) else {
             return Ok(BTreeSet::new());
         };
         fs::remove_file(path)?;
-        let inside: FileLookups = serde_json::from_slice(&text)?;
-        let missing = missing_from(&self.added, self.selection.missing(&inside));
+        let lookups: FileLookups = serde_json::from_slice(&text)?;
+        let missing = paths_not_in_image(&self.added, self.selection.missing_files(&lookups));
         if !missing.is_empty() {
             let before = std::mem::take(&mut self.selection);
             let known = before.withheld.clone();
-            self.selection = before.with(inside, &self.named)?;
-            self.selection.keep(&self.name)?;
+            self.selection = before.with_lookups(lookups, &self.named)?;
+            self.selection.save_to_cache(&self.name)?;
             let withheld = &self.selection.withheld - &known;
-            report_withheld(&missing_from(&self.added, withheld));
+            warn_about_withheld(&paths_not_in_image(&self.added, withheld));
         }
         Ok(missing)
     }
 }
 
-/// Nodes and clients run in this process's directory, with the variables that programs need.
+/// The working directory and environment variables for nodes and clients in the machine: this
+/// process's directory, and only the variables that programs commonly need.
 fn work_environment() -> anyhow::Result<WorkEnvironment> {
     let mut variables = BTreeMap::from([("LANG".to_owned(), "C.UTF-8".to_owned())]);
     for name in ["HOME", "PATH"] {
         variables.extend(std::env::var(name).map(|value| (name.to_owned(), value)));
     }
-    let directory = std::env::current_dir().context("this directory is gone")?;
+    let directory = std::env::current_dir().context("the working directory no longer exists")?;
     Ok(WorkEnvironment {
         directory,
         variables,
     })
 }
 
-fn missing_from(files: &ImageFiles, mut paths: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
-    paths.retain(|path| !files.has(&real(path)));
+fn paths_not_in_image(files: &ImageFiles, mut paths: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    paths.retain(|path| !files.contains(&resolve_parent_links(path)));
     paths
 }
 
-fn add_named_in(options: &Json, named: &mut BTreeSet<PathBuf>) {
+fn collect_option_paths(options: &Json, found: &mut BTreeSet<PathBuf>) {
     match options {
         Json::String(text) => {
             let words = text
                 .split([' ', '=', ':', ','])
                 .filter(|word| word.contains('/'));
-            // In the form in which lookups of programs are noted.
-            let paths =
-                words.filter_map(|word| std::path::absolute(word).ok().map(|it| plain(&it)));
-            named.extend(paths.filter(|path| path.exists() && path.parent().is_some()));
+            // Normalize the paths in the same way as recorded file lookups, so that equal paths
+            // compare equal.
+            let paths = words
+                .filter_map(|word| std::path::absolute(word).ok().map(|it| normalize_path(&it)));
+            found.extend(paths.filter(|path| path.exists() && path.parent().is_some()));
         }
-        Json::Array(items) => items.iter().for_each(|item| add_named_in(item, named)),
-        Json::Object(map) => map.values().for_each(|item| add_named_in(item, named)),
+        Json::Array(items) => items
+            .iter()
+            .for_each(|item| collect_option_paths(item, found)),
+        Json::Object(map) => map
+            .values()
+            .for_each(|item| collect_option_paths(item, found)),
         _ => {}
     }
 }
 
-/// Runs the plan for a moment, and restarts a node. Returns the files that processes looked for.
+/// Runs the plan briefly, with one node restart. Returns the files that its processes accessed.
 async fn run_trial(
     plan: &Plan,
-    place: &WorkEnvironment,
+    environment: &WorkEnvironment,
     context: &RunContext,
 ) -> anyhow::Result<FileLookups> {
     let kill =
@@ -169,8 +179,8 @@ async fn run_trial(
         .arg("--trial")
         .arg(&suite)
         .env_clear()
-        .envs(&place.variables)
-        .envs(secrets::variables_of(&yaml))
+        .envs(&environment.variables)
+        .envs(secrets::variables_used_by(&yaml))
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -183,37 +193,37 @@ async fn run_trial(
     };
     let read = |name: &str| fs::read(directory.join(name));
     let (Ok(ending), Ok(lookups)) = (read(ENDING), read(LOOKUPS)) else {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         bail!(
-            "the trial run that finds the files of the machine failed: {}",
-            said.trim()
+            "the trial run to find the machine's files failed: {}",
+            stderr.trim()
         );
     };
     let GuestReport { ending, .. } = serde_json::from_slice(&ending)?;
     if let Some(error) = ending.error {
-        // The error names log files in this directory.
-        scratch.keep();
+        // Keep the scratch directory, since the error message refers to log files in it.
+        scratch.persist();
         bail!(
-            "the trial run that finds the files of the machine failed, with no variables but HOME, \
-             LANG and PATH: {error}"
+            "the trial run to find the machine's files failed (its environment has only HOME, \
+             LANG and PATH): {error}"
         );
     }
     Ok(serde_json::from_slice(&lookups)?)
 }
 
-/// Tells the user which files are not given to the machine.
-fn report_withheld(withheld: &BTreeSet<PathBuf>) {
+/// Warns about the files that are withheld from the machine.
+fn warn_about_withheld(withheld: &BTreeSet<PathBuf>) {
     if !withheld.is_empty() {
         note!(
-            "not in the machine, as they are personal or may hold secrets: {}; if nodes need them, name \
+            "these files are not in the machine, as they may be private: {}; if nodes need them, list \
              them in the run's `deterministic: {{ files: […] }}`",
-            list(withheld)
+            format_paths(withheld)
         );
     }
 }
 
-/// `/a, /b and 3 more`
-pub(super) fn list(paths: &BTreeSet<PathBuf>) -> String {
+/// Formats paths for a message: `/a, /b and 3 more`.
+pub(super) fn format_paths(paths: &BTreeSet<PathBuf>) -> String {
     let shown = paths
         .iter()
         .take(NAMED_MAX)
@@ -225,8 +235,10 @@ pub(super) fn list(paths: &BTreeSet<PathBuf>) -> String {
     }
 }
 
-/// Adds the files that a suite names for its machine.
-pub(super) fn add_named(plan: &MachinePlan, files: &mut ImageFiles) -> anyhow::Result<()> {
+/// Adds the files that the suite lists under `deterministic: files`.
+pub(super) fn add_suite_files(plan: &MachinePlan, files: &mut ImageFiles) -> anyhow::Result<()> {
     let named = plan.files.iter().map(std::path::absolute);
-    named.into_iter().try_for_each(|path| files.add_all(&path?))
+    named
+        .into_iter()
+        .try_for_each(|path| files.add_recursively(&path?))
 }

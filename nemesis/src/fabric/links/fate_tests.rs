@@ -1,21 +1,21 @@
-//! What becomes of messages, drawn many times.
+//! Statistical tests of per-message faults.
 
 use std::collections::BTreeSet;
 
-use tribunal_targets::wire::MessageBody;
+use tribunal_targets::node::wire::MessageBody;
 
 use super::*;
-use crate::chance::stream;
 use crate::fabric::links::rule::CorruptionKinds;
+use crate::rng::stream;
 
-fn receivers() -> CorruptionContext {
+fn corruption_context() -> CorruptionContext {
     CorruptionContext {
         seed: 7.into(),
         nodes: ["n1", "n2", "n3", "n4"].map(NodeId::from).to_vec(),
     }
 }
 
-fn message(slot: u64, to: &str) -> Message {
+fn accept_message(slot: u64, to: &str) -> Message {
     Message {
         src: "n1".into(),
         dest: to.into(),
@@ -27,20 +27,26 @@ fn message(slot: u64, to: &str) -> Message {
     }
 }
 
-fn corrupt(lies: CorruptionKinds, slot: u64, to: &str, chance: &mut Pcg64Mcg) -> Option<Message> {
+fn corrupt_message(
+    lies: CorruptionKinds,
+    slot: u64,
+    to: &str,
+    rng: &mut Pcg64Mcg,
+) -> Option<Message> {
     let rule = MessageRule {
         corruption: 1.0,
         lies,
         ..MessageRule::default()
     };
-    let line = message(slot, to).encode().unwrap();
-    let (bytes, _) = fate(&rule, &line, &to.into(), &receivers(), chance).lie?;
+    let line = accept_message(slot, to).encode().unwrap();
+    let (bytes, _) =
+        draw_message_faults(&rule, &line, &to.into(), &corruption_context(), rng).corruption?;
     assert_eq!(bytes.last(), Some(&b'\n'));
     Some(Message::decode(&bytes).unwrap())
 }
 
 #[test]
-fn messages_are_hit_as_often_as_asked() {
+fn faults_occur_with_the_configured_probability() {
     let rule = MessageRule {
         omission: 0.1,
         duplication: 0.2,
@@ -48,38 +54,47 @@ fn messages_are_hit_as_often_as_asked() {
         held_max: Duration::from_millis(10),
         ..MessageRule::default()
     };
-    let mut chance = stream(1, &[]);
-    let mut draw = || fate(&rule, b"{}\n", &"n2".into(), &receivers(), &mut chance);
-    let fates: Vec<MessageFate> = (0..10_000).map(|_| draw()).collect();
-    let share =
-        |is: fn(&MessageFate) -> bool| fates.iter().filter(|one| is(one)).count() as f64 / 1e4;
-    assert!((share(|one| one.is_dropped) - 0.1).abs() < 0.02);
-    assert!((share(|one| one.again.is_some()) - 0.18).abs() < 0.02);
-    assert!((share(|one| one.held.is_some()) - 0.27).abs() < 0.02);
-    assert!(fates.iter().all(|one| one.held <= Some(rule.held_max)));
-    let none = fate(
+    let mut rng = stream(1, &[]);
+    let mut draw = || {
+        draw_message_faults(
+            &rule,
+            b"{}\n",
+            &"n2".into(),
+            &corruption_context(),
+            &mut rng,
+        )
+    };
+    let fates: Vec<MessageFaults> = (0..10_000).map(|_| draw()).collect();
+    let share = |matches: fn(&MessageFaults) -> bool| {
+        fates.iter().filter(|fate| matches(fate)).count() as f64 / 1e4
+    };
+    assert!((share(|fate| fate.is_dropped) - 0.1).abs() < 0.02);
+    assert!((share(|fate| fate.again.is_some()) - 0.18).abs() < 0.02);
+    assert!((share(|fate| fate.held.is_some()) - 0.27).abs() < 0.02);
+    assert!(fates.iter().all(|fate| fate.held <= Some(rule.held_max)));
+    let none = draw_message_faults(
         &MessageRule::default(),
         b"{}\n",
         &"n2".into(),
-        &receivers(),
-        &mut chance,
+        &corruption_context(),
+        &mut rng,
     );
-    assert_eq!(none, MessageFate::default());
+    assert_eq!(none, MessageFaults::default());
 }
 
 #[test]
-fn a_flip_changes_one_field_of_what_is_said_and_no_other() {
+fn a_flip_changes_exactly_one_payload_field() {
     let lies = CorruptionKinds {
         flip: true,
         ..CorruptionKinds::default()
     };
-    let mut chance = stream(2, &[]);
+    let mut rng = stream(2, &[]);
     let mut fields = BTreeSet::new();
     for slot in 10..110 {
-        let Some(changed) = corrupt(lies, slot, "n2", &mut chance) else {
+        let Some(changed) = corrupt_message(lies, slot, "n2", &mut rng) else {
             continue;
         };
-        let honest = message(slot, "n2");
+        let honest = accept_message(slot, "n2");
         let differs = |field: &&str| changed.body.json(field) != honest.body.json(field);
         let all = ["type", "slot", "leader", "msg_id", CLOCKS];
         let differing: Vec<&str> = all.into_iter().filter(differs).collect();
@@ -91,47 +106,47 @@ fn a_flip_changes_one_field_of_what_is_said_and_no_other() {
 }
 
 #[test]
-fn a_forged_message_seems_to_come_from_a_third() {
+fn a_forged_message_names_a_third_node_as_sender() {
     let lies = CorruptionKinds {
         forge: true,
         ..CorruptionKinds::default()
     };
-    let mut chance = stream(3, &[]);
+    let mut rng = stream(3, &[]);
     for slot in 0..50 {
-        let forged = corrupt(lies, slot, "n2", &mut chance).unwrap();
+        let forged = corrupt_message(lies, slot, "n2", &mut rng).unwrap();
         assert!(["n3", "n4"].contains(&&*forged.src), "{forged:?}");
-        assert_eq!(forged.body, message(slot, "n2").body);
+        assert_eq!(forged.body, accept_message(slot, "n2").body);
     }
 }
 
 #[test]
-fn who_equivocates_tells_each_something_else_in_the_same_field() {
+fn equivocation_gives_each_receiver_another_value_in_the_same_field() {
     let lies = CorruptionKinds {
         equivocate: true,
         ..CorruptionKinds::default()
     };
-    let mut told_apart = 0;
+    let mut equivocations = 0;
     for slot in 10..40 {
         // Each link has a stream of its own.
-        let told = |to: &str| {
-            let changed = corrupt(lies, slot, to, &mut stream(slot, &[to]))?;
+        let received = |to: &str| {
+            let changed = corrupt_message(lies, slot, to, &mut stream(slot, &[to]))?;
             let field = |name: &str| changed.body.json(name).cloned();
             Some((field("slot"), field("leader")))
         };
-        let (Some(second), Some(third)) = (told("n2"), told("n3")) else {
+        let (Some(second), Some(third)) = (received("n2"), received("n3")) else {
             continue;
         };
         assert_ne!(second, third);
         let honest = (Some(Json::from(slot)), Some(Json::from("n1")));
         assert!(second.0 == honest.0 || second.1 == honest.1);
         assert_eq!(second.0 == honest.0, third.0 == honest.0, "the same field");
-        told_apart += 1;
+        equivocations += 1;
     }
-    assert!(told_apart >= 20, "{told_apart}");
+    assert!(equivocations >= 20, "{equivocations}");
 }
 
 #[test]
-fn what_is_no_message_is_left_as_it_is() {
+fn invalid_messages_are_left_unchanged() {
     let rule = MessageRule {
         corruption: 1.0,
         lies: CorruptionKinds {
@@ -141,9 +156,9 @@ fn what_is_no_message_is_left_as_it_is() {
         },
         ..MessageRule::default()
     };
-    let mut chance = stream(4, &[]);
+    let mut rng = stream(4, &[]);
     for line in [&b"nonsense\n"[..], b"\n", b"{\"src\":\"n1\"}\n"] {
-        let fate = fate(&rule, line, &"n2".into(), &receivers(), &mut chance);
-        assert_eq!(fate.lie, None);
+        let fate = draw_message_faults(&rule, line, &"n2".into(), &corruption_context(), &mut rng);
+        assert_eq!(fate.corruption, None);
     }
 }

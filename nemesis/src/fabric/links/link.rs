@@ -1,4 +1,4 @@
-//! One direction between two nodes: its rules, counters and random stream.
+//! A directed link between two nodes: its rules, counters and random stream.
 
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, Sub};
@@ -14,124 +14,130 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tribunal_results::NodeId;
 
-use super::fate::{CorruptionContext, MessageFate, fate};
+use super::fate::{CorruptionContext, MessageFaults, draw_message_faults};
 use super::rule::{Bandwidth, LinkRule};
 use super::spread::{CorrelatedNormal, DelayRule};
 use super::tap::LinkTap;
 use super::timer::Timer;
-use crate::locked;
+use crate::lock_mutex;
 
 #[derive(Debug)]
 pub(crate) struct LinkSetup {
     pub(crate) to: NodeId,
-    /// Always holds, whatever rules are added.
+    /// The link's permanent rule. The rules of faults are combined with it.
     pub(crate) base: LinkRule,
     pub(crate) tapped: Option<LinkTap>,
-    /// Whether it carries lines of the wire protocol.
+    /// Whether the link carries newline-delimited messages of the wire protocol.
     pub(crate) is_framed: bool,
-    pub(crate) receivers: Arc<CorruptionContext>,
-    pub(crate) chance: Pcg64Mcg,
+    pub(crate) corruption_context: Arc<CorruptionContext>,
+    pub(crate) rng: Pcg64Mcg,
     pub(crate) timer: Arc<Timer>,
 }
 
-/// One direction between two nodes, shared by every connection that carries its bytes.
+/// A directed link between two nodes, shared by every connection that carries its bytes.
 #[derive(Debug)]
 pub(crate) struct Link {
-    pub(crate) origin: LinkSetup,
+    pub(crate) setup: LinkSetup,
     rule: watch::Sender<LinkRule>,
     imposed: Mutex<BTreeMap<String, ImposedRule>>,
-    dice: Mutex<LinkRandomness>,
-    /// Until when the bandwidth is used up.
-    busy: Mutex<Option<Instant>>,
-    pub(crate) tally: Tally,
+    randomness: Mutex<LinkRandomness>,
+    /// The time until which earlier bytes use up the link's limited bandwidth.
+    busy_until: Mutex<Option<Instant>>,
+    pub(crate) tally: AtomicCounters,
 }
 
 #[derive(Debug)]
 struct ImposedRule {
-    /// `None` once it was cleared.
+    /// `None` after the rule was cleared.
     rule: Option<LinkRule>,
-    mark: Counters,
+    /// The link's counters when the rule was set.
+    counters_at_start: Counters,
 }
 
 #[derive(Debug)]
 struct LinkRandomness {
-    chance: Pcg64Mcg,
-    wave: CorrelatedNormal,
+    rng: Pcg64Mcg,
+    delay_sampler: CorrelatedNormal,
 }
 
 impl Link {
-    pub(crate) fn new(origin: LinkSetup) -> Self {
-        let dice = LinkRandomness {
-            chance: origin.chance.clone(),
-            wave: CorrelatedNormal::default(),
+    pub(crate) fn new(setup: LinkSetup) -> Self {
+        let randomness = LinkRandomness {
+            rng: setup.rng.clone(),
+            delay_sampler: CorrelatedNormal::default(),
         };
         Self {
-            rule: watch::Sender::new(origin.base),
+            rule: watch::Sender::new(setup.base),
             imposed: Mutex::default(),
-            dice: Mutex::new(dice),
-            busy: Mutex::default(),
-            tally: Tally::default(),
-            origin,
+            randomness: Mutex::new(randomness),
+            busy_until: Mutex::default(),
+            tally: AtomicCounters::default(),
+            setup,
         }
     }
 
-    /// Restarts the link's random stream, and the one that all links share.
-    pub(crate) fn reseed(&self, shared: u64, chance: Pcg64Mcg) {
-        let seed = &self.origin.receivers.seed;
-        seed.store(shared, Relaxed);
-        *locked(&self.dice) = LinkRandomness {
-            chance,
-            wave: CorrelatedNormal::default(),
+    /// Replaces the link's random stream with `rng`, and sets the corruption seed that all links
+    /// share.
+    pub(crate) fn reseed(&self, shared_seed: u64, rng: Pcg64Mcg) {
+        let seed = &self.setup.corruption_context.seed;
+        seed.store(shared_seed, Relaxed);
+        *lock_mutex(&self.randomness) = LinkRandomness {
+            rng,
+            delay_sampler: CorrelatedNormal::default(),
         };
     }
 
-    /// Sets the rule of an owner, and marks the counters. The rules of all owners hold together.
-    pub(crate) fn set(&self, by: &str, rule: LinkRule) {
-        let mut imposed = locked(&self.imposed);
+    /// Sets an owner's rule and snapshots the counters. The rules of all owners are combined.
+    pub(crate) fn set_rule(&self, owner: &str, rule: LinkRule) {
+        let mut imposed = lock_mutex(&self.imposed);
         let rule = ImposedRule {
             rule: Some(rule),
-            mark: self.tally.read(),
+            counters_at_start: self.tally.read(),
         };
-        imposed.insert(by.to_owned(), rule);
-        self.rule.send_replace(self.together(&imposed));
+        imposed.insert(owner.to_owned(), rule);
+        // Notify even if the combined rule is unchanged: setting a reset rule again resets the
+        // current connections.
+        self.rule.send_replace(self.combined_rule(&imposed));
     }
 
-    /// Clears an owner's rule. The mark stays, so that its effect can still be read.
-    pub(crate) fn clear(&self, by: &str) {
-        let mut imposed = locked(&self.imposed);
-        if let Some(theirs) = imposed.get_mut(by) {
-            theirs.rule = None;
+    /// Clears an owner's rule. The counters that were saved when the rule was set are kept, so that
+    /// the rule's effect can still be measured.
+    pub(crate) fn clear_rule(&self, owner: &str) {
+        let mut imposed = lock_mutex(&self.imposed);
+        if let Some(entry) = imposed.get_mut(owner) {
+            entry.rule = None;
         }
-        self.change(&imposed);
+        self.publish_rule(&imposed);
     }
 
     /// Clears the rules of all owners; the base rule stays.
-    pub(crate) fn clear_all(&self) {
-        let mut imposed = locked(&self.imposed);
-        imposed.values_mut().for_each(|one| one.rule = None);
-        self.change(&imposed);
+    pub(crate) fn clear_all_rules(&self) {
+        let mut imposed = lock_mutex(&self.imposed);
+        imposed.values_mut().for_each(|entry| entry.rule = None);
+        self.publish_rule(&imposed);
     }
 
-    fn change(&self, imposed: &BTreeMap<String, ImposedRule>) {
-        let together = self.together(imposed);
+    /// Recomputes the combined rule, and notifies subscribers if it has changed.
+    fn publish_rule(&self, imposed: &BTreeMap<String, ImposedRule>) {
+        let combined_rule = self.combined_rule(imposed);
         self.rule.send_if_modified(|rule| {
-            let changes = *rule != together;
-            *rule = together;
-            changes
+            let has_changed = *rule != combined_rule;
+            *rule = combined_rule;
+            has_changed
         });
     }
 
-    fn together(&self, imposed: &BTreeMap<String, ImposedRule>) -> LinkRule {
-        let rules = imposed.values().filter_map(|one| one.rule);
-        rules.fold(self.origin.base, |all, one| one.over(&all))
+    fn combined_rule(&self, imposed: &BTreeMap<String, ImposedRule>) -> LinkRule {
+        let rules = imposed.values().filter_map(|entry| entry.rule);
+        rules.fold(self.setup.base, |combined, entry| entry.combine(&combined))
     }
 
-    pub(crate) fn now(&self) -> LinkRule {
+    pub(crate) fn current_rule(&self) -> LinkRule {
         *self.rule.borrow()
     }
 
-    /// Follows the combined rule.
-    pub(crate) fn rule(&self) -> watch::Receiver<LinkRule> {
+    /// Subscribes to changes of the combined rule.
+    pub(crate) fn subscribe_to_rule(&self) -> watch::Receiver<LinkRule> {
         self.rule.subscribe()
     }
 
@@ -139,84 +145,98 @@ impl Link {
         self.tally.read()
     }
 
-    /// The counters since the owner's rule was set, or since the beginning.
-    pub(crate) fn since_set(&self, by: &str) -> Counters {
-        let mark = locked(&self.imposed).get(by).map(|theirs| theirs.mark);
-        self.tally.read() - mark.unwrap_or_default()
+    /// Returns how much the counters have increased since `owner` set its rule. If `owner` never
+    /// set a rule, returns the totals.
+    pub(crate) fn counters_since_set(&self, owner: &str) -> Counters {
+        let counters_at_start = lock_mutex(&self.imposed)
+            .get(owner)
+            .map(|entry| entry.counters_at_start);
+        self.tally.read() - counters_at_start.unwrap_or_default()
     }
 
     pub(crate) fn draw_delay(&self, delay: &DelayRule) -> Duration {
-        let LinkRandomness { chance, wave } = &mut *locked(&self.dice);
-        wave.next(delay, chance)
+        let LinkRandomness { rng, delay_sampler } = &mut *lock_mutex(&self.randomness);
+        delay_sampler.sample_delay(delay, rng)
     }
 
-    pub(crate) fn draw(&self) -> u64 {
-        locked(&self.dice).chance.random()
+    pub(crate) fn random_u64(&self) -> u64 {
+        lock_mutex(&self.randomness).rng.random()
     }
 
-    pub(crate) fn happens(&self, probability: f64) -> bool {
-        probability > 0.0 && super::fate::happens(&mut locked(&self.dice).chance, probability)
+    pub(crate) fn sample_bool(&self, probability: f64) -> bool {
+        // A disabled fault draws nothing, so it does not shift the random stream.
+        probability > 0.0
+            && super::fate::sample_bool(&mut lock_mutex(&self.randomness).rng, probability)
     }
 
-    pub(crate) fn fate(&self, rule: &LinkRule, line: &[u8]) -> MessageFate {
+    pub(crate) fn draw_message_faults(&self, rule: &LinkRule, line: &[u8]) -> MessageFaults {
         if rule.messages.is_none() {
-            return MessageFate::default();
+            return MessageFaults::default();
         }
-        let LinkSetup { to, receivers, .. } = &self.origin;
-        let chance = &mut locked(&self.dice).chance;
-        fate(&rule.messages, line, to, receivers, chance)
+        let LinkSetup {
+            to,
+            corruption_context,
+            ..
+        } = &self.setup;
+        let rng = &mut lock_mutex(&self.randomness).rng;
+        draw_message_faults(&rule.messages, line, to, corruption_context, rng)
     }
 
-    /// Counts what happens to a message, and reports it to the tap under the message's number.
-    pub(crate) fn record_fate(&self, fate: &MessageFate, number: Option<u64>) {
-        let tapped = self.origin.tapped.as_ref().zip(number);
+    /// Adds the faults of one message to the link's counters, and reports them to the tap (the
+    /// message observer) under `message_id`.
+    pub(crate) fn record_message_faults(&self, faults: &MessageFaults, message_id: Option<u64>) {
+        let tapped = self.setup.tapped.as_ref().zip(message_id);
         let altered = |how| {
-            if let Some((to, number)) = tapped {
-                to.tap.altered(number, how);
+            if let Some((observer, message_id)) = tapped {
+                observer.tap.altered(message_id, how);
             }
         };
-        if fate.is_dropped {
-            count(&self.tally.omitted, 1);
-            if let Some((to, number)) = tapped {
-                to.tap.lost(number, "it was omitted");
+        if faults.is_dropped {
+            add_count(&self.tally.omitted, 1);
+            if let Some((observer, message_id)) = tapped {
+                observer
+                    .tap
+                    .lost(message_id, "it was dropped by the `omission` fault");
             }
             return;
         }
-        if let Some((_, corruption)) = &fate.lie {
-            count(&self.tally.corrupted, 1);
-            altered(corruption.text());
+        if let Some((_, corruption)) = &faults.corruption {
+            add_count(&self.tally.corrupted, 1);
+            altered(corruption.description());
         }
-        if fate.held.is_some() {
+        if faults.held.is_some() {
             altered("it was held back");
         }
-        if fate.again.is_some() {
-            count(&self.tally.duplicated, 1);
+        if faults.again.is_some() {
+            add_count(&self.tally.duplicated, 1);
             altered("it was duplicated");
         }
     }
 
-    /// Takes bandwidth for `bytes`. Returns when they have passed, if they must wait.
-    pub(crate) fn pace(
+    /// Reserves bandwidth for `byte_count` bytes. Returns the time at which they may be delivered,
+    /// or `None` if they may be delivered immediately.
+    pub(crate) fn reserve_bandwidth(
         &self,
         bandwidth: &Bandwidth,
-        bytes: usize,
+        byte_count: usize,
         now: Instant,
     ) -> Option<Instant> {
-        let mut busy = locked(&self.busy);
-        let credit = bandwidth.time_of(bandwidth.burst);
-        // Unused bandwidth may be used later, up to the size of the bucket.
-        let rested = now.checked_sub(credit).unwrap_or(now);
-        let start = busy.map_or(rested, |until| until.max(rested));
-        let end = start + bandwidth.time_of(bytes as u64);
-        *busy = Some(end);
+        let mut busy_until = lock_mutex(&self.busy_until);
+        let credit = bandwidth.transfer_time(bandwidth.burst);
+        // A token bucket, stored as the time until which the link is busy. Letting that time lag
+        // behind `now` saves up unused bandwidth, up to the burst size.
+        let earliest = now.checked_sub(credit).unwrap_or(now);
+        let start = busy_until.map_or(earliest, |until| until.max(earliest));
+        let end = start + bandwidth.transfer_time(byte_count as u64);
+        *busy_until = Some(end);
         (end > now).then_some(end)
     }
 }
 
-/// Defines the counters twice: as plain data, and as atomics.
+/// Defines `Counters` (plain data) and `AtomicCounters` from one list of fields.
 macro_rules! counters {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// What a directed link (from, to) did since the fabric was opened.
+        /// The totals of a directed link (from, to) since the fabric was opened.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
         pub struct Counters {
             $($(#[doc = $doc])+ pub $name: u64,)+
@@ -237,11 +257,11 @@ macro_rules! counters {
         }
 
         #[derive(Debug, Default)]
-        pub(crate) struct Tally {
+        pub(crate) struct AtomicCounters {
             $(pub(crate) $name: AtomicU64,)+
         }
 
-        impl Tally {
+        impl AtomicCounters {
             pub(crate) fn read(&self) -> Counters {
                 Counters { $($name: self.$name.load(Relaxed),)+ }
             }
@@ -254,105 +274,105 @@ counters! {
     bytes_forwarded,
     /// Bytes that arrived late because of a delay.
     bytes_delayed,
-    /// Bytes that were held back by a cut.
+    /// Bytes that were held back or dropped because a partition cut the link.
     bytes_held,
-    /// Bytes that had to wait because the bandwidth was used up.
+    /// Bytes that had to wait for bandwidth.
     bytes_throttled,
     /// Bytes that were discarded because the receiver was gone.
     bytes_swallowed,
-    /// Delivered chunks and messages that had a due time.
+    /// Delivered chunks and messages that a rule had delayed.
     late,
-    /// Total time from their arrival to their delivery, in microseconds.
+    /// Total time that the `late` chunks and messages spent in the queue, in microseconds.
     late_us,
-    /// Chunks that were interrupted halfway.
+    /// Chunks whose delivery was paused halfway by a stall rule.
     stalls,
-    /// Connections that `from` dialled and `to` accepted.
+    /// Connections that `from` opened and `to` accepted.
     opened,
-    /// Connections that `from` dialled and that were refused.
+    /// Connection attempts by `from` that were refused.
     refused,
-    /// Connections that were reset by the rule of this link, whichever side dialled.
+    /// Connections that this link's rule reset, whichever side opened them.
     reset,
-    /// Connections that `from` dialled while either direction was cut.
+    /// Connection attempts by `from` while a partition blocked either direction.
     attempts_while_cut,
-    /// Connections of which only the end at `to` was reset.
+    /// Connections that were made half-open, by resetting them at `to` only.
     half_opened,
-    /// Connections whose end `to` learnt late.
+    /// Connections whose close reached `to` late.
     slowly_closed,
     /// Messages that were dropped.
     omitted,
-    /// Messages of which a second copy was sent.
+    /// Messages that were duplicated.
     duplicated,
     /// Messages that overtook another.
     overtook,
-    /// Messages that were changed.
+    /// Messages that were corrupted.
     corrupted,
-    /// Packets that a rule dropped, on a switch.
+    /// Packets that a rule dropped. Only the switch counts packets.
     packets_lost,
     /// Packets that were delivered twice.
     packets_duplicated,
-    /// Packets that were held back and that others overtook.
+    /// Packets that were delayed for reordering, and that a later packet overtook.
     packets_overtaken,
-    /// Packets of which a bit was flipped.
+    /// Packets in which a bit was flipped.
     packets_corrupted,
 }
 
-/// Counts `amount` more. A statistic orders nothing else, so no stronger ordering is needed.
-pub(crate) fn count(counter: &AtomicU64, amount: usize) {
+/// Adds `amount` to a counter. Relaxed ordering suffices, because counters guard no other data.
+pub(crate) fn add_count(counter: &AtomicU64, amount: usize) {
     counter.fetch_add(amount as u64, Relaxed);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chance::stream;
+    use crate::rng::stream;
 
-    fn link(base: LinkRule) -> Link {
+    fn link_with_base_rule(base: LinkRule) -> Link {
         Link::new(LinkSetup {
             to: "b".into(),
             base,
             tapped: None,
             is_framed: false,
-            receivers: Arc::default(),
-            chance: stream(1, &[]),
+            corruption_context: Arc::default(),
+            rng: stream(1, &[]),
             timer: Timer::start().unwrap(),
         })
     }
 
     #[test]
-    fn rules_of_several_hold_together_and_are_cleared_one_by_one() {
+    fn rules_of_several_owners_combine_and_clear_separately() {
         let ms = Duration::from_millis;
-        let link = link(LinkRule::delay(ms(1), ms(0)));
-        let rule = link.rule();
-        link.set("delay", LinkRule::delay(ms(20), ms(5)));
-        link.set("partition", LinkRule::cut());
+        let link = link_with_base_rule(LinkRule::delay(ms(1), ms(0)));
+        let rule = link.subscribe_to_rule();
+        link.set_rule("delay", LinkRule::delay(ms(20), ms(5)));
+        link.set_rule("partition", LinkRule::cut());
         let both = *rule.borrow();
         assert!(both.cut);
         assert_eq!((both.delay.base, both.delay.jitter), (ms(21), ms(5)));
-        link.clear("partition");
-        link.clear("nobody");
+        link.clear_rule("partition");
+        link.clear_rule("unknown");
         assert_eq!(*rule.borrow(), LinkRule::delay(ms(21), ms(5)));
-        link.set("delay", LinkRule::delay(ms(3), ms(0)));
+        link.set_rule("delay", LinkRule::delay(ms(3), ms(0)));
         assert_eq!(rule.borrow().delay.base, ms(4));
-        link.clear_all();
+        link.clear_all_rules();
         assert_eq!(*rule.borrow(), LinkRule::delay(ms(1), ms(0)));
     }
 
     #[test]
     fn a_bucket_gives_its_burst_at_once_and_then_its_rate() {
-        let link = link(LinkRule::default());
+        let link = link_with_base_rule(LinkRule::default());
         let bandwidth = Bandwidth {
             rate: 1000,
             burst: 500,
         };
         let now = Instant::now() + Duration::from_secs(10);
         let ms = |ms| Some(now + Duration::from_millis(ms));
-        assert_eq!(link.pace(&bandwidth, 500, now), None);
-        assert_eq!(link.pace(&bandwidth, 100, now), ms(100));
-        assert_eq!(link.pace(&bandwidth, 100, now), ms(200));
+        assert_eq!(link.reserve_bandwidth(&bandwidth, 500, now), None);
+        assert_eq!(link.reserve_bandwidth(&bandwidth, 100, now), ms(100));
+        assert_eq!(link.reserve_bandwidth(&bandwidth, 100, now), ms(200));
         let later = now + Duration::from_millis(200);
-        assert_eq!(link.pace(&bandwidth, 100, later), ms(300));
-        let rested = now + Duration::from_secs(60);
-        assert_eq!(link.pace(&bandwidth, 500, rested), None);
-        assert!(link.pace(&bandwidth, 1, rested).is_some());
+        assert_eq!(link.reserve_bandwidth(&bandwidth, 100, later), ms(300));
+        let earliest = now + Duration::from_secs(60);
+        assert_eq!(link.reserve_bandwidth(&bandwidth, 500, earliest), None);
+        assert!(link.reserve_bandwidth(&bandwidth, 1, earliest).is_some());
     }
 }

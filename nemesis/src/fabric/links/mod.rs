@@ -1,13 +1,13 @@
-//! One direction between two nodes, whatever carries its bytes.
+//! Directed links between nodes, independent of the transport.
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | `link` | rules in force, bandwidth, random stream, counters |
-//! | `rule` | what may happen to a direction, as data |
-//! | `spread` | distributions of delays |
-//! | `fate` | what happens to one message |
-//! | `tap` | observes whole lines as they pass |
-//! | `timer` | waits of less than a millisecond |
+//! | `link` | active rules, bandwidth, random stream, counters |
+//! | `rule` | the rules that faults can set on a link |
+//! | `spread` | delay distributions |
+//! | `fate` | drops, duplicates, delays or corrupts one message |
+//! | `tap` | observes whole messages as they cross a link |
+//! | `timer` | a timer with sub-millisecond resolution |
 
 pub(crate) mod fate;
 pub(crate) mod link;

@@ -1,4 +1,4 @@
-//! What a directed link does to the bytes, and to the messages, that flow over it.
+//! Rules that describe how a directed link treats bytes, messages and packets.
 
 use std::time::Duration;
 
@@ -6,74 +6,80 @@ use serde::{Deserialize, Serialize};
 
 use super::spread::DelayRule;
 
-/// Least size of a read from a link with limited bandwidth.
-const SIP_BYTES_MIN: u64 = 512;
+/// Minimum size of a read from a link with limited bandwidth.
+const READ_BYTES_MIN: u64 = 512;
 
 /// The rule of one directed link (from, to). It governs the bytes that flow from `from` to `to`,
-/// whichever side dialled the connection that carries them. The default changes nothing.
+/// whichever side opened the connection. The default rule has no effect.
 ///
-/// A switch applies it to packets, those that establish connections too: what a cut holds back is
-/// dropped, for the sender's kernel to send again; bytes are counted with their headers.
+/// If the fabric is a switch, the rule applies to packets, including those of TCP handshakes. A
+/// partition then drops packets, which the sender's kernel retransmits, and byte counts include
+/// headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LinkRule {
-    /// Bytes arrive late. Establishing a connection is not delayed.
+    /// Delays bytes. Connection setup is not delayed.
     pub delay: DelayRule,
-    /// Silence: bytes, ends and resets of connections are neither lost nor delivered until it is
-    /// cleared, as TCP would deliver them by retransmission; a sender feels backpressure when a
-    /// bounded buffer is full. A connection attempt hangs while either direction is cut.
+    /// Whether the link is partitioned. Data, FIN and RST are then held back until the rule is
+    /// cleared, and delivered afterwards, as TCP retransmission would do. The sender sees
+    /// backpressure once a bounded buffer is full. Connection attempts hang while either direction
+    /// is partitioned.
     pub cut: bool,
-    /// Connections that `from` dials to `to` are reset at once; existing ones stay.
+    /// Whether new connections from `from` to `to` are reset immediately. Existing connections stay
+    /// open.
     pub refuse: bool,
-    /// Existing connections that carry bytes from `from` to `to` are reset (RST to both ends) when
-    /// the rule is set, and each new one when it is as old as this.
+    /// If set, existing connections between `from` and `to` are reset immediately (RST to both
+    /// ends). Each new connection is reset after it has been open for this long.
     pub reset: Option<Duration>,
-    /// All connections of the link together carry no more than this.
+    /// Limits the total bandwidth of all connections on the link.
     pub bandwidth: Option<Bandwidth>,
-    /// Some chunks are interrupted halfway for a while; what follows waits, too.
+    /// Pauses some chunks halfway, which also blocks the bytes behind them.
     pub stall: Option<StallRule>,
-    /// Existing connections are reset at `to` only. What `from` sends on them is discarded, until
-    /// the rule is cleared and `from` is reset, too.
+    /// Resets existing connections at `to` only. Whatever `from` sends on them is discarded.
+    /// Clearing the rule resets `from`, too.
     pub half_open: bool,
-    /// Existing connections are closed at `from` at once, and at `to` this much later; so are
-    /// connections that end or are reset by themselves.
+    /// If set, existing connections are closed at `from` immediately, and at `to` after this delay.
+    /// A FIN or RST that a node itself sends is delayed by the same time.
     pub slow_close: Option<Duration>,
-    /// Affects single messages, on links that carry lines of the wire protocol.
+    /// Faults of individual messages. They apply only to links that carry the line-based wire
+    /// protocol.
     pub messages: MessageRule,
-    /// Affects single packets; only a switch has them.
+    /// Affects single packets. Requires the switch.
     pub packets: PacketRule,
 }
 
-/// A token bucket.
+/// A bandwidth limit, enforced by a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bandwidth {
     /// Average rate in bytes per second; at least 1.
     pub rate: u64,
-    /// Bytes that pass at once after a pause.
+    /// The number of bytes that may pass without delay after an idle period.
     pub burst: u64,
 }
 
 impl Bandwidth {
-    pub(crate) fn time_of(&self, bytes: u64) -> Duration {
+    pub(crate) fn transfer_time(&self, bytes: u64) -> Duration {
         Duration::from_secs_f64(bytes as f64 / self.rate.max(1) as f64)
     }
 
-    /// Limit of one read, in bytes: small, so that bytes pass evenly.
+    /// The maximum size of one read, in bytes. Reads are kept small so that throttled bytes flow
+    /// evenly.
     pub(crate) fn read_bytes_max(&self) -> usize {
-        (self.rate / 100).max(SIP_BYTES_MIN) as usize
+        (self.rate / 100).max(READ_BYTES_MIN) as usize
     }
 
-    /// Limit of waiting bytes: a quarter of a second's worth. More could take minutes to pass.
-    pub(crate) fn waits(&self) -> usize {
-        (self.rate / 4).max(4 * SIP_BYTES_MIN) as usize
+    /// The maximum number of queued bytes: a quarter second of traffic at this rate. At a low rate,
+    /// a queue of the usual size could take minutes to drain.
+    pub(crate) fn queue_bytes_max(&self) -> usize {
+        (self.rate / 4).max(4 * READ_BYTES_MIN) as usize
     }
 }
 
-/// Interrupts chunks halfway.
+/// Pauses chunks halfway through their delivery.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct StallRule {
     /// Probability for each chunk, from 0 to 1.
     pub probability: f64,
-    /// Length of the interruption.
+    /// Length of the pause.
     pub time: Duration,
 }
 
@@ -86,38 +92,38 @@ pub struct MessageRule {
     pub duplication: f64,
     /// Probability of holding a message back while later ones pass.
     pub reordering: f64,
-    /// Longest time for which a message is held back, or its second copy is delayed.
+    /// The maximum delay of a reordered message, and of the second copy of a duplicated message.
     pub held_max: Duration,
-    /// Probability of changing a message.
+    /// Probability of corrupting a message.
     pub corruption: f64,
-    /// The kinds of changes.
+    /// The enabled kinds of corruption.
     pub lies: CorruptionKinds,
 }
 
-/// A way to change a message.
+/// A kind of message corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CorruptionKind {
     /// Changes a field of the body.
     Flip,
-    /// Names another node as the sender.
+    /// Replaces the sender with another node.
     Forge,
-    /// Changes the same field differently for each receiver. The message's content decides whether and
-    /// where it is changed, the receiver decides the new value.
+    /// Changes the same field to a different value for each receiver. All copies of a broadcast are
+    /// affected alike, because the choice of field is seeded by the message's content.
     Equivocate,
 }
 
 impl CorruptionKind {
-    pub(crate) const fn text(self) -> &'static str {
+    pub(crate) const fn description(self) -> &'static str {
         match self {
-            Self::Flip => "a field was flipped",
+            Self::Flip => "one of its fields was corrupted",
             Self::Forge => "its sender was forged",
-            Self::Equivocate => "each receiver was told something else",
+            Self::Equivocate => "each receiver got a different value",
         }
     }
 }
 
-/// The ways in which a rule changes messages; see [`CorruptionKind`].
+/// The set of corruptions that a rule enables; see [`CorruptionKind`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CorruptionKinds {
     /// Whether to use [`CorruptionKind::Flip`].
@@ -129,13 +135,13 @@ pub struct CorruptionKinds {
 }
 
 impl MessageRule {
-    /// Whether messages are left alone.
+    /// Whether the rule has no effect on messages.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Combines two rules: the higher probability of each fault.
-    fn over(self, base: &Self) -> Self {
+    /// Combines two rules, taking the higher probability of each fault.
+    fn combine(self, base: &Self) -> Self {
         Self {
             omission: self.omission.max(base.omission),
             duplication: self.duplication.max(base.duplication),
@@ -165,13 +171,13 @@ pub struct PacketRule {
 }
 
 impl PacketRule {
-    /// Whether packets are left alone.
+    /// Whether the rule has no effect on packets.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Combines two rules: the higher probability of each fault.
-    fn over(self, base: &Self) -> Self {
+    /// Combines two rules, taking the higher probability of each fault.
+    fn combine(self, base: &Self) -> Self {
         Self {
             loss: self.loss.max(base.loss),
             duplication: self.duplication.max(base.duplication),
@@ -182,12 +188,12 @@ impl PacketRule {
 }
 
 impl LinkRule {
-    /// Combines two rules: delays add up, and the smaller bandwidth counts.
+    /// Combines two rules: delays add up, and the lower bandwidth wins.
     #[must_use]
-    pub(crate) fn over(self, base: &Self) -> Self {
+    pub(crate) fn combine(self, base: &Self) -> Self {
         let narrower = |a: Bandwidth, b: Bandwidth| if a.rate <= b.rate { a } else { b };
         Self {
-            delay: self.delay.over(&base.delay),
+            delay: self.delay.combine(&base.delay),
             cut: self.cut || base.cut,
             refuse: self.refuse || base.refuse,
             reset: self.reset.or(base.reset),
@@ -198,8 +204,8 @@ impl LinkRule {
             stall: self.stall.or(base.stall),
             half_open: self.half_open || base.half_open,
             slow_close: self.slow_close.max(base.slow_close),
-            messages: self.messages.over(&base.messages),
-            packets: self.packets.over(&base.packets),
+            messages: self.messages.combine(&base.messages),
+            packets: self.packets.combine(&base.packets),
         }
     }
 
@@ -216,7 +222,7 @@ impl LinkRule {
         }
     }
 
-    /// Holds all bytes back.
+    /// Creates a rule that partitions the link: all bytes are held back until the rule is cleared.
     pub fn cut() -> Self {
         Self {
             cut: true,
@@ -224,7 +230,7 @@ impl LinkRule {
         }
     }
 
-    /// Resets new connections at once.
+    /// Creates a rule that resets new connections immediately.
     pub fn refuse() -> Self {
         Self {
             refuse: true,
@@ -232,7 +238,8 @@ impl LinkRule {
         }
     }
 
-    /// Resets existing connections now, and new ones at the age `after`.
+    /// Creates a rule that resets existing connections immediately, and each new connection once it
+    /// has been open for `after`.
     pub fn reset(after: Duration) -> Self {
         Self {
             reset: Some(after),
@@ -240,7 +247,7 @@ impl LinkRule {
         }
     }
 
-    /// Affects single packets.
+    /// Creates a rule with per-packet faults only.
     pub fn packets(packets: PacketRule) -> Self {
         Self {
             packets,
@@ -248,7 +255,7 @@ impl LinkRule {
         }
     }
 
-    /// Affects single messages.
+    /// Creates a rule with per-message faults only.
     pub fn messages(messages: MessageRule) -> Self {
         Self {
             messages,
@@ -256,13 +263,14 @@ impl LinkRule {
         }
     }
 
-    /// Whether bytes pass as if there were no fabric.
+    /// Whether the rule lets bytes pass unchanged and without delay.
     pub(crate) fn is_transparent(&self) -> bool {
-        !self.cut && !self.makes_late()
+        !self.cut && !self.may_delay()
     }
 
-    /// Whether it needs connections, which single lines do not have.
-    pub(crate) fn is_about_connections(&self) -> bool {
+    /// Whether the rule acts on connections or packets. Such a rule cannot apply to a fabric that
+    /// handles only individual messages.
+    pub(crate) fn requires_connections(&self) -> bool {
         self.refuse
             || self.reset.is_some()
             || self.stall.is_some()
@@ -271,7 +279,9 @@ impl LinkRule {
             || !self.packets.is_none()
     }
 
-    pub(crate) fn makes_late(&self) -> bool {
+    /// Whether the rule delays bytes or affects individual messages. A partition (`cut`) does not
+    /// count.
+    pub(crate) fn may_delay(&self) -> bool {
         !self.delay.is_zero()
             || self.bandwidth.is_some()
             || self.stall.is_some()

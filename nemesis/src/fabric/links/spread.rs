@@ -1,8 +1,8 @@
 //! Random delays with a distribution and a correlation.
 //!
-//! Each delay maps a standard normal number through the inverse of its distribution. That number
-//! depends on the one before (an autoregressive process of first order), so successive delays are
-//! correlated as asked, and each still has exactly its distribution (a Gaussian copula).
+//! Delays are sampled with a Gaussian copula. A first-order autoregressive process yields
+//! correlated standard normal values, and each is mapped through the inverse CDF of the chosen
+//! distribution. Successive delays are thus correlated, and each keeps its distribution.
 
 use std::f64::consts::{SQRT_2, TAU};
 use std::time::Duration;
@@ -11,32 +11,34 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
-/// The distribution of delays between the shortest and the longest.
+/// The probability distribution of delays within their range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DelayDistribution {
-    /// Always the middle.
+    /// Always the midpoint of the range.
     Constant,
-    /// Every delay is as likely as every other.
+    /// All delays in the range are equally likely.
     #[default]
     Uniform,
-    /// Around the middle; cut off at three standard deviations, which leaves out 0.3 %.
+    /// A normal distribution around the midpoint. The range spans ±3 standard deviations; the 0.3 %
+    /// of samples outside it are clamped.
     Normal,
-    /// Mostly short: the mean is at a fifth of the range. Cut off at the end, which 0.7 % reach.
+    /// An exponential distribution whose mean lies at a fifth of the range. The 0.7 % of samples
+    /// beyond the range are clamped.
     Exponential,
 }
 
-/// How late bytes arrive: `base` plus a share of `jitter`, drawn anew for each chunk that is read.
+/// Delays bytes by `base` plus a random fraction of `jitter`, sampled for each chunk that is read.
 /// Bytes of one connection never overtake each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct DelayRule {
-    /// The least delay.
+    /// The minimum delay.
     pub base: Duration,
-    /// The most that is added to it.
+    /// The maximum that is added to `base`.
     pub jitter: Duration,
-    /// The distribution of the added part.
+    /// The distribution of the random delay that is added to `base`.
     pub distribution: DelayDistribution,
-    /// Correlation with the delay before: 0 is none, 1 makes all equal.
+    /// Correlation with the previous delay, from 0 (independent) to 1 (all equal).
     pub correlation: f64,
 }
 
@@ -46,8 +48,9 @@ impl DelayRule {
         self.base.is_zero() && self.jitter.is_zero()
     }
 
-    /// Combines two delays: shortest and longest add up, and the wider one gives the distribution.
-    pub(crate) fn over(&self, other: &Self) -> Self {
+    /// Combines two delay rules by adding their bases and their jitters. The rule with more jitter
+    /// determines the distribution.
+    pub(crate) fn combine(&self, other: &Self) -> Self {
         let wider = if self.jitter >= other.jitter {
             self
         } else {
@@ -61,50 +64,52 @@ impl DelayRule {
     }
 
     /// Maps a standard normal number to a delay.
-    fn at(&self, z: f64) -> Duration {
+    fn delay_from_z_score(&self, z: f64) -> Duration {
         let share = match self.distribution {
             DelayDistribution::Constant => 0.5,
-            DelayDistribution::Uniform => below(z),
+            DelayDistribution::Uniform => normal_cdf(z),
             DelayDistribution::Normal => 0.5 + z / 6.0,
-            DelayDistribution::Exponential => -below(-z).ln() / 5.0,
+            // Inverse CDF: -ln(1 - u) / rate, where 1 - u = CDF(-z) by symmetry.
+            DelayDistribution::Exponential => -normal_cdf(-z).ln() / 5.0,
         };
         self.base + self.jitter.mul_f64(share.clamp(0.0, 1.0))
     }
 }
 
-/// Draws normal numbers, each correlated with the one before.
+/// Samples standard normal values, each correlated with the previous one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CorrelatedNormal {
     last: Option<f64>,
 }
 
 impl CorrelatedNormal {
-    pub(crate) fn next(&mut self, delay: &DelayRule, chance: &mut Pcg64Mcg) -> Duration {
+    pub(crate) fn sample_delay(&mut self, delay: &DelayRule, rng: &mut Pcg64Mcg) -> Duration {
         if delay.jitter.is_zero() {
             return delay.base;
         }
-        let fresh = normal(chance);
+        let innovation = sample_normal(rng);
         let rho = delay.correlation.clamp(0.0, 1.0);
+        // The squares of the two weights sum to 1, so `z` keeps unit variance.
         let z = match self.last {
-            Some(last) => rho * last + (1.0 - rho * rho).sqrt() * fresh,
-            None => fresh,
+            Some(last) => rho * last + (1.0 - rho * rho).sqrt() * innovation,
+            None => innovation,
         };
         self.last = Some(z);
-        delay.at(z)
+        delay.delay_from_z_score(z)
     }
 }
 
-/// A standard normal number (G. Box, M. Muller, "A Note on the Generation of Random Normal
-/// Deviates", Annals of Mathematical Statistics 29, 1958).
-fn normal(chance: &mut Pcg64Mcg) -> f64 {
-    // Not zero, which has no logarithm.
-    let radius = (-2.0 * (1.0 - chance.random::<f64>()).ln()).sqrt();
-    radius * (TAU * chance.random::<f64>()).cos()
+/// Samples a standard normal value with the Box–Muller transform (G. Box, M. Muller, "A Note on the
+/// Generation of Random Normal Deviates", Annals of Mathematical Statistics 29, 1958).
+fn sample_normal(rng: &mut Pcg64Mcg) -> f64 {
+    // `1 - u` is never zero, so its logarithm is finite.
+    let radius = (-2.0 * (1.0 - rng.random::<f64>()).ln()).sqrt();
+    radius * (TAU * rng.random::<f64>()).cos()
 }
 
-/// The standard normal distribution function, to seven digits and never zero (M. Abramowitz, I.
-/// Stegun, "Handbook of Mathematical Functions", 1964, 7.1.26).
-fn below(z: f64) -> f64 {
+/// Approximates the standard normal CDF to seven digits. The result is never zero (M. Abramowitz,
+/// I. Stegun, "Handbook of Mathematical Functions", 1964, 7.1.26).
+fn normal_cdf(z: f64) -> f64 {
     let x = z.abs() / SQRT_2;
     let t = 1.0 / (1.0 + 0.327_591_1 * x);
     let polynomial = [
@@ -123,37 +128,37 @@ fn below(z: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chance::stream;
+    use crate::rng::stream;
 
     const DRAWS: usize = 20_000;
 
     /// Delays from 10 to 110 ms, in milliseconds.
-    fn draw(distribution: DelayDistribution, correlation: f64) -> Vec<f64> {
+    fn sample_delays_ms(distribution: DelayDistribution, correlation: f64) -> Vec<f64> {
         let delay = DelayRule {
             base: Duration::from_millis(10),
             jitter: Duration::from_millis(100),
             distribution,
             correlation,
         };
-        let (mut wave, mut chance) = (CorrelatedNormal::default(), stream(1, &["spread"]));
-        let next = || wave.next(&delay, &mut chance).as_secs_f64() * 1e3;
+        let (mut sampler, mut rng) = (CorrelatedNormal::default(), stream(1, &["spread"]));
+        let next = || sampler.sample_delay(&delay, &mut rng).as_secs_f64() * 1e3;
         std::iter::repeat_with(next).take(DRAWS).collect()
     }
 
-    fn mean(of: &[f64]) -> f64 {
-        of.iter().sum::<f64>() / of.len() as f64
+    fn mean(values: &[f64]) -> f64 {
+        values.iter().sum::<f64>() / values.len() as f64
     }
 
-    fn deviation(of: &[f64]) -> f64 {
-        let mean = mean(of);
-        let squares: Vec<f64> = of.iter().map(|x| (x - mean).powi(2)).collect();
+    fn deviation(values: &[f64]) -> f64 {
+        let mean = mean(values);
+        let squares: Vec<f64> = values.iter().map(|x| (x - mean).powi(2)).collect();
         self::mean(&squares).sqrt()
     }
 
     /// Pearson's correlation of successive values.
-    fn likeness(of: &[f64]) -> f64 {
-        let (mean, deviation) = (mean(of), deviation(of));
-        let products: Vec<f64> = of
+    fn autocorrelation(values: &[f64]) -> f64 {
+        let (mean, deviation) = (mean(values), deviation(values));
+        let products: Vec<f64> = values
             .windows(2)
             .map(|pair| (pair[0] - mean) * (pair[1] - mean))
             .collect();
@@ -170,7 +175,7 @@ mod tests {
         ];
         for (distribution, middle, width) in expected {
             for correlation in [0.0, 0.5] {
-                let drawn = draw(distribution, correlation);
+                let drawn = sample_delays_ms(distribution, correlation);
                 assert!(drawn.iter().all(|ms| (10.0..=110.0).contains(ms)));
                 let (mean, deviation) = (mean(&drawn), deviation(&drawn));
                 assert!((mean - middle).abs() < 1.5, "{distribution:?}: {mean}");
@@ -181,19 +186,22 @@ mod tests {
     }
 
     #[test]
-    fn delays_are_as_like_each_other_as_asked() {
-        for asked in [0.0, 0.5, 0.9] {
+    fn delays_have_the_configured_correlation() {
+        for correlation in [0.0, 0.5, 0.9] {
             for distribution in [DelayDistribution::Uniform, DelayDistribution::Normal] {
-                let likeness = likeness(&draw(distribution, asked));
-                assert!((likeness - asked).abs() < 0.06, "{asked}: {likeness}");
+                let autocorrelation = autocorrelation(&sample_delays_ms(distribution, correlation));
+                assert!(
+                    (autocorrelation - correlation).abs() < 0.06,
+                    "{correlation}: {autocorrelation}"
+                );
             }
         }
-        let same = draw(DelayDistribution::Uniform, 1.0);
+        let same = sample_delays_ms(DelayDistribution::Uniform, 1.0);
         assert!(same.iter().all(|ms| *ms == same[0]));
     }
 
     #[test]
-    fn of_two_delays_least_and_most_add_up() {
+    fn combined_delays_add_their_bounds() {
         let one = DelayRule {
             base: Duration::from_millis(1),
             jitter: Duration::from_millis(2),
@@ -204,7 +212,7 @@ mod tests {
             base: Duration::from_millis(10),
             ..DelayRule::default()
         };
-        for both in [one.over(&other), other.over(&one)] {
+        for both in [one.combine(&other), other.combine(&one)] {
             let least = Duration::from_millis(11);
             assert_eq!(DelayRule { base: least, ..one }, both);
         }

@@ -1,8 +1,8 @@
 //! A queue of delayed items, and a timer of sub-millisecond resolution that wakes tasks.
 //!
-//! The runtime's own timer ticks in whole milliseconds. This one is a thread that waits on a
-//! condition variable until the earliest instant; the kernel ends such a wait within its timer
-//! slack (50 µs unless set otherwise), and no core spins.
+//! Tokio's timer ticks in whole milliseconds. This timer is instead a thread that waits on a
+//! condition variable until the earliest deadline. The kernel ends such a wait within its timer
+//! slack (50 µs by default), so no busy-waiting is needed.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -12,12 +12,12 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::locked;
+use crate::lock_mutex;
 
-/// Items in the order in which they are due; at the same time, in the order of addition.
+/// Items ordered by due time, with ties in insertion order.
 #[derive(Debug)]
 pub(crate) struct DelayQueue<T> {
-    /// By time and number of addition.
+    /// Keyed by due time and insertion number.
     items: BTreeMap<(Instant, u64), T>,
     added: u64,
 }
@@ -37,28 +37,28 @@ impl<T> DelayQueue<T> {
         self.added += 1;
     }
 
-    pub(crate) fn next(&self) -> Option<Instant> {
+    pub(crate) fn next_due(&self) -> Option<Instant> {
         self.items.first_key_value().map(|((due, _), _)| *due)
     }
 
-    pub(crate) fn pop(&mut self, now: Instant) -> Option<T> {
-        self.next().filter(|due| *due <= now)?;
+    pub(crate) fn pop_due(&mut self, now: Instant) -> Option<T> {
+        self.next_due().filter(|due| *due <= now)?;
         self.items.pop_first().map(|(_, item)| item)
     }
 
-    /// Makes the items that match `hit` due now, in the order of their addition.
+    /// Makes the items for which `matches` is true due at `now`. They keep their insertion order.
     #[cfg(target_os = "linux")]
-    pub(crate) fn make_due(&mut self, now: Instant, hit: impl Fn(&T) -> bool) {
+    pub(crate) fn make_due(&mut self, now: Instant, matches: impl Fn(&T) -> bool) {
         let items = std::mem::take(&mut self.items).into_iter();
-        let hastened = items.map(|((due, number), item)| {
-            let due = if hit(&item) { due.min(now) } else { due };
+        let updated = items.map(|((due, number), item)| {
+            let due = if matches(&item) { due.min(now) } else { due };
             ((due, number), item)
         });
-        self.items = hastened.collect();
+        self.items = updated.collect();
     }
 }
 
-/// A timer thread, which ends when this is dropped.
+/// The handle of a timer thread. Dropping the handle stops the thread.
 #[derive(Debug)]
 pub(crate) struct Timer {
     shared: Arc<SharedTimerState>,
@@ -72,7 +72,7 @@ struct SharedTimerState {
 
 #[derive(Debug, Default)]
 struct TimerQueue {
-    /// Whom to wake. A task that no longer waits is gone.
+    /// The tasks to wake. Weak references, because a task may have stopped waiting.
     tasks: DelayQueue<Weak<Notify>>,
     closed: bool,
 }
@@ -80,18 +80,20 @@ struct TimerQueue {
 impl Timer {
     pub(crate) fn start() -> io::Result<Arc<Self>> {
         let shared = Arc::new(SharedTimerState::default());
-        let theirs = Arc::clone(&shared);
+        let thread_state = Arc::clone(&shared);
         std::thread::Builder::new()
             .name("fabric-timer".into())
-            .spawn(move || theirs.run())?;
+            .spawn(move || thread_state.run_timer_loop())?;
         Ok(Arc::new(Self { shared }))
     }
 
-    fn wake(&self, at: Instant, task: &Arc<Notify>) {
-        let mut queue = locked(&self.shared.queue);
-        let is_earliest = queue.tasks.next().is_none_or(|first| at < first);
+    fn schedule_wakeup(&self, at: Instant, task: &Arc<Notify>) {
+        let mut queue = lock_mutex(&self.shared.queue);
+        let is_earliest = queue.tasks.next_due().is_none_or(|first| at < first);
         queue.tasks.push(at, Arc::downgrade(task));
         drop(queue);
+        // The timer thread sleeps until the earliest deadline. It must be woken only if the new
+        // deadline is earlier still.
         if is_earliest {
             self.shared.changed.notify_one();
         }
@@ -100,23 +102,24 @@ impl Timer {
 
 impl Drop for Timer {
     fn drop(&mut self) {
-        locked(&self.shared.queue).closed = true;
+        lock_mutex(&self.shared.queue).closed = true;
         self.shared.changed.notify_one();
     }
 }
 
 impl SharedTimerState {
-    fn run(&self) {
-        let mut queue = locked(&self.queue);
+    fn run_timer_loop(&self) {
+        let mut queue = lock_mutex(&self.queue);
+        // Every pass rereads the clock and the queue, so spurious wake-ups are harmless.
         while !queue.closed {
             let now = Instant::now();
-            if let Some(task) = queue.tasks.pop(now) {
+            if let Some(task) = queue.tasks.pop_due(now) {
                 if let Some(task) = task.upgrade() {
                     task.notify_one();
                 }
                 continue;
             }
-            queue = match queue.tasks.next() {
+            queue = match queue.tasks.next_due() {
                 None => self.changed.wait(queue),
                 Some(first) => self
                     .changed
@@ -129,33 +132,35 @@ impl SharedTimerState {
     }
 }
 
-/// The alarm of one task. It registers an instant once, however often it is awaited.
+/// Lets one task sleep until a deadline. Each deadline is registered with the timer only once,
+/// however often the task waits for it.
 #[derive(Debug)]
 pub(crate) struct Alarm {
     timer: Arc<Timer>,
-    bell: Arc<Notify>,
-    set: Option<Instant>,
+    notify: Arc<Notify>,
+    registered: Option<Instant>,
 }
 
 impl Alarm {
     pub(crate) fn new(timer: &Arc<Timer>) -> Self {
         Self {
             timer: Arc::clone(timer),
-            bell: Arc::default(),
-            set: None,
+            notify: Arc::default(),
+            registered: None,
         }
     }
 
-    /// Returns at `due` or earlier, so the caller checks again; never without `due`.
-    pub(crate) async fn at(&mut self, due: Option<Instant>) {
+    /// Waits until `due`, or forever if it is `None`. May return early, so the caller must recheck.
+    pub(crate) async fn wait_until(&mut self, due: Option<Instant>) {
         let Some(due) = due else {
             return pending().await;
         };
-        if self.set != Some(due) {
-            self.timer.wake(due, &self.bell);
-            self.set = Some(due);
+        // `select!` recreates this future on every pass; do not queue the deadline each time.
+        if self.registered != Some(due) {
+            self.timer.schedule_wakeup(due, &self.notify);
+            self.registered = Some(due);
         }
-        self.bell.notified().await;
+        self.notify.notified().await;
     }
 }
 
@@ -166,19 +171,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_alarm_never_rings_early_once_and_for_all_and_rarely_late() {
+    async fn an_alarm_is_rarely_late() {
         let timer = Timer::start().unwrap();
         let mut alarm = Alarm::new(&timer);
         let mut late = Vec::new();
         for step in 0..200 {
             let due = Instant::now() + Duration::from_micros(100 + step * 7);
             while Instant::now() < due {
-                alarm.at(Some(due)).await;
+                alarm.wait_until(Some(due)).await;
             }
             late.push(due.elapsed());
         }
         late.sort();
-        // The runtime's own timer would be 500 µs late in the middle.
+        // The runtime's own timer would have a median lateness of 500 µs.
         assert!(
             late[late.len() / 4] < Duration::from_micros(450),
             "{late:?}"
@@ -193,8 +198,8 @@ mod tests {
         let late = start + Duration::from_secs(600);
         tokio::select! {
             biased;
-            () = far.at(Some(late)) => panic!("too early"),
-            () = near.at(Some(start + Duration::from_millis(5))) => {}
+            () = far.wait_until(Some(late)) => panic!("too early"),
+            () = near.wait_until(Some(start + Duration::from_millis(5))) => {}
         }
         assert!(start.elapsed() >= Duration::from_millis(5));
     }
@@ -210,30 +215,30 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_comes_in_order_and_the_rest_waits() {
+    fn due_items_are_popped_in_order() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut queue = DelayQueue::default();
         for (ms, name) in [(30, "d"), (10, "a"), (20, "b"), (20, "c")] {
             queue.push(at(ms), name);
         }
-        assert_eq!(queue.next(), Some(at(10)));
-        let due: Vec<_> = std::iter::from_fn(|| queue.pop(at(20))).collect();
+        assert_eq!(queue.next_due(), Some(at(10)));
+        let due: Vec<_> = std::iter::from_fn(|| queue.pop_due(at(20))).collect();
         assert_eq!(due, ["a", "b", "c"]);
-        assert_eq!(queue.next(), Some(at(30)));
+        assert_eq!(queue.next_due(), Some(at(30)));
     }
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn what_is_hastened_keeps_its_order() {
+    fn items_made_due_keep_their_order() {
         let start = Instant::now();
         let mut queue = DelayQueue::default();
         for (ms, name) in [(30, "x1"), (10, "y"), (40, "x2"), (40, "x3")] {
             queue.push(start + Duration::from_millis(ms), name);
         }
         queue.make_due(start, |name| name.starts_with('x'));
-        let due: Vec<_> = std::iter::from_fn(|| queue.pop(start)).collect();
+        let due: Vec<_> = std::iter::from_fn(|| queue.pop_due(start)).collect();
         assert_eq!(due, ["x1", "x2", "x3"]);
-        assert!(queue.next().is_some());
+        assert!(queue.next_due().is_some());
     }
 }

@@ -13,60 +13,64 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
 
-use super::one_sided::{ProxiedSockets, parted};
+use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
 use super::pump::{CHUNK_BYTES, ConnectionReset, Pump};
-use crate::fabric::links::link::{Link, count};
+use crate::fabric::links::link::{Link, add_count};
 
-/// The most connections of one address at once; more wait in the kernel's backlog.
+/// Maximum concurrent connections per address. Further ones wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 1024;
 
-/// How long to wait after the machine could not accept (no more file descriptors, say).
+/// Back-off after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// Identifies the owners of sockets.
 pub trait SocketOwners: Send + Sync + fmt::Debug {
-    /// The owner of the socket at `near` that is connected to `far`: a node, or `clients` if no
-    /// node has it; `None` if the socket is gone. May block.
-    fn owner(&self, near: SocketAddr, far: SocketAddr) -> Option<NodeId>;
+    /// Returns the owner of the socket that has the local address `local` and is connected to
+    /// `peer`. The owner is a node, or `clients` if no node owns the socket. Returns `None` if the
+    /// socket no longer exists. This method may block.
+    fn owner(&self, local: SocketAddr, peer: SocketAddr) -> Option<NodeId>;
 }
 
-/// A listening address of the proxy. If several nodes dial it, the owner of the socket decides.
+/// A listening address of the proxy. If several nodes share it, the owner of the connecting socket
+/// selects the route.
 #[derive(Debug, Default)]
 pub(crate) struct ProxyListener {
-    pub(crate) dials: Vec<(NodeId, Arc<ProxyRoute>)>,
-    /// Identifies the caller, if there are several dials.
+    pub(crate) routes: Vec<(NodeId, Arc<ProxyRoute>)>,
+    /// Identifies the connecting node if there are several routes.
     pub(crate) owners: Option<Arc<dyn SocketOwners>>,
 }
 
 impl ProxyListener {
-    /// Accepts until `stop` says so; ends when every connection has ended.
-    pub(crate) async fn serve(
+    /// Accepts connections until `stop` is set, then aborts them and waits for their tasks.
+    pub(crate) async fn accept_connections(
         self: Arc<Self>,
         listener: TcpListener,
         mut stop: watch::Receiver<bool>,
     ) {
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let mut connections = JoinSet::new();
         loop {
             let accept = async {
-                let permit = Arc::clone(&room).acquire_owned().await;
+                // Take the permit first, so that excess connections stay in the backlog.
+                let permit = Arc::clone(&permits).acquire_owned().await;
                 (listener.accept().await, permit)
             };
             tokio::select! {
                 biased;
-                () = stopped(&mut stop) => break,
+                () = wait_for_stop(&mut stop) => break,
+                // Reap finished tasks, so that the set does not grow without bound.
                 Some(_) = connections.join_next() => {}
                 (accepted, permit) = accept => match accepted {
                     Ok((client, near)) => {
-                        let door = Arc::clone(&self);
+                        let proxy = Arc::clone(&self);
                         connections.spawn(async move {
-                            door.lead(client, near).await;
+                            proxy.handle_connection(client, near).await;
                             drop(permit);
                         });
                     }
                     Err(e) => {
-                        let to = self.dials.first().map(|(_, dial)| dial.to);
-                        tracing::warn!("fabric could not accept a connection to {to:?}: {e}");
+                        let to = self.routes.first().map(|(_, route)| route.to);
+                        tracing::warn!("the proxy for {to:?} cannot accept a connection: {e}");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 }
@@ -76,150 +80,168 @@ impl ProxyListener {
         connections.shutdown().await;
     }
 
-    /// Serves one connection; resets it if its caller is unknown.
-    async fn lead(&self, client: TcpStream, near: SocketAddr) {
-        if let Some(dial) = self.dial(&client, near).await {
-            dial.admit(client).await;
+    /// Forwards one connection along the route of the node or client that opened it. Resets the
+    /// connection if its origin is unknown.
+    async fn handle_connection(&self, client: TcpStream, peer: SocketAddr) {
+        if let Some(route) = self.find_route(&client, peer).await {
+            route.serve_connection(client).await;
         } else {
             tracing::debug!(
-                "the fabric resets a connection from {near}: no node or client owns it"
+                "resetting a connection from {peer}: it belongs to no known node or client"
             );
-            // Fails only if the socket is dead already.
+            // Setting zero linger fails only if the socket is already closed, so ignore errors.
             let _ = client.set_zero_linger();
         }
     }
 
-    /// The route that belongs to the caller.
-    async fn dial(&self, client: &TcpStream, near: SocketAddr) -> Option<&Arc<ProxyRoute>> {
-        if let [(_, only)] = &self.dials[..] {
+    /// Returns the route of the node or client that opened the connection; `None` if it is unknown.
+    async fn find_route(&self, client: &TcpStream, peer: SocketAddr) -> Option<&Arc<ProxyRoute>> {
+        if let [(_, only)] = &self.routes[..] {
             return Some(only);
         }
-        let far = client.local_addr().ok()?;
+        let local = client.local_addr().ok()?;
         let owners = Arc::clone(self.owners.as_ref()?);
-        let asked = tokio::task::spawn_blocking(move || owners.owner(near, far));
-        let dialled = asked.await.ok()??;
-        let mut dials = self.dials.iter();
-        dials
-            .find(|(from, _)| *from == dialled)
-            .map(|(_, dial)| dial)
+        // The lookup may block, so keep it off the threads that forward bytes.
+        let lookup = tokio::task::spawn_blocking(move || owners.owner(peer, local));
+        let caller = lookup.await.ok()??;
+        let mut routes = self.routes.iter();
+        routes
+            .find(|(from, _)| *from == caller)
+            .map(|(_, route)| route)
     }
 }
 
-/// Ends when the fabric is closed or dropped.
-async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that it was dropped.
+/// Waits until the fabric is closed or dropped.
+async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
+    // An error means that the fabric was dropped.
     let _ = stop.wait_for(|stopped| *stopped).await;
 }
 
-const DIAL_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The destination of a dial, and the links of its two directions.
+/// The destination of a connection, and the links for its two directions.
 #[derive(Debug)]
 pub(crate) struct ProxyRoute {
     pub(crate) to: SocketAddr,
-    /// Carries the bytes of the dialling side.
-    pub(crate) forth: Arc<Link>,
-    /// Carries the bytes of the accepting side.
-    pub(crate) back: Arc<Link>,
+    /// The link for bytes from the connecting side to the accepting side.
+    pub(crate) forward: Arc<Link>,
+    /// The link for bytes from the accepting side back to the connecting side.
+    pub(crate) reverse: Arc<Link>,
 }
 
 impl ProxyRoute {
-    /// Serves one connection until it ends.
-    pub(crate) async fn admit(&self, client: TcpStream) {
-        let mut ends = ProxiedSockets {
+    /// Forwards one connection until it closes. Resets both ends on an error, or if a rule demands
+    /// it.
+    pub(crate) async fn serve_connection(&self, client: TcpStream) {
+        let mut sockets = ProxiedSockets {
             client: Some(client),
             node: None,
         };
-        let ended = if self.forth.rule().borrow().refuse {
-            count(&self.forth.tally.refused, 1);
+        let result = if self.forward.subscribe_to_rule().borrow().refuse {
+            add_count(&self.forward.tally.refused, 1);
             Err(ConnectionReset)
         } else {
-            self.live(&mut ends).await
+            self.proxy_connection(&mut sockets).await
         };
-        if ended.is_err() {
-            ends.reset();
+        if result.is_err() {
+            sockets.reset_both();
         }
     }
 
-    /// Attempt, dial, carry: until both ends have closed, or either is to be reset.
-    async fn live(&self, ends: &mut ProxiedSockets) -> Result<(), ConnectionReset> {
-        let client = ends.client.as_mut().ok_or(ConnectionReset)?;
-        let mut doomed = pin!(self.doomed());
-        let parted = parted(&self.forth, &self.back);
-        let early = tokio::select! {
+    /// Connects to the node and forwards bytes until both ends have closed or a reset is due.
+    async fn proxy_connection(&self, sockets: &mut ProxiedSockets) -> Result<(), ConnectionReset> {
+        let client = sockets.client.as_mut().ok_or(ConnectionReset)?;
+        let mut reset = pin!(self.wait_for_reset());
+        // Subscribe before connecting, so that a rule that is set meanwhile is not missed.
+        let one_sided = wait_for_one_sided_close(&self.forward, &self.reverse);
+        let buffered = tokio::select! {
             biased;
-            () = &mut doomed => return Err(ConnectionReset),
-            early = self.attempt(client) => early?,
+            () = &mut reset => return Err(ConnectionReset),
+            buffered = self.wait_while_cut(client) => buffered?,
         };
-        // Nothing interrupts the dial: a socket dropped meanwhile would be closed, not reset.
-        let dialled = timeout(DIAL_MAX, TcpStream::connect(self.to)).await;
-        let node = ends.node.insert(
-            dialled
+        // Do not cancel the connect call: dropping its socket would send the node a FIN instead of
+        // an RST.
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.to)).await;
+        let node = sockets.node.insert(
+            connected
                 .map_err(|_| ConnectionReset)?
                 .map_err(|_| ConnectionReset)?,
         );
-        count(&self.forth.tally.opened, 1);
-        let parting = tokio::select! {
+        add_count(&self.forward.tally.opened, 1);
+        let close = tokio::select! {
             biased;
-            () = &mut doomed => return Err(ConnectionReset),
-            parting = parted => parting,
-            ended = self.carry(client, node, early) => return ended,
+            () = &mut reset => return Err(ConnectionReset),
+            close = one_sided => close,
+            result = self.forward_bytes(client, node, buffered) => return result,
         };
+        // A half-open or slow-close rule closes one end of the connection. Forwarding has stopped,
+        // but a reset rule still applies.
         tokio::select! {
             biased;
-            () = doomed => Err(ConnectionReset),
-            ended = parting.close_one_end(ends) => ended,
+            () = reset => Err(ConnectionReset),
+            result = close.close_one_end(sockets) => result,
         }
     }
 
-    async fn carry(
+    async fn forward_bytes(
         &self,
         client: &mut TcpStream,
         node: &mut TcpStream,
-        early: Vec<u8>,
+        buffered: Vec<u8>,
     ) -> Result<(), ConnectionReset> {
+        // Nagle's algorithm would add delays that no rule has set.
         for socket in [&*client, &*node] {
             socket.set_nodelay(true).map_err(|_| ConnectionReset)?;
         }
         let (client_reader, client_writer) = client.split();
         let (node_reader, node_writer) = node.split();
-        let forth = Pump::new(client_reader, node_writer, &self.forth, &self.back);
-        let back = Pump::new(node_reader, client_writer, &self.back, &self.forth);
-        tokio::try_join!(forth.run(early), back.run(Vec::new()))?;
+        let forward = Pump::new(client_reader, node_writer, &self.forward, &self.reverse);
+        let reverse = Pump::new(node_reader, client_writer, &self.reverse, &self.forward);
+        // Each direction ends separately, which preserves half-closes. A reset ends both.
+        tokio::try_join!(
+            forward.forward_until_eof(buffered),
+            reverse.forward_until_eof(Vec::new())
+        )?;
         Ok(())
     }
 
-    /// Returns when a rule of either direction resets this connection.
-    async fn doomed(&self) {
+    /// Waits until a rule of either direction resets this connection.
+    async fn wait_for_reset(&self) {
         tokio::select! {
             biased;
-            () = doomed(&self.forth) => {}
-            () = doomed(&self.back) => {}
+            () = wait_for_reset(&self.forward) => {}
+            () = wait_for_reset(&self.reverse) => {}
         }
     }
 
-    /// Waits until neither direction is cut; returns what the client sent meanwhile. An attempt
-    /// that the client gives up meanwhile never reaches the node, just as its SYN would not have.
-    async fn attempt(&self, client: &mut TcpStream) -> Result<Vec<u8>, ConnectionReset> {
-        let mut early = Vec::new();
-        let (mut forth, mut back) = (self.forth.rule(), self.back.rule());
-        if !forth.borrow().cut && !back.borrow().cut {
-            return Ok(early);
+    /// Waits until no partition blocks either direction, and returns the bytes that the client sent
+    /// meanwhile.
+    /// If the client gives up first, the node never sees the attempt, as if its SYN had been lost.
+    async fn wait_while_cut(&self, client: &mut TcpStream) -> Result<Vec<u8>, ConnectionReset> {
+        let mut buffered = Vec::new();
+        let (mut forward, mut reverse) = (
+            self.forward.subscribe_to_rule(),
+            self.reverse.subscribe_to_rule(),
+        );
+        if !forward.borrow().cut && !reverse.borrow().cut {
+            return Ok(buffered);
         }
-        count(&self.forth.tally.attempts_while_cut, 1);
+        add_count(&self.forward.tally.attempts_while_cut, 1);
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            if !forth.borrow_and_update().cut && !back.borrow_and_update().cut {
-                return Ok(early);
+            if !forward.borrow_and_update().cut && !reverse.borrow_and_update().cut {
+                return Ok(buffered);
             }
-            let free = CHUNK_BYTES - early.len();
+            // Keep reading, to notice if the client disconnects. Buffer at most one chunk, so that
+            // the client sees backpressure.
+            let free = CHUNK_BYTES - buffered.len();
             tokio::select! {
-                changed = forth.changed() => changed.map_err(|_| ConnectionReset)?,
-                changed = back.changed() => changed.map_err(|_| ConnectionReset)?,
-                got = client.read(&mut buffer[..free]), if free > 0 => match got {
+                changed = forward.changed() => changed.map_err(|_| ConnectionReset)?,
+                changed = reverse.changed() => changed.map_err(|_| ConnectionReset)?,
+                read = client.read(&mut buffer[..free]), if free > 0 => match read {
                     Ok(n) if n > 0 => {
-                        count(&self.forth.tally.bytes_held, n);
-                        early.extend_from_slice(&buffer[..n]);
+                        add_count(&self.forward.tally.bytes_held, n);
+                        buffered.extend_from_slice(&buffer[..n]);
                     }
                     _ => return Err(ConnectionReset),
                 },
@@ -228,9 +250,11 @@ impl ProxyRoute {
     }
 }
 
-/// Returns when the link's rule resets this connection.
-async fn doomed(link: &Link) {
-    let mut rule = link.rule();
+/// Waits until the link's rule resets this connection.
+async fn wait_for_reset(link: &Link) {
+    let mut rule = link.subscribe_to_rule();
+    // If a reset rule is already set, reset the connection when it reaches the rule's age. If one
+    // is set later, reset the connection immediately.
     let mut age = rule.borrow_and_update().reset;
     loop {
         let old_enough = async {
@@ -249,5 +273,5 @@ async fn doomed(link: &Link) {
             }
         }
     }
-    count(&link.tally.reset, 1);
+    add_count(&link.tally.reset, 1);
 }

@@ -1,17 +1,17 @@
-//! A TCP proxy for every directed dial, between nodes and from clients to nodes.
+//! A TCP proxy for each directed link, between nodes and from clients to nodes.
 //!
-//! A proxy has limits. It accepts before it knows whether the node does, so a dial that would be refused
-//! succeeds and is reset a moment later. And it has acknowledged the bytes that it holds back: on a
-//! half-open connection the remaining end sees its bytes acknowledged, where a real one would retransmit
-//! them and give up, or learn of the loss by a keepalive.
+//! A proxy differs from a real network in two ways. First, it accepts a connection before it knows
+//! whether the node will accept it. An attempt that should be refused therefore succeeds, and is
+//! reset a moment later. Second, the proxy acknowledges the bytes that it holds back. The remaining
+//! end of a half-open connection therefore never times out by retransmission or keepalive.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `listener` | accepts on an address, identifies the caller, dials the node |
+//! | `listener` | accepts a connection, identifies the caller, connects to the node |
 //! | `pump` | carries the bytes of one connection in one direction |
-//! | `queue` | what waits to be delivered there |
+//! | `queue` | buffers delayed bytes, and splits them into lines |
 //! | `splice` | carries bulk data inside the kernel |
-//! | `one_sided` | connections that lose only one end |
+//! | `one_sided` | half-open and slowly closed connections |
 
 pub(crate) mod listener;
 mod one_sided;

@@ -1,4 +1,5 @@
-//! Connections that lose one end, while the other does not learn of it, or learns of it late.
+//! Closes only one end of a connection. The other end learns of the close late (`slow-close`) or
+//! not at all (`half-open`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use tokio::time::timeout;
 
 use super::pump::{CHUNK_BYTES, ConnectionReset};
 use super::queue::{LineFramer, StreamPiece};
-use crate::fabric::links::link::{Link, count};
+use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::LinkRule;
 
 #[derive(Debug, Default)]
 pub(crate) struct ProxiedSockets {
-    /// The socket of the dialling side.
+    /// The socket of the connecting side.
     pub(crate) client: Option<TcpStream>,
     /// The socket of the accepting side.
     pub(crate) node: Option<TcpStream>,
@@ -23,9 +24,9 @@ pub(crate) struct ProxiedSockets {
 
 impl ProxiedSockets {
     /// Resets the sockets that are still open.
-    pub(crate) fn reset(&mut self) {
+    pub(crate) fn reset_both(&mut self) {
         for socket in [self.client.take(), self.node.take()].into_iter().flatten() {
-            // Fails only if the socket is dead already.
+            // Setting zero linger fails only if the socket is already closed, so ignore errors.
             let _ = socket.set_zero_linger();
         }
     }
@@ -35,12 +36,12 @@ impl ProxiedSockets {
 enum CloseMode {
     /// The receiver is reset, and the sender does not learn of it.
     HalfOpen,
-    /// The sender is closed at once, and the receiver after this time.
+    /// The sender's end is closed immediately, and the receiver's end after this delay.
     SlowClose(Duration),
 }
 
 impl CloseMode {
-    fn of(rule: &LinkRule) -> Option<Self> {
+    fn from_rule(rule: &LinkRule) -> Option<Self> {
         let half_open = rule.half_open.then_some(Self::HalfOpen);
         half_open.or(rule.slow_close.map(Self::SlowClose))
     }
@@ -48,48 +49,60 @@ impl CloseMode {
 
 #[derive(Debug)]
 pub(crate) struct OneSidedClose {
-    how: CloseMode,
-    /// The link whose rule demands it.
-    by: Arc<Link>,
-    /// The link that carries what the remaining end sends.
-    void: Arc<Link>,
+    mode: CloseMode,
+    /// The link whose rule caused the close.
+    cause: Arc<Link>,
+    /// The link on which the end that is still open sends. The bytes on this link are discarded.
+    discarding: Arc<Link>,
     client_stays: bool,
 }
 
-/// Returns when a rule that closes one end is set on either link after this call.
-pub(crate) fn parted(forth: &Arc<Link>, back: &Arc<Link>) -> impl Future<Output = OneSidedClose> {
-    let (forth, back) = (Arc::clone(forth), Arc::clone(back));
-    let (by_forth, by_back) = (imposed(forth.rule()), imposed(back.rule()));
+/// Waits until a half-open or slow-close rule is set on either link after this call.
+pub(crate) fn wait_for_one_sided_close(
+    forward: &Arc<Link>,
+    reverse: &Arc<Link>,
+) -> impl Future<Output = OneSidedClose> {
+    let (forward, reverse) = (Arc::clone(forward), Arc::clone(reverse));
+    let (by_forth, by_back) = (
+        wait_for_close_mode(forward.subscribe_to_rule()),
+        wait_for_close_mode(reverse.subscribe_to_rule()),
+    );
     async move {
-        let (how, is_forth) = tokio::select! {
+        let (mode, is_forth) = tokio::select! {
             biased;
-            how = by_forth => (how, true),
-            how = by_back => (how, false),
+            mode = by_forth => (mode, true),
+            mode = by_back => (mode, false),
         };
-        let (by, other) = if is_forth {
-            (forth, back)
+        let (cause, other) = if is_forth {
+            (forward, reverse)
         } else {
-            (back, forth)
+            (reverse, forward)
         };
-        // Half-open connections keep the sender of the link's bytes, slow closes keep the receiver.
-        let sender_stays = how == CloseMode::HalfOpen;
+        // With a half-open rule, the socket of the link's sender stays open. With a slow-close
+        // rule, the socket of the link's receiver does.
+        let sender_stays = mode == CloseMode::HalfOpen;
         OneSidedClose {
-            how,
-            void: if sender_stays { Arc::clone(&by) } else { other },
-            by,
+            mode,
+            discarding: if sender_stays {
+                Arc::clone(&cause)
+            } else {
+                other
+            },
+            cause,
             client_stays: is_forth == sender_stays,
         }
     }
 }
 
-/// Returns when the rule begins to close one end. A rule that already does so is ignored.
-fn imposed(mut rule: watch::Receiver<LinkRule>) -> impl Future<Output = CloseMode> {
-    let mut before = CloseMode::of(&rule.borrow_and_update());
+/// Waits until the rule changes to a new close mode. The mode at the time of the call is ignored,
+/// so that connections opened during the fault are not affected.
+fn wait_for_close_mode(mut rule: watch::Receiver<LinkRule>) -> impl Future<Output = CloseMode> {
+    let mut before = CloseMode::from_rule(&rule.borrow_and_update());
     async move {
         while rule.changed().await.is_ok() {
-            let now = CloseMode::of(&rule.borrow_and_update());
-            if let Some(how) = now.filter(|_| now != before) {
-                return how;
+            let now = CloseMode::from_rule(&rule.borrow_and_update());
+            if let Some(mode) = now.filter(|_| now != before) {
+                return mode;
             }
             before = now;
         }
@@ -98,67 +111,75 @@ fn imposed(mut rule: watch::Receiver<LinkRule>) -> impl Future<Output = CloseMod
 }
 
 impl OneSidedClose {
-    /// Closes one end, and discards what the other sends until that is closed, too.
+    /// Closes one end of the connection, and discards whatever the other end sends until that end
+    /// is closed too.
     pub(crate) async fn close_one_end(
         self,
-        ends: &mut ProxiedSockets,
+        sockets: &mut ProxiedSockets,
     ) -> Result<(), ConnectionReset> {
-        let tally = &self.by.tally;
-        count(
-            match self.how {
+        let tally = &self.cause.tally;
+        add_count(
+            match self.mode {
                 CloseMode::HalfOpen => &tally.half_opened,
                 CloseMode::SlowClose(_) => &tally.slowly_closed,
             },
             1,
         );
-        let (stays, goes) = if self.client_stays {
-            (&mut ends.client, &mut ends.node)
+        let (remaining, closing) = if self.client_stays {
+            (&mut sockets.client, &mut sockets.node)
         } else {
-            (&mut ends.node, &mut ends.client)
+            (&mut sockets.node, &mut sockets.client)
         };
-        if let Some(socket) = goes.take()
-            && self.how == CloseMode::HalfOpen
+        // Dropping the socket closes it. With zero linger, that sends RST instead of FIN.
+        if let Some(socket) = closing.take()
+            && self.mode == CloseMode::HalfOpen
         {
-            // Fails only if the socket is dead already.
+            // Setting zero linger fails only if the socket is already closed, so ignore errors.
             let _ = socket.set_zero_linger();
         }
-        let stays = stays.as_mut().ok_or(ConnectionReset)?;
-        let mut rule = self.by.rule();
-        // An error means that the fabric is gone, and the connection with it.
-        let cleared = rule.wait_for(|rule| CloseMode::of(rule) != Some(self.how));
-        let swallowed = discard_input(stays, &self.void);
-        match self.how {
+        let remaining = remaining.as_mut().ok_or(ConnectionReset)?;
+        let mut rule = self.cause.subscribe_to_rule();
+        // An error means that the fabric was dropped, which also ends the connection.
+        let cleared = rule.wait_for(|rule| CloseMode::from_rule(rule) != Some(self.mode));
+        let discarded = discard_input(remaining, &self.discarding);
+        match self.mode {
             CloseMode::HalfOpen => {
                 tokio::select! {
                     _ = cleared => {}
-                    () = swallowed => {}
+                    () = discarded => {}
                 }
                 Err(ConnectionReset)
             }
-            CloseMode::SlowClose(late) => {
-                let told = timeout(late, cleared);
+            CloseMode::SlowClose(delay) => {
+                // If the fault is healed before the delay is over, close the remaining end
+                // immediately.
+                let delay_over = timeout(delay, cleared);
                 tokio::select! {
-                    _ = told => {}
-                    () = swallowed => {}
+                    _ = delay_over => {}
+                    () = discarded => {}
                 }
-                stays.shutdown().await.map_err(|_| ConnectionReset)
+                remaining.shutdown().await.map_err(|_| ConnectionReset)
             }
         }
     }
 }
 
-async fn discard_input(end: &mut TcpStream, link: &Link) {
-    let (mut buffer, mut frames) = (vec![0; CHUNK_BYTES], LineFramer::default());
-    while let Ok(n @ 1..) = end.read(&mut buffer).await {
-        count(&link.tally.bytes_swallowed, n);
-        let Some(to) = &link.origin.tapped else {
+/// Reads and discards bytes until the socket closes. Reports each discarded message to the tap as
+/// lost.
+async fn discard_input(socket: &mut TcpStream, link: &Link) {
+    let (mut buffer, mut framer) = (vec![0; CHUNK_BYTES], LineFramer::default());
+    while let Ok(n @ 1..) = socket.read(&mut buffer).await {
+        add_count(&link.tally.bytes_swallowed, n);
+        let Some(observer) = &link.setup.tapped else {
             continue;
         };
-        for piece in frames.split(buffer.get(..n).unwrap_or_default()) {
+        for piece in framer.split_lines(buffer.get(..n).unwrap_or_default()) {
             if let StreamPiece::Line(line) = piece
-                && let Some(number) = to.sent(line.trim_ascii_end())
+                && let Some(number) = observer.report_sent(line.trim_ascii_end())
             {
-                to.tap.lost(number, "its connection was half-open");
+                observer
+                    .tap
+                    .lost(number, "it was sent on a half-open connection");
             }
         }
     }

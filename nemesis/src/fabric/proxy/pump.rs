@@ -1,13 +1,13 @@
-//! The bytes of one connection in one direction.
+//! Forwards the bytes of one connection in one direction.
 //!
-//! Without a rule a chunk is written as soon as it is read. What cannot be written yet (delayed,
-//! cut, throttled, or the receiver is slow) waits in a bounded queue. The end of the stream and its
-//! reset are queued too, so that a rule governs them just as it governs bytes. While a rule is about
-//! single messages, or a tap observes them, each whole line is a chunk.
+//! Without a rule, a chunk is written as soon as it is read. Chunks that cannot be written yet
+//! (because of a delay, a partition, a bandwidth limit or a slow receiver) wait in a bounded queue.
+//! FIN and RST are queued too, so that rules apply to them as they do to bytes. While a per-message
+//! rule or a tap is active, each whole message is one chunk.
 //!
-//! Bulk data takes a shortcut: once a read fills the whole buffer, the kernel moves bytes from
-//! socket to socket until the rule changes. Bytes that are then still in its pipe become the first
-//! chunk of the queue.
+//! Bulk data takes a fast path: once a read fills the whole buffer, the kernel splices bytes from
+//! socket to socket through a pipe, until the rule changes. Any bytes that remain in the pipe then
+//! become the first chunk of the queue.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -22,18 +22,18 @@ use super::queue::{ChunkContent, ChunkQueue, DelayedChunk, LineFramer, StreamPie
 
 #[cfg(target_os = "linux")]
 use super::splice::{SpliceOutcome, SplicePipe};
-use crate::fabric::links::link::{Link, count};
+use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::{Bandwidth, LinkRule};
 use crate::fabric::links::tap::LinkTap;
 use crate::fabric::links::timer::Alarm;
 
-/// The most that is read at once, in bytes.
+/// Maximum size of one read, in bytes.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Beyond this nothing more is read, so that the sender feels backpressure.
+/// Reading stops at this queue size, so that the sender sees backpressure.
 const QUEUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The connection is to be reset at both ends.
+/// Signals that both ends of the connection must be reset.
 #[derive(Debug)]
 pub(crate) struct ConnectionReset;
 
@@ -44,18 +44,18 @@ pub(crate) struct Pump<'a> {
     writer: WriteHalf<'a>,
     link: Arc<Link>,
     rule: watch::Receiver<LinkRule>,
-    /// The rule of the opposite direction, in which resets from `writer`'s side travel.
-    back: watch::Receiver<LinkRule>,
+    /// The rule of the opposite direction. It governs an RST that the receiver sends back.
+    reverse: watch::Receiver<LinkRule>,
     queue: ChunkQueue,
-    /// Whether more may come from the reader.
-    open: bool,
-    /// Whether bytes may stay inside the kernel, since neither taps nor message rules need them.
-    may_rush: bool,
-    /// Whether the last read filled the buffer.
+    /// Whether the reader may still yield bytes.
+    is_open: bool,
+    /// Whether bytes may be spliced in the kernel, because no tap or message rule needs to see them.
+    may_splice: bool,
+    /// Whether the last read filled the whole buffer, which indicates bulk data.
     is_bulk: bool,
     tapped: Option<LinkTap>,
-    /// Splits lines, if the link carries any.
-    frames: Option<LineFramer>,
+    /// Splits the stream into lines, if the link carries a line protocol.
+    framer: Option<LineFramer>,
     alarm: Alarm,
 }
 
@@ -64,44 +64,49 @@ impl<'a> Pump<'a> {
         reader: ReadHalf<'a>,
         writer: WriteHalf<'a>,
         link: &Arc<Link>,
-        back: &Link,
+        reverse: &Link,
     ) -> Self {
-        let has_lines = link.origin.is_framed || link.origin.tapped.is_some();
+        let has_lines = link.setup.is_framed || link.setup.tapped.is_some();
         Self {
             reader,
             writer,
-            rule: link.rule(),
-            back: back.rule(),
+            rule: link.subscribe_to_rule(),
+            reverse: reverse.subscribe_to_rule(),
             link: Arc::clone(link),
             queue: ChunkQueue::default(),
-            open: true,
-            may_rush: !has_lines,
+            is_open: true,
+            may_splice: !has_lines,
             is_bulk: false,
-            tapped: link.origin.tapped.clone(),
-            frames: has_lines.then(LineFramer::default),
-            alarm: Alarm::new(&link.origin.timer),
+            tapped: link.setup.tapped.clone(),
+            framer: has_lines.then(LineFramer::default),
+            alarm: Alarm::new(&link.setup.timer),
         }
     }
 
-    /// Carries bytes, `early` first, until the end of the stream is delivered.
-    pub(crate) async fn run(mut self, early: Vec<u8>) -> Result<(), ConnectionReset> {
-        if !early.is_empty() {
+    /// Forwards `buffered` and then the stream, until the sender's FIN or RST is delivered.
+    pub(crate) async fn forward_until_eof(
+        mut self,
+        buffered: Vec<u8>,
+    ) -> Result<(), ConnectionReset> {
+        if !buffered.is_empty() {
             let rule = *self.rule.borrow();
-            self.take(&rule, &early);
+            self.enqueue_input(&rule, &buffered);
         }
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut was_cut = false;
         loop {
             let rule = *self.rule.borrow_and_update();
+            // When a partition begins, it also holds back the bytes that are already queued.
             if rule.cut && !was_cut {
-                count(&self.link.tally.bytes_held, self.queue.bytes());
+                add_count(&self.link.tally.bytes_held, self.queue.unsent_bytes());
             }
             was_cut = rule.cut;
-            if self.open && self.is_bulk && rule.is_transparent() && self.queue.is_empty() {
-                self.rush().await?;
+            // Splicing bypasses the queue, so the queue must be empty to keep bytes in order.
+            if self.is_open && self.is_bulk && rule.is_transparent() && self.queue.is_empty() {
+                self.splice_bytes().await?;
                 continue;
             }
-            let wait = self.wait_of_head(&rule);
+            let wait = self.next_delivery(&rule);
             match (wait, self.queue.head().map(|head| &head.content)) {
                 (NextDelivery::Ready, Some(ChunkContent::Reset)) => return Err(ConnectionReset),
                 (NextDelivery::Ready, Some(ChunkContent::Fin)) => {
@@ -112,33 +117,38 @@ impl<'a> Pump<'a> {
             let next = self
                 .queue
                 .head()
-                .map(DelayedChunk::next)
+                .map(DelayedChunk::writable_bytes)
                 .unwrap_or_default();
-            let (sip, waits) = buffer_limits(rule.bandwidth.as_ref());
+            let (read_bytes_max, queue_bytes_max) = buffer_limits(rule.bandwidth.as_ref());
+            // Biased: a rule change must take effect before the next write, and writing before
+            // reading keeps the queue short.
             tokio::select! {
                 biased;
                 changed = self.rule.changed() => changed.map_err(|_| ConnectionReset)?,
                 sent = self.writer.write(next), if wait == NextDelivery::Ready => match sent {
-                    Ok(n) if n > 0 => self.sent(n),
-                    _ => return self.broken().await,
+                    Ok(n) if n > 0 => self.record_sent(n),
+                    _ => return self.reset_after_partition().await,
                 },
-                () = self.alarm.at(wait.instant()) => {}
-                got = self.reader.read(buffer.get_mut(..sip).unwrap_or_default()),
-                    if self.open && self.queue.cost() < waits =>
+                () = self.alarm.wait_until(wait.deadline()) => {}
+                result = self.reader.read(buffer.get_mut(..read_bytes_max).unwrap_or_default()),
+                    if self.is_open && self.queue.memory_cost() < queue_bytes_max =>
                 {
-                    self.is_bulk = self.may_rush && matches!(got, Ok(CHUNK_BYTES));
-                    self.handle_read(got, &buffer).await?;
+                    // A full buffer suggests bulk data, for which splicing pays off.
+                    self.is_bulk = self.may_splice && matches!(result, Ok(CHUNK_BYTES));
+                    self.forward_read_result(result, &buffer).await?;
                 }
             }
         }
     }
 
-    fn wait_of_head(&self, rule: &LinkRule) -> NextDelivery {
+    fn next_delivery(&self, rule: &LinkRule) -> NextDelivery {
         match self.queue.head() {
             None => NextDelivery::Forever,
             Some(_) if rule.cut => NextDelivery::Forever,
+            // Ignore the chunk's due time if the current rule no longer delays anything, so that
+            // healing flushes the queue.
             Some(DelayedChunk { due: Some(due), .. })
-                if rule.makes_late() && *due > Instant::now() =>
+                if rule.may_delay() && *due > Instant::now() =>
             {
                 NextDelivery::Until(*due)
             }
@@ -146,58 +156,62 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Passes on what was read: directly, or through the queue if that or a rule is in the way.
-    async fn handle_read(
+    /// Forwards the result of a read: directly if possible, otherwise through the queue.
+    async fn forward_read_result(
         &mut self,
-        got: std::io::Result<usize>,
+        result: std::io::Result<usize>,
         buffer: &[u8],
     ) -> Result<(), ConnectionReset> {
-        // Read anew: the rule may have changed while the bytes were on their way.
+        // Reload the rule, which may have changed during the read.
         let rule = *self.rule.borrow();
-        let bytes = match got {
-            Ok(0) => return self.end(&rule, ChunkContent::Fin),
-            Err(_) => return self.end(&rule, ChunkContent::Reset),
+        let bytes = match result {
+            Ok(0) => return self.enqueue_close(&rule, ChunkContent::Fin),
+            Err(_) => return self.enqueue_close(&rule, ChunkContent::Reset),
             Ok(n) => buffer.get(..n).unwrap_or_default(),
         };
+        // A direct write would overtake queued bytes, and hide them from rules and taps.
         if !rule.is_transparent() || !self.queue.is_empty() || self.tapped.is_some() {
-            self.take(&rule, bytes);
+            self.enqueue_input(&rule, bytes);
             return Ok(());
         }
-        self.pass_rest(&rule);
+        // If a message rule was just cleared, an incomplete message may still be buffered. It must
+        // be sent before the new bytes.
+        self.flush_partial_line(&rule);
         if !self.queue.is_empty() {
-            self.post_bytes(&rule, bytes.to_vec());
+            self.enqueue_unframed(&rule, bytes.to_vec());
             return Ok(());
         }
-        self.passed(bytes);
+        self.track_unframed(bytes);
+        // Fast path: write without waiting, and queue whatever the socket does not accept.
         let written = match self.writer.try_write(bytes) {
             Ok(n) => n,
             Err(e) if e.kind() == ErrorKind::WouldBlock => 0,
-            Err(_) => return self.broken().await,
+            Err(_) => return self.reset_after_partition().await,
         };
-        count(&self.link.tally.bytes_forwarded, written);
-        self.push_bytes(bytes.get(written..).unwrap_or_default().to_vec());
+        add_count(&self.link.tally.bytes_forwarded, written);
+        self.enqueue_undelayed(bytes.get(written..).unwrap_or_default().to_vec());
         Ok(())
     }
 
     /// Queues bytes that no rule affects.
-    fn push_bytes(&mut self, bytes: Vec<u8>) {
+    fn enqueue_undelayed(&mut self, bytes: Vec<u8>) {
         if !bytes.is_empty() {
             self.queue
                 .push(DelayedChunk::new(ChunkContent::Bytes(bytes)));
         }
     }
 
-    /// Only Linux has `splice`.
+    /// Disables the fast path, because only Linux has `splice`.
     #[cfg(not(target_os = "linux"))]
-    async fn rush(&mut self) -> Result<(), ConnectionReset> {
-        self.may_rush = false;
+    async fn splice_bytes(&mut self) -> Result<(), ConnectionReset> {
+        self.may_splice = false;
         self.is_bulk = false;
         Ok(())
     }
 
     /// Moves bytes inside the kernel until the rule changes or the stream ends.
     #[cfg(target_os = "linux")]
-    async fn rush(&mut self) -> Result<(), ConnectionReset> {
+    async fn splice_bytes(&mut self) -> Result<(), ConnectionReset> {
         self.is_bulk = false;
         let Some(mut pipe) = SplicePipe::open() else {
             return Ok(());
@@ -209,162 +223,182 @@ impl<'a> Pump<'a> {
                     changed.map_err(|_| ConnectionReset)?;
                     break None;
                 }
-                passed = pipe.pass(self.reader.as_ref(), self.writer.as_ref()) => match passed {
-                    SpliceOutcome::In => {}
-                    SpliceOutcome::On(n) => count(&self.link.tally.bytes_forwarded, n),
-                    SpliceOutcome::End => break Some(ChunkContent::Fin),
+                outcome = pipe.fill_or_drain(self.reader.as_ref(), self.writer.as_ref()) => match outcome {
+                    SpliceOutcome::Filled => {}
+                    SpliceOutcome::Drained(n) => add_count(&self.link.tally.bytes_forwarded, n),
+                    SpliceOutcome::Eof => break Some(ChunkContent::Fin),
                     SpliceOutcome::Reset => break Some(ChunkContent::Reset),
-                    SpliceOutcome::Broken => return self.broken().await,
+                    SpliceOutcome::ReceiverGone => return self.reset_after_partition().await,
                     SpliceOutcome::Impossible => {
-                        self.may_rush = false;
+                        self.may_splice = false;
                         break None;
                     }
                 },
             }
         };
-        self.push_bytes(pipe.rest().map_err(|_| ConnectionReset)?);
+        // Bytes that remain in the pipe precede all later input, so queue them first.
+        self.enqueue_undelayed(pipe.into_buffered_bytes().map_err(|_| ConnectionReset)?);
         let rule = *self.rule.borrow();
-        ended.map_or(Ok(()), |content| self.end(&rule, content))
+        ended.map_or(Ok(()), |content| self.enqueue_close(&rule, content))
     }
 
-    fn end(&mut self, rule: &LinkRule, content: ChunkContent) -> Result<(), ConnectionReset> {
-        self.open = false;
-        self.pass_rest(rule);
+    fn enqueue_close(
+        &mut self,
+        rule: &LinkRule,
+        content: ChunkContent,
+    ) -> Result<(), ConnectionReset> {
+        self.is_open = false;
+        self.flush_partial_line(rule);
+        // The FIN or RST goes to the back of the queue, so it never overtakes data.
         let mut chunk = DelayedChunk::new(content);
-        chunk.due = self.due(rule, 0, chunk.came);
+        chunk.due = self.due_time(rule, 0, chunk.queued_at);
         if let Some(late) = rule.slow_close {
-            count(&self.link.tally.slowly_closed, 1);
-            chunk.due = Some(chunk.due.unwrap_or(chunk.came) + late);
+            add_count(&self.link.tally.slowly_closed, 1);
+            chunk.due = Some(chunk.due.unwrap_or(chunk.queued_at) + late);
         }
         self.queue.push(chunk);
         Ok(())
     }
 
-    /// Queues bytes, message by message if the rule or a tap needs that.
-    fn take(&mut self, rule: &LinkRule, bytes: &[u8]) {
+    /// Queues bytes that were read. Splits them into messages if the rule or a tap needs whole lines.
+    fn enqueue_input(&mut self, rule: &LinkRule, bytes: &[u8]) {
         let is_split = self.tapped.is_some() || !rule.messages.is_none();
-        if !is_split || self.frames.is_none() {
-            self.pass_rest(rule);
-            self.post_bytes(rule, bytes.to_vec());
+        if !is_split || self.framer.is_none() {
+            self.flush_partial_line(rule);
+            self.enqueue_unframed(rule, bytes.to_vec());
             return;
         }
-        let pieces = self.frames.as_mut().map(|frames| frames.split(bytes));
+        let pieces = self.framer.as_mut().map(|framer| framer.split_lines(bytes));
         for piece in pieces.unwrap_or_default() {
             match piece {
-                StreamPiece::Bytes(bytes) => self.post(rule, ChunkContent::Bytes(bytes)),
-                StreamPiece::Line(line) => self.post_message(rule, line),
+                StreamPiece::Bytes(bytes) => self.enqueue_chunk(rule, ChunkContent::Bytes(bytes)),
+                StreamPiece::Line(line) => self.enqueue_message(rule, line),
             }
         }
     }
 
-    /// Queues the kept beginning of a line, unsplit.
-    fn pass_rest(&mut self, rule: &LinkRule) {
+    /// Queues the buffered start of an incomplete line as plain bytes.
+    fn flush_partial_line(&mut self, rule: &LinkRule) {
         let rest = self
-            .frames
+            .framer
             .as_mut()
-            .map(LineFramer::rest)
+            .map(LineFramer::take_partial_line)
             .unwrap_or_default();
         if !rest.is_empty() {
-            self.post_bytes(rule, rest);
+            self.enqueue_unframed(rule, rest);
         }
     }
 
-    fn post_bytes(&mut self, rule: &LinkRule, bytes: Vec<u8>) {
-        self.passed(&bytes);
-        self.post(rule, ChunkContent::Bytes(bytes));
+    fn enqueue_unframed(&mut self, rule: &LinkRule, bytes: Vec<u8>) {
+        self.track_unframed(&bytes);
+        self.enqueue_chunk(rule, ChunkContent::Bytes(bytes));
     }
 
-    fn passed(&mut self, bytes: &[u8]) {
-        if let Some(frames) = &mut self.frames {
-            frames.passed(bytes);
+    fn track_unframed(&mut self, bytes: &[u8]) {
+        if let Some(framer) = &mut self.framer {
+            framer.track_unframed(bytes);
         }
     }
 
-    /// Draws the fate of a message, and queues what is left of it.
-    fn post_message(&mut self, rule: &LinkRule, mut line: Vec<u8>) {
+    /// Draws the faults for a message, and queues the resulting copies (zero, one or two).
+    fn enqueue_message(&mut self, rule: &LinkRule, mut line: Vec<u8>) {
         let tapped = self.tapped.as_ref();
-        let number = tapped.and_then(|to| to.sent(line.trim_ascii_end()));
-        let fate = self.link.fate(rule, &line);
-        self.link.record_fate(&fate, number);
-        if fate.is_dropped {
+        let number = tapped.and_then(|observer| observer.report_sent(line.trim_ascii_end()));
+        let faults = self.link.draw_message_faults(rule, &line);
+        self.link.record_message_faults(&faults, number);
+        if faults.is_dropped {
             return;
         }
-        if let Some((changed, _)) = fate.lie {
+        if let Some((changed, _)) = faults.corruption {
             line = changed;
         }
-        let copy = fate.again.map(|after| (line.clone(), after));
-        self.post_held(rule, ChunkContent::Message(line, number), fate.held);
+        let copy = faults.again.map(|after| (line.clone(), after));
+        self.enqueue_with_extra_delay(rule, ChunkContent::Message(line, number), faults.held);
         if let Some((line, after)) = copy {
-            self.post_held(rule, ChunkContent::Message(line, None), Some(after));
+            // The duplicate has no message id, so the tap sees only one delivery.
+            self.enqueue_with_extra_delay(rule, ChunkContent::Message(line, None), Some(after));
         }
     }
 
-    /// Queues a message; others may overtake it while it is held back.
-    fn post_held(&mut self, rule: &LinkRule, content: ChunkContent, held: Option<Duration>) {
-        let mut chunk = self.delayed_chunk(rule, content);
-        if let Some(time) = held {
-            chunk.due = Some(chunk.due.unwrap_or(chunk.came) + time);
+    /// Queues a message. If `extra_delay` is set, the message waits that much longer, and later
+    /// messages may overtake it.
+    fn enqueue_with_extra_delay(
+        &mut self,
+        rule: &LinkRule,
+        content: ChunkContent,
+        extra_delay: Option<Duration>,
+    ) {
+        let mut chunk = self.make_delayed_chunk(rule, content);
+        if let Some(time) = extra_delay {
+            chunk.due = Some(chunk.due.unwrap_or(chunk.queued_at) + time);
             chunk.is_held = true;
         }
-        let passed = self.queue.pass(chunk);
-        count(&self.link.tally.overtook, usize::from(passed > 0));
+        let overtaken = self.queue.insert_overtaking(chunk);
+        add_count(&self.link.tally.overtook, usize::from(overtaken > 0));
     }
 
-    fn post(&mut self, rule: &LinkRule, content: ChunkContent) {
-        let chunk = self.delayed_chunk(rule, content);
+    fn enqueue_chunk(&mut self, rule: &LinkRule, content: ChunkContent) {
+        let chunk = self.make_delayed_chunk(rule, content);
         self.queue.push(chunk);
     }
 
-    fn delayed_chunk(&self, rule: &LinkRule, content: ChunkContent) -> DelayedChunk {
+    fn make_delayed_chunk(&self, rule: &LinkRule, content: ChunkContent) -> DelayedChunk {
         let mut chunk = DelayedChunk::new(content);
         let bytes = chunk.len();
         if rule.cut {
-            count(&self.link.tally.bytes_held, bytes);
+            add_count(&self.link.tally.bytes_held, bytes);
         }
-        chunk.due = self.due(rule, bytes, chunk.came);
+        chunk.due = self.due_time(rule, bytes, chunk.queued_at);
+        // A stall splits the chunk in the middle, which takes at least two bytes.
         if let Some(stall) = rule.stall.filter(|_| bytes > 1)
-            && self.link.happens(stall.probability)
+            && self.link.sample_bool(stall.probability)
         {
             chunk.stall = Some((bytes / 2, stall.time));
         }
         chunk
     }
 
-    /// When bytes that arrive `now` may be delivered; `None` means at once.
-    fn due(&self, rule: &LinkRule, bytes: usize, now: Instant) -> Option<Instant> {
+    /// Returns the time at which `byte_count` bytes that arrive `now` may be delivered, or `None`
+    /// if they may be delivered immediately.
+    fn due_time(&self, rule: &LinkRule, byte_count: usize, now: Instant) -> Option<Instant> {
         let tally = &self.link.tally;
-        let bandwidth = rule.bandwidth.filter(|_| bytes > 0);
-        let passed = bandwidth.and_then(|bandwidth| self.link.pace(&bandwidth, bytes, now));
-        if passed.is_some() {
-            count(&tally.bytes_throttled, bytes);
+        let bandwidth = rule.bandwidth.filter(|_| byte_count > 0);
+        let paced = bandwidth
+            .and_then(|bandwidth| self.link.reserve_bandwidth(&bandwidth, byte_count, now));
+        if paced.is_some() {
+            add_count(&tally.bytes_throttled, byte_count);
         }
         if rule.delay.is_zero() {
-            return passed;
+            return paced;
         }
-        count(&tally.bytes_delayed, bytes);
-        Some(passed.unwrap_or(now) + self.link.draw_delay(&rule.delay))
+        add_count(&tally.bytes_delayed, byte_count);
+        // Latency starts once the bytes have passed the bandwidth limit, as on a real link.
+        Some(paced.unwrap_or(now) + self.link.draw_delay(&rule.delay))
     }
 
-    /// Notes that `n` bytes of the first chunk were delivered.
-    fn sent(&mut self, n: usize) {
-        count(&self.link.tally.bytes_forwarded, n);
-        let (delivered, stops) = self.queue.sent(n);
-        count(&self.link.tally.stalls, usize::from(stops));
+    /// Records that `n` bytes of the first chunk were delivered.
+    fn record_sent(&mut self, n: usize) {
+        add_count(&self.link.tally.bytes_forwarded, n);
+        let (delivered, has_stalled) = self.queue.record_sent(n);
+        add_count(&self.link.tally.stalls, usize::from(has_stalled));
         let Some(chunk) = delivered else { return };
         if chunk.due.is_some() {
-            count(&self.link.tally.late, 1);
-            let late = chunk.came.elapsed().as_micros();
-            count(&self.link.tally.late_us, late as usize);
+            add_count(&self.link.tally.late, 1);
+            let late = chunk.queued_at.elapsed().as_micros();
+            add_count(&self.link.tally.late_us, late as usize);
         }
-        if let (ChunkContent::Message(_, Some(number)), Some(to)) = (chunk.content, &self.tapped) {
-            to.tap.delivered(number);
+        if let (ChunkContent::Message(_, Some(number)), Some(observer)) =
+            (chunk.content, &self.tapped)
+        {
+            observer.tap.delivered(number);
         }
     }
 
-    /// Handles the loss of the receiver. The news goes back, so a cut there holds it up.
-    async fn broken(&mut self) -> Result<(), ConnectionReset> {
-        // A closed channel means that the fabric itself is gone; the answer is the same.
-        let _ = self.back.wait_for(|rule| !rule.cut).await;
+    /// Resets the connection after the receiver has disconnected. The RST travels in the reverse
+    /// direction, so this first waits until no partition blocks that direction.
+    async fn reset_after_partition(&mut self) -> Result<(), ConnectionReset> {
+        // An error means that the fabric was dropped. The connection is reset in that case too.
+        let _ = self.reverse.wait_for(|rule| !rule.cut).await;
         Err(ConnectionReset)
     }
 }
@@ -372,28 +406,28 @@ impl<'a> Pump<'a> {
 /// Reports queued messages as lost.
 impl Drop for Pump<'_> {
     fn drop(&mut self) {
-        let Some(to) = &self.tapped else { return };
+        let Some(observer) = &self.tapped else { return };
         let rule = *self.rule.borrow();
-        let why = if rule.cut {
-            "its connection ended while the link was cut"
+        let reason = if rule.cut {
+            "its connection closed while the link was cut"
         } else if rule.reset.is_some() {
             "its connection was reset"
         } else {
-            "its connection ended"
+            "its connection closed"
         };
-        for number in self.queue.messages() {
-            to.tap.lost(number, why);
+        for number in self.queue.message_numbers() {
+            observer.tap.lost(number, reason);
         }
     }
 }
 
-/// Limits of one read and of the queue, in bytes.
+/// Returns the maximum size of one read and the maximum size of the queue, in bytes.
 fn buffer_limits(bandwidth: Option<&Bandwidth>) -> (usize, usize) {
     match bandwidth {
         None => (CHUNK_BYTES, QUEUE_BYTES_MAX),
         Some(limited) => (
             limited.read_bytes_max().min(CHUNK_BYTES),
-            limited.waits().min(QUEUE_BYTES_MAX),
+            limited.queue_bytes_max().min(QUEUE_BYTES_MAX),
         ),
     }
 }
@@ -406,8 +440,8 @@ enum NextDelivery {
 }
 
 impl NextDelivery {
-    /// The instant for which a timer is needed.
-    const fn instant(self) -> Option<Instant> {
+    /// The deadline for which a timer is needed, if any.
+    const fn deadline(self) -> Option<Instant> {
         match self {
             Self::Until(due) => Some(due),
             Self::Ready | Self::Forever => None,

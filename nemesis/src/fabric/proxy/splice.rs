@@ -9,7 +9,7 @@ use nix::unistd::pipe2;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Requested size of a pipe, in bytes: the usual limit for unprivileged users.
+/// The requested size of a pipe, in bytes. It equals Linux's usual limit for unprivileged users.
 const PIPE_BYTES: usize = 1024 * 1024;
 
 const FLAGS: SpliceFFlags = SpliceFFlags::SPLICE_F_MOVE.union(SpliceFFlags::SPLICE_F_NONBLOCK);
@@ -17,71 +17,82 @@ const FLAGS: SpliceFFlags = SpliceFFlags::SPLICE_F_MOVE.union(SpliceFFlags::SPLI
 #[derive(Debug)]
 pub(crate) enum SpliceOutcome {
     /// Bytes entered the pipe.
-    In,
-    /// This many bytes left it.
-    On(usize),
+    Filled,
+    /// This many bytes left the pipe.
+    Drained(usize),
     /// The sender has ended its stream.
-    End,
-    /// The sender is gone.
+    Eof,
+    /// Reading from the sender failed, so its connection was reset.
     Reset,
-    /// The receiver is gone.
-    Broken,
-    /// Sockets can't be spliced here.
+    /// Writing to the receiver failed, so it has disconnected.
+    ReceiverGone,
+    /// This system cannot splice sockets.
     Impossible,
 }
 
 #[derive(Debug)]
 pub(crate) struct SplicePipe {
-    into: File,
-    out: File,
-    held: usize,
+    write_end: File,
+    read_end: File,
+    buffered: usize,
 }
 
 impl SplicePipe {
-    /// `None` if the machine has no pipe left.
+    /// Returns `None` if no pipe can be created.
     pub(crate) fn open() -> Option<Self> {
-        let (out, into) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).ok()?;
+        let (read_end, write_end) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).ok()?;
         // This may exceed the user's limit; a smaller pipe works, too.
-        let _ = fcntl(&into, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES as i32));
-        let (out, into) = (File::from(out), File::from(into));
-        Some(Self { into, out, held: 0 })
+        let _ = fcntl(&write_end, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES as i32));
+        let (read_end, write_end) = (File::from(read_end), File::from(write_end));
+        Some(Self {
+            write_end,
+            read_end,
+            buffered: 0,
+        })
     }
 
-    /// Fills the pipe if it is empty, otherwise drains it; waits until that is possible. Dropping
-    /// the future loses nothing. A full pipe would look like a sender that pauses.
-    pub(crate) async fn pass(&mut self, from: &TcpStream, to: &TcpStream) -> SpliceOutcome {
-        let passed = match self.held {
-            0 => self.take(from).await,
-            _ => self.give(to).await,
+    /// Fills the pipe if it is empty, and drains it otherwise. Cancel-safe.
+    ///
+    /// The pipe is filled only when it is empty. Otherwise `EAGAIN` could mean either that the pipe
+    /// is full or that the sender is idle.
+    pub(crate) async fn fill_or_drain(
+        &mut self,
+        from: &TcpStream,
+        to: &TcpStream,
+    ) -> SpliceOutcome {
+        let result = match self.buffered {
+            0 => self.fill_from_socket(from).await,
+            _ => self.drain_to_socket(to).await,
         };
-        passed.unwrap_or_else(|error| match error.kind() {
+        result.unwrap_or_else(|error| match error.kind() {
             InvalidInput | PermissionDenied | Unsupported => SpliceOutcome::Impossible,
-            _ if self.held == 0 => SpliceOutcome::Reset,
-            _ => SpliceOutcome::Broken,
+            // With an empty pipe the failed call was the read, otherwise the write.
+            _ if self.buffered == 0 => SpliceOutcome::Reset,
+            _ => SpliceOutcome::ReceiverGone,
         })
     }
 
-    async fn take(&mut self, from: &TcpStream) -> io::Result<SpliceOutcome> {
-        let into = &self.into;
-        let take = || Ok(splice(from, None, into, None, PIPE_BYTES, FLAGS)?);
-        self.held = from.async_io(Interest::READABLE, take).await?;
-        Ok(match self.held {
-            0 => SpliceOutcome::End,
-            _ => SpliceOutcome::In,
+    async fn fill_from_socket(&mut self, from: &TcpStream) -> io::Result<SpliceOutcome> {
+        let write_end = &self.write_end;
+        let fill = || Ok(splice(from, None, write_end, None, PIPE_BYTES, FLAGS)?);
+        self.buffered = from.async_io(Interest::READABLE, fill).await?;
+        Ok(match self.buffered {
+            0 => SpliceOutcome::Eof,
+            _ => SpliceOutcome::Filled,
         })
     }
 
-    async fn give(&mut self, to: &TcpStream) -> io::Result<SpliceOutcome> {
-        let (out, held) = (&self.out, self.held);
-        let give = || Ok(splice(out, None, to, None, held, FLAGS)?);
-        let given = to.async_io(Interest::WRITABLE, give).await?;
-        self.held -= given;
-        Ok(SpliceOutcome::On(given))
+    async fn drain_to_socket(&mut self, to: &TcpStream) -> io::Result<SpliceOutcome> {
+        let (read_end, buffered) = (&self.read_end, self.buffered);
+        let drain = || Ok(splice(read_end, None, to, None, buffered, FLAGS)?);
+        let written = to.async_io(Interest::WRITABLE, drain).await?;
+        self.buffered -= written;
+        Ok(SpliceOutcome::Drained(written))
     }
 
-    pub(crate) fn rest(mut self) -> io::Result<Vec<u8>> {
-        let mut rest = vec![0; self.held];
-        self.out.read_exact(&mut rest)?;
-        Ok(rest)
+    pub(crate) fn into_buffered_bytes(mut self) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.buffered];
+        self.read_end.read_exact(&mut bytes)?;
+        Ok(bytes)
     }
 }

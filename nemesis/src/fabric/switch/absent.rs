@@ -1,4 +1,4 @@
-//! Replaces the switch on systems without network namespaces.
+//! A stub of the packet switch, for operating systems without network namespaces.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,20 +9,19 @@ use tribunal_results::NodeId;
 use crate::fabric::links::link::Link;
 
 earlier_names!(fabric::switch::absent);
-pub use super::control::NodeNetwork;
 
-/// Proves that this process has its own network namespace: impossible here.
+/// Proof that this process has its own network namespace. Uninhabited on this system.
 #[derive(Clone, Copy, Debug)]
 pub enum PrivateNetwork {}
 
-/// Why there can be no switch here.
+/// The error for a system that does not support the switch.
 #[derive(Debug)]
 pub struct Refusal;
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "the network switch cannot be used here: only Linux has network namespaces; use \
+            "the network switch is unavailable: only Linux has network namespaces; use \
              `fabric: proxy`",
         )
     }
@@ -43,18 +42,29 @@ pub const fn enter() -> Result<PrivateNetwork, Refusal> {
 pub enum NetworkNamespace {}
 
 impl NetworkNamespace {
-    /// Moves this thread there.
+    /// Moves this thread into the namespace.
     ///
     /// # Errors
-    /// There is none to move to.
+    /// Never fails: this method cannot be called, because the type has no values on this system.
     pub fn enter(&self) -> std::io::Result<()> {
         match *self {}
     }
 }
 
+/// The network of a node behind a switch.
+#[derive(Clone, Debug)]
+pub struct NodeNetwork {
+    /// Where the node listens, and other nodes reach it.
+    pub listen: std::net::SocketAddr,
+    /// The address at which the controller reaches the node, bypassing all rules.
+    pub probe: std::net::SocketAddr,
+    /// The node's network namespace.
+    pub namespace: Arc<NetworkNamespace>,
+}
+
 #[derive(Debug)]
 pub(super) struct Switch {
-    pub(super) homes: BTreeMap<NodeId, NodeNetwork>,
+    pub(super) networks: BTreeMap<NodeId, NodeNetwork>,
 }
 
 impl Switch {
@@ -66,7 +76,7 @@ impl Switch {
         match private {}
     }
 
-    pub(super) const fn wake(&self) {}
+    pub(super) const fn notify_rule_change(&self) {}
 
     pub(super) async fn close(&self) {}
 }

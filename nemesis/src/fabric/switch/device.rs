@@ -1,11 +1,11 @@
 //! TUN devices: one end is a network interface in the namespace of the thread that opens it, the
 //! other a file from which the switch reads whole packets and to which it writes them.
 //!
-//! Each packet is preceded by a `virtio_net_hdr`, by which the kernel leaves out checksums that
-//! nobody needs and hands over up to 64 KiB of one TCP stream as one packet.
+//! Each packet is preceded by a `virtio_net_hdr`. This lets the kernel skip unneeded checksums and
+//! hand over up to 64 KiB of a TCP stream as one *super-packet* (segmentation offload).
 #![expect(
     unsafe_code,
-    reason = "interfaces are made and set up by ioctl, of which no safe wrapper exists"
+    reason = "unsafe is allowed for the ioctls that create and configure interfaces, which have no safe wrapper"
 )]
 
 use std::fs::{File, OpenOptions};
@@ -17,15 +17,16 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use nix::libc;
 
-use super::start::{Refusal, SwitchSetupStep};
+use super::refusal::{Refusal, SwitchSetupStep};
 
-/// Largest packet over the wire, in bytes: that of Ethernet.
+/// The largest packet on the wire, in bytes, as in Ethernet.
 const MTU: i32 = 1500;
-/// Packets that the kernel may queue for the switch; it has 500 where this cannot be set.
+/// The number of packets that the kernel may queue for the switch. If setting this fails, the
+/// kernel's default of 500 applies.
 const QUEUE_PACKETS: i32 = 4096;
-/// Where the kernel makes TUN devices.
+/// The device through which TUN interfaces are created.
 const CLONE_DEVICE: &str = "/dev/net/tun";
-/// The interface's name; the kernel puts in the first number that is free.
+/// The interface name. The kernel replaces `%d` with the first free number.
 const NAME: &str = "tribunal%d";
 
 mod request {
@@ -41,7 +42,7 @@ mod request {
 
 type InterfaceName = [libc::c_char; libc::IFNAMSIZ];
 
-fn name(text: &str) -> InterfaceName {
+fn interface_name(text: &str) -> InterfaceName {
     let mut name = [0; libc::IFNAMSIZ];
     for (to, from) in name.iter_mut().zip(text.bytes()) {
         *to = from as libc::c_char;
@@ -49,22 +50,23 @@ fn name(text: &str) -> InterfaceName {
     name
 }
 
-/// An otherwise empty request about an interface.
-fn about(ifr_name: InterfaceName) -> libc::ifreq {
-    let nothing = libc::sockaddr {
+/// Creates an `ifreq` that has only the interface name set.
+fn new_ifreq(ifr_name: InterfaceName) -> libc::ifreq {
+    let empty = libc::sockaddr {
         sa_family: 0,
         sa_data: [0; 14],
     };
     libc::ifreq {
         ifr_name,
-        ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_addr: nothing },
+        ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_addr: empty },
     }
 }
 
-fn about_address(name: InterfaceName, address: Ipv4Addr) -> libc::ifreq {
-    let mut request = about(name);
+fn ifreq_with_address(name: InterfaceName, address: Ipv4Addr) -> libc::ifreq {
+    let mut request = new_ifreq(name);
     let mut sa_data = [0; 14];
-    // A `sockaddr_in`: two bytes of port, then the address.
+    // Lay out `sa_data` as in a `sockaddr_in`: skip the two bytes of the port, then write the
+    // address.
     for (to, from) in sa_data.iter_mut().skip(2).zip(address.octets()) {
         *to = from as libc::c_char;
     }
@@ -75,36 +77,37 @@ fn about_address(name: InterfaceName, address: Ipv4Addr) -> libc::ifreq {
     request
 }
 
-/// The switch's end of a TUN device. The interface goes when this is dropped.
+/// The switch's end of a TUN device. Dropping it removes the interface.
 #[derive(Debug)]
 pub(super) struct Tun(File);
 
 impl Tun {
-    /// Creates an interface with this address in this thread's namespace. Nothing blocks.
+    /// Creates a non-blocking interface with this address in this thread's namespace.
     pub(super) fn open(address: Ipv4Addr, netmask: Ipv4Addr) -> Result<Self, Refusal> {
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC)
             .open(CLONE_DEVICE)
-            .map_err(SwitchSetupStep::OpenTun.failed())?;
-        let mut request = about(name(NAME));
+            .map_err(SwitchSetupStep::OpenTun.error_mapper())?;
+        let mut request = new_ifreq(interface_name(NAME));
         let flags = libc::IFF_TUN | libc::IFF_NO_PI | libc::IFF_VNET_HDR;
         request.ifr_ifru.ifru_flags = flags as libc::c_short;
-        // SAFETY: the file is open, and the request an initialised `ifreq` of our own, as
-        // TUNSETIFF takes it; the kernel writes no more than a name into it.
+        // SAFETY: the file is open, and `request` is an initialised `ifreq` that we own. TUNSETIFF
+        // only writes the interface name into it.
         unsafe { request::make(file.as_raw_fd(), &raw mut request) }
-            .map_err(|e| SwitchSetupStep::MakeInterface.failed()(e.into()))?;
+            .map_err(|e| SwitchSetupStep::MakeInterface.error_mapper()(e.into()))?;
         let tun = Self(file);
-        tun.hand_over_super_packets(true)
-            .and_then(|()| set_up(request.ifr_name, address, netmask))
-            .map_err(SwitchSetupStep::SetUpInterface.failed())?;
+        tun.set_segmentation_offload(true)
+            .and_then(|()| configure_interface(request.ifr_name, address, netmask))
+            .map_err(SwitchSetupStep::SetUpInterface.error_mapper())?;
         Ok(tun)
     }
 
-    /// Sets whether the kernel may hand over many segments of a TCP stream as one packet.
-    pub(super) fn hand_over_super_packets(&self, many: bool) -> io::Result<()> {
-        let segmentation = if many {
+    /// Sets whether the kernel may pass many segments of a TCP stream to the switch as one large
+    /// packet.
+    pub(super) fn set_segmentation_offload(&self, is_enabled: bool) -> io::Result<()> {
+        let segmentation = if is_enabled {
             libc::TUN_F_TSO4 | libc::TUN_F_TSO_ECN
         } else {
             0
@@ -116,12 +119,12 @@ impl Tun {
     }
 
     /// Reads one packet with its header; returns its length.
-    pub(super) fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(super) fn read_packet(&self, buffer: &mut [u8]) -> io::Result<usize> {
         (&self.0).read(buffer)
     }
 
     /// Writes one packet with its header.
-    pub(super) fn write(&self, packet: &[u8]) -> io::Result<()> {
+    pub(super) fn write_packet(&self, packet: &[u8]) -> io::Result<()> {
         (&self.0).write(packet).map(drop)
     }
 }
@@ -133,42 +136,46 @@ impl AsFd for Tun {
 }
 
 /// A socket for ioctl calls about interfaces of this thread's namespace.
-fn asker() -> io::Result<UdpSocket> {
+fn open_control_socket() -> io::Result<UdpSocket> {
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
 }
 
-fn set_up(name: InterfaceName, address: Ipv4Addr, netmask: Ipv4Addr) -> io::Result<()> {
-    let asker = asker()?;
-    let fd = asker.as_raw_fd();
-    let mut mtu = about(name);
+fn configure_interface(
+    name: InterfaceName,
+    address: Ipv4Addr,
+    netmask: Ipv4Addr,
+) -> io::Result<()> {
+    let socket = open_control_socket()?;
+    let fd = socket.as_raw_fd();
+    let mut mtu = new_ifreq(name);
     mtu.ifr_ifru.ifru_mtu = MTU;
-    let mut queue = about(name);
+    let mut queue = new_ifreq(name);
     queue.ifr_ifru.ifru_metric = QUEUE_PACKETS;
-    // SAFETY: the socket is open, and each request an initialised `ifreq` whose member for this
-    // question is set, as netdevice(7) has it.
+    // SAFETY: the socket is open, and each request is an initialised `ifreq` in which the member
+    // that netdevice(7) requires for this ioctl is set.
     unsafe {
-        request::address(fd, &about_address(name, address))?;
-        request::netmask(fd, &about_address(name, netmask))?;
+        request::address(fd, &ifreq_with_address(name, address))?;
+        request::netmask(fd, &ifreq_with_address(name, netmask))?;
         request::mtu(fd, &mtu)?;
-        // Not allowed in a user namespace: the default will do.
+        // This ioctl fails in a user namespace, where the default queue length is good enough.
         let _ = request::queue(fd, &queue);
     }
-    up(name)
+    bring_interface_up(name)
 }
 
-fn up(name: InterfaceName) -> io::Result<()> {
-    let mut flags = about(name);
+fn bring_interface_up(name: InterfaceName) -> io::Result<()> {
+    let mut flags = new_ifreq(name);
     flags.ifr_ifru.ifru_flags = (libc::IFF_UP | libc::IFF_RUNNING) as libc::c_short;
-    let asker = asker()?;
+    let socket = open_control_socket()?;
     // SAFETY: the socket is open, and the request an initialised `ifreq` with flags.
-    unsafe { request::flags(asker.as_raw_fd(), &flags) }?;
+    unsafe { request::flags(socket.as_raw_fd(), &flags) }?;
     Ok(())
 }
 
-/// Gives this thread's network namespace its loopback addresses.
+/// Brings up the loopback interface in this thread's network namespace.
 ///
 /// # Errors
-/// If the kernel does not allow it.
+/// Fails if the kernel does not permit it.
 pub fn loopback_up() -> io::Result<()> {
-    up(name("lo"))
+    bring_interface_up(interface_name("lo"))
 }

@@ -1,11 +1,10 @@
 //! The thread of a switch: reads packets from the ports, applies the rules of their links, and
 //! passes them on.
 //!
-//! One thread does it all, so that packets of a link stay in order unless a rule says otherwise.
-//! Without a rule a packet is written as soon as it is read, from the buffer into which it was
-//! read. While a link treats packets one by one (probabilities, bandwidth), the kernel is asked to
-//! hand over no super-packets at its sending end, as losing one would lose up to 44 segments at
-//! once.
+//! A single thread handles all ports, so packets of a link stay in order unless a rule reorders
+//! them. Without a rule, a packet is written straight from the read buffer. While a link has
+//! per-packet faults or a bandwidth limit, segmentation offload is disabled at its sending end.
+//! Otherwise, dropping one offloaded packet would drop up to 44 TCP segments.
 
 use std::io::{ErrorKind, Read};
 use std::os::fd::AsFd;
@@ -19,104 +18,109 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::device::Tun;
-use super::flows::{FlowId, FlowTable, SegmentFate};
+use super::flows::{FlowId, FlowTable, SegmentAction};
 use super::packet::{BYTES_MAX, PREFIX, Packet};
 use super::subnet::{PacketRoute, Subnet};
-use crate::fabric::links::link::{Link, count};
+use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::LinkRule;
 use crate::fabric::links::timer::DelayQueue;
 
-/// Packets that are read from one port before the others have their turn.
+/// Packets read from one port before the next port is served.
 const BURST: usize = 32;
-/// The most that may wait on one link, and on all together, in bytes.
+/// Maximum queued bytes on one link, and on all links together.
 const LINK_BYTES_MAX: usize = 32 * 1024 * 1024;
 const BYTES_WAITING_MAX: usize = 256 * 1024 * 1024;
-/// How long a packet that is to be overtaken is held back besides its delay.
-const OVERTAKEN_WITHIN: Duration = Duration::from_millis(10);
+/// The extra delay of a reordered packet.
+const REORDER_DELAY: Duration = Duration::from_millis(10);
 
 struct LinkTraffic {
     link: Arc<Link>,
     changes: watch::Receiver<LinkRule>,
     rule: LinkRule,
-    waiting: usize,
-    /// When the last packet is due, not counting reordered ones.
+    queued_bytes: usize,
+    /// The delivery time of the most recently queued packet, not counting packets that are delayed
+    /// for reordering.
     last_due: Option<Instant>,
     passed: u64,
 }
 
 impl LinkTraffic {
     fn new(link: Arc<Link>) -> Self {
-        let changes = link.rule();
+        let changes = link.subscribe_to_rule();
         let rule = *changes.borrow();
         Self {
             link,
             changes,
             rule,
-            waiting: 0,
+            queued_bytes: 0,
             last_due: None,
             passed: 0,
         }
     }
 
-    fn treats_single_packets(&self) -> bool {
+    fn has_per_packet_rules(&self) -> bool {
         self.rule.bandwidth.is_some() || !self.rule.packets.is_none()
     }
 
-    /// Whether packets pass unchanged and at once.
-    fn is_open(&self) -> bool {
-        self.waiting == 0 && self.rule.is_transparent() && !self.treats_single_packets()
+    /// Whether packets pass unchanged and without delay.
+    fn is_passthrough(&self) -> bool {
+        self.queued_bytes == 0 && self.rule.is_transparent() && !self.has_per_packet_rules()
     }
 
-    /// When the next packet is due, in its turn; `None` for at once.
-    fn due(&mut self, bytes: usize) -> Option<Instant> {
+    /// Returns the time at which a packet of this size may be delivered, or `None` if it may be
+    /// delivered immediately. That time is never earlier than the delivery time of the previous
+    /// queued packet.
+    fn next_due_time(&mut self, byte_count: usize) -> Option<Instant> {
         let now = Instant::now();
         let mut due = now;
         if let Some(bandwidth) = &self.rule.bandwidth
-            && let Some(passed) = self.link.pace(bandwidth, bytes, now)
+            && let Some(passed) = self.link.reserve_bandwidth(bandwidth, byte_count, now)
         {
-            count(&self.link.tally.bytes_throttled, bytes);
+            add_count(&self.link.tally.bytes_throttled, byte_count);
             due = passed;
         }
         if !self.rule.delay.is_zero() {
-            count(&self.link.tally.bytes_delayed, bytes);
+            add_count(&self.link.tally.bytes_delayed, byte_count);
             due += self.link.draw_delay(&self.rule.delay);
         }
-        if let Some(last) = self.last_due.filter(|_| self.waiting > 0) {
+        // Jitter must not reorder packets: none is due before its queued predecessor.
+        if let Some(last) = self.last_due.filter(|_| self.queued_bytes > 0) {
             due = due.max(last);
         }
-        (due > now || self.waiting > 0).then_some(due)
+        (due > now || self.queued_bytes > 0).then_some(due)
     }
 }
 
-/// A link of the switch: its ports, from and to.
+/// The source port and the destination port of a directed link through the switch.
 type PortPair = (usize, usize);
 
 struct QueuedPacket {
     ports: PortPair,
     bytes: Vec<u8>,
-    /// Set if it is to be overtaken: the link's count of delivered packets when it came.
-    behind: Option<u64>,
+    /// Set if the packet is delayed for reordering: the number of packets that the link had
+    /// delivered when this packet was queued.
+    delivered_before: Option<u64>,
 }
 
 enum SwitchEvent {
     Deliver(QueuedPacket),
-    /// A connection has reached the age at which the link's rule resets it.
+    /// Resets a connection, because it has been open for as long as the link's reset rule allows.
     Reset(PortPair, FlowId),
 }
 
 pub(super) struct SwitchEngine {
     subnet: Subnet,
     tuns: Arc<[Tun]>,
-    /// By port from, then port to.
+    /// Indexed by source port, then by destination port.
     traffic: Vec<Vec<Option<LinkTraffic>>>,
     flows: FlowTable,
     queue: DelayQueue<SwitchEvent>,
-    /// Bytes that wait, of all links.
-    waiting: usize,
+    /// Queued bytes of all links.
+    queued_bytes: usize,
 }
 
 impl SwitchEngine {
-    /// `link` gives the rules from one port to another.
+    /// Creates an engine with one port per TUN device. `link` returns the link between two ports.
     pub(super) fn new(
         subnet: Subnet,
         tuns: Vec<Tun>,
@@ -133,61 +137,68 @@ impl SwitchEngine {
             tuns: tuns.into(),
             flows: FlowTable::default(),
             queue: DelayQueue::default(),
-            waiting: 0,
+            queued_bytes: 0,
         };
-        (0..engine.traffic.len()).for_each(|from| engine.choose_packets(from));
+        (0..engine.traffic.len()).for_each(|from| engine.update_offload(from));
         engine
     }
 
-    /// Works until the other end of `wake` is closed. Each byte says that rules may have changed.
-    pub(super) fn run(mut self, wake: &UnixStream) {
-        // Delays are to be met within microseconds, not the usual 50 of a thread's timers.
+    /// Runs until the other end of `wake` is closed. A byte on `wake` signals a rule change.
+    pub(super) fn run_event_loop(mut self, wake: &UnixStream) {
+        // Lower the timer slack from its default of 50 µs, to keep delays precise.
         if let Err(e) = nix::sys::prctl::set_timerslack(1) {
-            tracing::warn!("cannot set precise timers for the switch: {e}");
+            tracing::warn!(
+                "cannot lower the timer slack of the switch thread; delays will be less precise: {e}"
+            );
         }
         let tuns = Arc::clone(&self.tuns);
         let ready = PollFlags::POLLIN;
-        // The bell first, then the ports that work, in order.
-        let mut ends = vec![PollFd::new(wake.as_fd(), ready)];
-        ends.extend(tuns.iter().map(|tun| PollFd::new(tun.as_fd(), ready)));
+        // Entry 0 is the wake-up socket; entry `1 + i` belongs to `ports[i]`.
+        let mut poll_fds = vec![PollFd::new(wake.as_fd(), ready)];
+        poll_fds.extend(tuns.iter().map(|tun| PollFd::new(tun.as_fd(), ready)));
         let mut ports: Vec<usize> = (0..tuns.len()).collect();
         let mut buffer = vec![0; BYTES_MAX];
         loop {
+            // Sleep until the next queued event, or indefinitely if there is none.
             let wait = self
                 .queue
-                .next()
+                .next_due()
                 .map(|due| TimeSpec::from_duration(due.saturating_duration_since(Instant::now())));
-            match ppoll(&mut ends, wait, None) {
+            match ppoll(&mut poll_fds, wait, None) {
                 Ok(_) | Err(nix::errno::Errno::EINTR) => {}
                 Err(e) => return tracing::error!("the switch cannot wait for packets: {e}"),
             }
-            if is_ready(&ends[0]) {
-                if !heard(wake) {
+            // Apply rule changes before reading, so that they cover this batch of packets.
+            if has_poll_events(&poll_fds[0]) {
+                if !drain_wakeups(wake) {
                     return;
                 }
-                self.rules_changed();
+                self.refresh_all_rules();
             }
             let mut lost = None;
             for (i, &port) in ports.iter().enumerate() {
-                if is_ready(&ends[1 + i])
-                    && let Err(e) = self.take_from(port, &mut buffer)
+                if has_poll_events(&poll_fds[1 + i])
+                    && let Err(e) = self.forward_from_port(port, &mut buffer)
                 {
-                    tracing::error!("the switch has lost its port {port}: {e}");
+                    tracing::error!(
+                        "the switch cannot read from port {port} and stops polling it: {e}"
+                    );
                     lost = Some(i);
                 }
             }
+            // Stop polling a failed port, or the loop would spin on its error.
             if let Some(i) = lost {
                 ports.remove(i);
-                ends.remove(1 + i);
+                poll_fds.remove(1 + i);
             }
-            self.do_what_is_due();
+            self.process_due_events();
         }
     }
 
-    fn take_from(&mut self, port: usize, buffer: &mut [u8]) -> std::io::Result<()> {
+    fn forward_from_port(&mut self, port: usize, buffer: &mut [u8]) -> std::io::Result<()> {
         for _ in 0..BURST {
-            match self.tuns[port].read(buffer) {
-                Ok(n) => self.take(port, &mut buffer[..n]),
+            match self.tuns[port].read_packet(buffer) {
+                Ok(n) => self.route_packet(port, &mut buffer[..n]),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => break,
                 Err(e) => return Err(e),
             }
@@ -195,55 +206,66 @@ impl SwitchEngine {
         Ok(())
     }
 
-    fn take(&mut self, from: usize, bytes: &mut [u8]) {
+    fn route_packet(&mut self, from: usize, bytes: &mut [u8]) {
         let Some(mut packet) = Packet::parse(bytes) else {
             return;
         };
-        match self.subnet.route(from, &mut packet) {
-            Some(PacketRoute::Control(to)) => self.write(to, packet.bytes()),
+        match self.subnet.route_packet(from, &mut packet) {
+            Some(PacketRoute::Control(to)) => self.write_to_port(to, packet.bytes()),
             Some(PacketRoute::Link(to)) if to < self.tuns.len() => {
-                self.refresh((from, to));
-                if let Some(packet) = self.admit((from, to), packet) {
-                    self.apply_rule((from, to), packet);
+                // A packet may be read before the notification of a rule change arrives, so reload
+                // the rule here too.
+                self.refresh_rule((from, to));
+                if let Some(packet) = self.apply_connection_rules((from, to), packet) {
+                    self.apply_packet_rules((from, to), packet);
                 }
             }
             _ => {}
         }
     }
 
-    /// Applies the rules about connections. Returns the packet if it may pass.
-    fn admit<'a>(&mut self, ports: PortPair, packet: Packet<'a>) -> Option<Packet<'a>> {
+    /// Applies the rules that partition links, refuse connections and reset connections. Returns
+    /// the packet if it may be forwarded.
+    fn apply_connection_rules<'a>(
+        &mut self,
+        ports: PortPair,
+        packet: Packet<'a>,
+    ) -> Option<Packet<'a>> {
         let (from, to) = ports;
         let traffic = self.traffic[from][to].as_ref()?;
         let tally = &traffic.link.tally;
-        let segment = packet.segment();
-        let attempts = segment.is_some_and(|segment| segment.is_attempt());
+        let segment = packet.tcp_segment();
+        let is_syn = segment.is_some_and(|segment| segment.is_syn());
+        // Just drop the packet: the sender's kernel retransmits it after the partition is healed.
         if traffic.rule.cut {
-            count(&tally.bytes_held, packet.len());
-            count(&tally.attempts_while_cut, usize::from(attempts));
+            add_count(&tally.bytes_held, packet.len());
+            add_count(&tally.attempts_while_cut, usize::from(is_syn));
             return None;
         }
-        if attempts && traffic.rule.refuse {
-            count(&tally.refused, 1);
-            let refusal = super::flows::refusal(&packet)?;
-            self.write(from, &refusal);
+        if is_syn && traffic.rule.refuse {
+            add_count(&tally.refused, 1);
+            let refusal = super::flows::build_refusal_reset(&packet)?;
+            self.write_to_port(from, &refusal);
             return None;
         }
-        match self.flows.pass(from, to, &packet) {
-            SegmentFate::Pass => Some(packet),
-            SegmentFate::Accepts => {
-                let asked = self.traffic[to][from].as_ref()?;
-                count(&asked.link.tally.opened, 1);
+        match self.flows.track_segment(from, to, &packet) {
+            SegmentAction::Pass => Some(packet),
+            SegmentAction::Accepts => {
+                // A SYN-ACK travels from the acceptor to the opener, so the connection is counted
+                // on the reverse link.
+                let opener = self.traffic[to][from].as_ref()?;
+                add_count(&opener.link.tally.opened, 1);
                 Some(packet)
             }
-            SegmentFate::Opens(connection) => {
+            SegmentAction::Opens(connection) => {
+                // A reset rule in either direction applies to the whole connection.
                 for ports in [(from, to), (to, from)] {
                     self.schedule_reset(ports, connection);
                 }
                 Some(packet)
             }
-            SegmentFate::Answer(reset) => {
-                self.write(from, &reset);
+            SegmentAction::Answer(reset) => {
+                self.write_to_port(from, &reset);
                 None
             }
         }
@@ -260,123 +282,133 @@ impl SwitchEngine {
         }
     }
 
-    fn apply_rule(&mut self, ports: PortPair, mut packet: Packet<'_>) {
+    fn apply_packet_rules(&mut self, ports: PortPair, mut packet: Packet<'_>) {
         let Some(traffic) = self.traffic[ports.0][ports.1].as_mut() else {
             return;
         };
-        if traffic.is_open() {
-            return self.deliver(ports, packet.bytes());
+        if traffic.is_passthrough() {
+            return self.deliver_packet(ports, packet.bytes());
         }
         let (link, packets) = (Arc::clone(&traffic.link), traffic.rule.packets);
-        if link.happens(packets.loss) {
-            return count(&link.tally.packets_lost, 1);
+        // Apply loss first, then corruption, then duplication. A duplicate of a corrupted packet is
+        // therefore corrupted too.
+        if link.sample_bool(packets.loss) {
+            return add_count(&link.tally.packets_lost, 1);
         }
-        if link.happens(packets.corruption) && packet.corrupt(link.draw()) {
-            count(&link.tally.packets_corrupted, 1);
+        if link.sample_bool(packets.corruption) && packet.flip_payload_bit(link.random_u64()) {
+            add_count(&link.tally.packets_corrupted, 1);
         }
-        let is_late = link.happens(packets.reordering);
-        self.send(ports, packet.bytes(), is_late);
-        if link.happens(packets.duplication) {
-            count(&link.tally.packets_duplicated, 1);
-            self.send(ports, packet.bytes(), false);
+        let is_late = link.sample_bool(packets.reordering);
+        self.deliver_or_enqueue(ports, packet.bytes(), is_late);
+        if link.sample_bool(packets.duplication) {
+            add_count(&link.tally.packets_duplicated, 1);
+            self.deliver_or_enqueue(ports, packet.bytes(), false);
         }
     }
 
-    /// Sends a packet in its turn, or, if `is_late`, after some that follow.
-    fn send(&mut self, ports: PortPair, bytes: &[u8], is_late: bool) {
+    /// Delivers a packet now, or queues it until it is due. With `is_reordered`, the packet gets an
+    /// extra delay, during which later packets may overtake it.
+    fn deliver_or_enqueue(&mut self, ports: PortPair, bytes: &[u8], is_reordered: bool) {
         let Some(traffic) = self.traffic[ports.0][ports.1].as_mut() else {
             return;
         };
-        let due = traffic.due(bytes.len() - PREFIX);
-        let (due, behind) = match due {
-            due if is_late => {
-                let due = due.unwrap_or_else(Instant::now) + OVERTAKEN_WITHIN;
+        let due = traffic.next_due_time(bytes.len() - PREFIX);
+        let (due, delivered_before) = match due {
+            due if is_reordered => {
+                // `last_due` stays unchanged, so the following packets can overtake this one.
+                let due = due.unwrap_or_else(Instant::now) + REORDER_DELAY;
                 (due, Some(traffic.passed))
             }
-            None => return self.deliver(ports, bytes),
+            None => return self.deliver_packet(ports, bytes),
             Some(due) => {
                 traffic.last_due = Some(due);
                 (due, None)
             }
         };
-        if traffic.waiting + bytes.len() > LINK_BYTES_MAX || self.waiting > BYTES_WAITING_MAX {
-            // Lost, as in any switch whose memory is full.
+        if traffic.queued_bytes + bytes.len() > LINK_BYTES_MAX
+            || self.queued_bytes > BYTES_WAITING_MAX
+        {
+            // Tail drop, as in a real switch with full buffers.
             return;
         }
-        self.waiting += bytes.len();
-        // A late packet does not delay others.
-        traffic.waiting += if is_late { 0 } else { bytes.len() };
+        self.queued_bytes += bytes.len();
+        // Do not count a reordered packet in the link's queue, or later packets would wait behind it.
+        traffic.queued_bytes += if is_reordered { 0 } else { bytes.len() };
         let bytes = bytes.to_vec();
         let queued = QueuedPacket {
             ports,
             bytes,
-            behind,
+            delivered_before,
         };
         self.queue.push(due, SwitchEvent::Deliver(queued));
     }
 
-    fn do_what_is_due(&mut self) {
-        if self.queue.next().is_none() {
+    fn process_due_events(&mut self) {
+        if self.queue.next_due().is_none() {
             return;
         }
         let now = Instant::now();
-        while let Some(event) = self.queue.pop(now) {
+        while let Some(event) = self.queue.pop_due(now) {
             match event {
-                SwitchEvent::Deliver(queued) => self.deliver_late(queued),
+                SwitchEvent::Deliver(queued) => self.deliver_queued(queued),
                 SwitchEvent::Reset(ports, connection) => {
+                    // The rule may have been cleared since the reset was scheduled.
                     let rule = self.traffic[ports.0][ports.1]
                         .as_ref()
                         .map(|traffic| traffic.rule);
                     if rule.is_some_and(|rule| rule.reset.is_some()) {
-                        self.reset(ports, connection);
+                        self.reset_connection(ports, connection);
                     }
                 }
             }
         }
     }
 
-    fn deliver_late(&mut self, queued: QueuedPacket) {
+    fn deliver_queued(&mut self, queued: QueuedPacket) {
         let QueuedPacket {
             ports,
             bytes,
-            behind,
+            delivered_before,
         } = queued;
-        self.waiting -= bytes.len();
-        self.refresh(ports);
+        self.queued_bytes -= bytes.len();
+        self.refresh_rule(ports);
         let Some(traffic) = self.traffic[ports.0][ports.1].as_mut() else {
             return;
         };
         let tally = &traffic.link.tally;
-        match behind {
-            None => traffic.waiting -= bytes.len(),
-            Some(before) => count(
+        match delivered_before {
+            None => traffic.queued_bytes -= bytes.len(),
+            Some(before) => add_count(
                 &tally.packets_overtaken,
                 usize::from(traffic.passed > before),
             ),
         }
+        // A partition also drops packets that were queued before it began.
         if traffic.rule.cut {
-            return count(&tally.bytes_held, bytes.len() - PREFIX);
+            return add_count(&tally.bytes_held, bytes.len() - PREFIX);
         }
-        self.deliver(ports, &bytes);
+        self.deliver_packet(ports, &bytes);
     }
 
-    fn deliver(&mut self, ports: PortPair, bytes: &[u8]) {
+    fn deliver_packet(&mut self, ports: PortPair, bytes: &[u8]) {
         if let Some(traffic) = self.traffic[ports.0][ports.1].as_mut() {
             traffic.passed += 1;
-            count(&traffic.link.tally.bytes_forwarded, bytes.len() - PREFIX);
+            add_count(&traffic.link.tally.bytes_forwarded, bytes.len() - PREFIX);
         }
-        self.write(ports.1, bytes);
+        self.write_to_port(ports.1, bytes);
     }
 
-    /// A packet that the kernel does not take is lost, as in any network.
-    fn write(&self, port: usize, bytes: &[u8]) {
-        if let Some(Err(e)) = self.tuns.get(port).map(|tun| tun.write(bytes)) {
-            tracing::trace!("the switch lost a packet at port {port}: {e}");
+    /// Writes a packet to a port. If the kernel rejects it, it is lost, as in a real network.
+    fn write_to_port(&self, port: usize, bytes: &[u8]) {
+        if let Some(Err(e)) = self.tuns.get(port).map(|tun| tun.write_packet(bytes)) {
+            tracing::trace!(
+                "the switch dropped a packet because writing to port {port} failed: {e}"
+            );
         }
     }
 
     /// Applies a change of the link's rule, if there is one.
-    fn refresh(&mut self, ports: PortPair) {
+    fn refresh_rule(&mut self, ports: PortPair) {
         let Some(traffic) = self.traffic[ports.0][ports.1].as_mut() else {
             return;
         };
@@ -385,67 +417,71 @@ impl SwitchEngine {
         }
         traffic.rule = *traffic.changes.borrow_and_update();
         let rule = traffic.rule;
-        if traffic.waiting > 0
+        if traffic.queued_bytes > 0
             && !traffic.rule.cut
             && rule.delay.is_zero()
             && rule.bandwidth.is_none()
         {
-            // Packets that waited because of the old rule go first.
+            // The new rule has no delay, so the packets that the old rule queued are due now.
             traffic.last_due = None;
             self.queue.make_due(
                 Instant::now(),
                 |event| matches!(event, SwitchEvent::Deliver(queued) if queued.ports == ports),
             );
         }
-        self.choose_packets(ports.0);
+        self.update_offload(ports.0);
+        // Reset existing connections immediately. `schedule_reset` handles connections that open
+        // later.
         if rule.reset.is_some() {
-            for connection in self.flows.between(ports.0, ports.1) {
-                self.reset(ports, connection);
+            for connection in self.flows.connections_between(ports.0, ports.1) {
+                self.reset_connection(ports, connection);
             }
         }
     }
 
-    fn rules_changed(&mut self) {
+    fn refresh_all_rules(&mut self) {
         let ports = 0..self.tuns.len();
         for from in ports.clone() {
-            ports.clone().for_each(|to| self.refresh((from, to)));
+            ports.clone().for_each(|to| self.refresh_rule((from, to)));
         }
     }
 
-    /// Asks for super-packets at a port, or for single ones if a link from there needs them.
-    fn choose_packets(&self, from: usize) {
-        let single = self.traffic[from]
+    /// Enables segmentation offload at a port. Disables it instead if a rule on one of the port's
+    /// outgoing links must see each TCP segment as a separate packet.
+    fn update_offload(&self, port: usize) {
+        let single = self.traffic[port]
             .iter()
             .flatten()
-            .any(LinkTraffic::treats_single_packets);
-        if let Err(e) = self.tuns[from].hand_over_super_packets(!single) {
-            tracing::warn!("the packets at port {from} keep their size: {e}");
+            .any(LinkTraffic::has_per_packet_rules);
+        if let Err(e) = self.tuns[port].set_segmentation_offload(!single) {
+            tracing::warn!("cannot change segmentation offload at port {port}: {e}");
         }
     }
 
-    fn reset(&mut self, ports: PortPair, connection: FlowId) {
-        let deliveries = self.flows.reset(connection);
+    fn reset_connection(&mut self, ports: PortPair, connection: FlowId) {
+        let deliveries = self.flows.reset_connection(connection);
         if let Some(traffic) = &self.traffic[ports.0][ports.1] {
-            count(
+            add_count(
                 &traffic.link.tally.reset,
                 usize::from(!deliveries.is_empty()),
             );
         }
         for (port, bytes) in deliveries {
-            self.write(port, &bytes);
+            self.write_to_port(port, &bytes);
         }
     }
 }
 
 /// Whether there is something to read, or an error.
-fn is_ready(end: &PollFd<'_>) -> bool {
-    end.any().unwrap_or(true)
+fn has_poll_events(poll_fd: &PollFd<'_>) -> bool {
+    poll_fd.any().unwrap_or(true)
 }
 
-/// Drains `wake`; returns `false` if its other end is closed.
-fn heard(mut wake: &UnixStream) -> bool {
-    let mut rings = [0; 64];
-    match wake.read(&mut rings) {
+/// Reads and discards all pending bytes from the wake-up socket. Returns `false` if the socket's
+/// other end is closed.
+fn drain_wakeups(mut wake: &UnixStream) -> bool {
+    let mut wakeups = [0; 64];
+    match wake.read(&mut wakeups) {
         Ok(0) => false,
         Ok(_) => true,
         Err(e) => e.kind() == ErrorKind::WouldBlock || e.kind() == ErrorKind::Interrupted,

@@ -1,19 +1,20 @@
-//! TCP connections through the switch: what each end expects next, so that both can be reset.
+//! Tracks the sequence numbers of TCP connections through the switch, so that both ends can be reset.
 
 use std::collections::HashMap;
 
-use super::packet::{Packet, TcpEndpoint, TcpSegment, flag, reset};
+use super::packet::{Packet, TcpEndpoint, TcpSegment, build_reset, flag};
 
-/// The most connections that are followed; those beyond cannot be reset.
+/// Maximum number of tracked connections. Untracked ones cannot be reset.
 const FLOWS_MAX: usize = 65_536;
 
-/// The ends of a connection in sorted order, so that both directions have one key.
+/// The two endpoints of a TCP connection. They are sorted, so that both directions have the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FlowKey([TcpEndpoint; 2]);
 
 impl FlowKey {
-    /// The key, and the index of the end that sent the segment.
-    fn of(packet: &Packet<'_>, segment: &TcpSegment) -> (Self, usize) {
+    /// Returns the key of the segment's connection, and the index (0 or 1) of the sending endpoint
+    /// within that key.
+    fn from_segment(packet: &Packet<'_>, segment: &TcpSegment) -> (Self, usize) {
         let socket = |address, port| TcpEndpoint { address, port };
         let from = socket(packet.source(), segment.source_port);
         let to = socket(packet.destination(), segment.destination_port);
@@ -25,7 +26,8 @@ impl FlowKey {
     }
 }
 
-/// A connection. The generation distinguishes it from earlier ones between the same ends.
+/// Identifies a TCP connection. The generation number distinguishes it from earlier connections
+/// between the same endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FlowId {
     ends: FlowKey,
@@ -35,9 +37,9 @@ pub(super) struct FlowId {
 #[derive(Clone, Copy, Debug)]
 struct Flow {
     generation: u64,
-    /// By end: the port of the switch at which it is.
+    /// The switch port of each end.
     ports: [usize; 2],
-    /// By end: the sequence number after what it sent last.
+    /// The next sequence number that each end will send.
     next: [u32; 2],
     ended: [bool; 2],
     accepted: bool,
@@ -45,13 +47,13 @@ struct Flow {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SegmentFate {
+pub(super) enum SegmentAction {
     Pass,
-    /// It passes, and asks for a connection.
+    /// Forward the segment, a SYN that opens a new connection.
     Opens(FlowId),
-    /// It passes, and is the first to say that the connection is accepted.
+    /// Forward the segment, the first SYN-ACK of its connection.
     Accepts,
-    /// It is dropped because its connection was reset; the sender gets this reset.
+    /// Drop the segment because its connection was reset, and answer the sender with this RST.
     Answer(Vec<u8>),
 }
 
@@ -64,123 +66,147 @@ pub(super) struct FlowTable {
 }
 
 impl FlowTable {
-    /// Takes note of a segment on its way from port `from` to port `to`.
-    pub(super) fn pass(&mut self, from: usize, to: usize, packet: &Packet<'_>) -> SegmentFate {
-        let Some(segment) = packet.segment() else {
-            return SegmentFate::Pass;
+    /// Updates the table for a segment from port `from` to port `to`. Returns what to do with it.
+    pub(super) fn track_segment(
+        &mut self,
+        from: usize,
+        to: usize,
+        packet: &Packet<'_>,
+    ) -> SegmentAction {
+        let Some(segment) = packet.tcp_segment() else {
+            return SegmentAction::Pass;
         };
-        let (ends, end) = FlowKey::of(packet, &segment);
-        if segment.is_attempt() {
-            return self.open(ends, end, (from, to), &segment);
+        let (ends, end) = FlowKey::from_segment(packet, &segment);
+        if segment.is_syn() {
+            return self.track_syn(ends, end, (from, to), &segment);
         }
         let Some(flow) = self.flows.get_mut(&ends) else {
-            return SegmentFate::Pass;
+            return SegmentAction::Pass;
         };
-        if segment.has(flag::RST) {
+        // An endpoint has reset the connection itself, so there is nothing left to track.
+        if segment.has_flag(flag::RST) {
             self.flows.remove(&ends);
-            return SegmentFate::Pass;
+            return SegmentAction::Pass;
         }
         if flow.reset {
-            // A segment acknowledges the number that its sender expects next.
+            // TCP accepts an RST only at the expected sequence number, which is the one that the
+            // sender has just acknowledged.
             let [from, to] = [ends.0[1 - end], ends.0[end]];
-            return SegmentFate::Answer(reset(from, to, segment.acknowledged, segment.next));
+            return SegmentAction::Answer(build_reset(
+                from,
+                to,
+                segment.acknowledged,
+                segment.next,
+            ));
         }
-        if segment.has(flag::SYN) && !flow.accepted {
+        if segment.has_flag(flag::SYN) && !flow.accepted {
             flow.accepted = true;
             flow.next[end] = segment.next;
-            return SegmentFate::Accepts;
+            return SegmentAction::Accepts;
         }
-        flow.next[end] = later(flow.next[end], segment.next);
-        flow.ended[end] |= segment.has(flag::FIN);
-        SegmentFate::Pass
+        // Take the maximum, because retransmissions carry older sequence numbers.
+        flow.next[end] = later_sequence(flow.next[end], segment.next);
+        flow.ended[end] |= segment.has_flag(flag::FIN);
+        SegmentAction::Pass
     }
 
-    fn open(
+    fn track_syn(
         &mut self,
-        ends: FlowKey,
-        end: usize,
+        key: FlowKey,
+        sender_index: usize,
         link: (usize, usize),
         segment: &TcpSegment,
-    ) -> SegmentFate {
-        if let Some(flow) = self.flows.get(&ends)
+    ) -> SegmentAction {
+        if let Some(flow) = self.flows.get(&key)
             && !flow.reset
-            && flow.next[end] == segment.next
+            && flow.next[sender_index] == segment.next
         {
-            // A retransmission.
-            return SegmentFate::Pass;
+            // A retransmitted SYN, not a new connection.
+            return SegmentAction::Pass;
         }
+        // Evict closed and reset connections only when the table is full. Until then, late segments
+        // of a reset connection are still answered with an RST.
         if self.flows.len() >= FLOWS_MAX {
             self.flows
                 .retain(|_, flow| !flow.reset && flow.ended != [true; 2]);
         }
         if self.flows.len() >= FLOWS_MAX {
-            return SegmentFate::Pass;
+            return SegmentAction::Pass;
         }
         self.generations += 1;
         let (from, to) = link;
         let mut flow = Flow {
             generation: self.generations,
-            ports: if end == 0 { [from, to] } else { [to, from] },
+            ports: if sender_index == 0 {
+                [from, to]
+            } else {
+                [to, from]
+            },
             next: [0; 2],
             ended: [false; 2],
             accepted: false,
             reset: false,
         };
-        flow.next[end] = segment.next;
-        self.flows.insert(ends, flow);
-        SegmentFate::Opens(FlowId {
-            ends,
+        flow.next[sender_index] = segment.next;
+        self.flows.insert(key, flow);
+        SegmentAction::Opens(FlowId {
+            ends: key,
             generation: self.generations,
         })
     }
 
-    /// Every connection between two ports, whichever dialled, that was not reset.
-    pub(super) fn between(&self, a: usize, b: usize) -> Vec<FlowId> {
-        let of_link = |(ends, flow): (&FlowKey, &Flow)| {
-            let here = flow.ports == [a, b] || flow.ports == [b, a];
-            let hit = here && !flow.reset && flow.ended != [true; 2];
-            hit.then_some(FlowId {
+    /// Returns the live connections between two ports, whichever side opened them.
+    pub(super) fn connections_between(&self, port_a: usize, port_b: usize) -> Vec<FlowId> {
+        let live_flow = |(ends, flow): (&FlowKey, &Flow)| {
+            let is_on_link = flow.ports == [port_a, port_b] || flow.ports == [port_b, port_a];
+            let is_live = is_on_link && !flow.reset && flow.ended != [true; 2];
+            is_live.then_some(FlowId {
                 ends: *ends,
                 generation: flow.generation,
             })
         };
-        self.flows.iter().filter_map(of_link).collect()
+        self.flows.iter().filter_map(live_flow).collect()
     }
 
-    /// Resets a connection. Returns the packets to deliver; none if it no longer exists.
-    pub(super) fn reset(&mut self, connection: FlowId) -> Vec<PacketDelivery> {
+    /// Marks a connection as reset. Returns an RST for each end, or nothing if the connection is
+    /// already gone.
+    pub(super) fn reset_connection(&mut self, connection: FlowId) -> Vec<PacketDelivery> {
         let FlowId { ends, generation } = connection;
         let Some(flow) = self.flows.get_mut(&ends) else {
             return Vec::new();
         };
+        // Compare generations, so that a scheduled reset does not affect a newer connection between
+        // the same endpoints.
         if flow.generation != generation || flow.reset {
             return Vec::new();
         }
         flow.reset = true;
         let FlowKey([a, b]) = ends;
         let [at_a, at_b] = flow.ports;
+        // Each end gets an RST forged from its peer, with the peer's next sequence number.
         vec![
-            (at_a, reset(b, a, flow.next[1], flow.next[0])),
-            (at_b, reset(a, b, flow.next[0], flow.next[1])),
+            (at_a, build_reset(b, a, flow.next[1], flow.next[0])),
+            (at_b, build_reset(a, b, flow.next[0], flow.next[1])),
         ]
     }
 }
 
-/// The answer to an attempt that nobody accepts.
-pub(super) fn refusal(attempt: &Packet<'_>) -> Option<Vec<u8>> {
-    let segment = attempt.segment()?;
-    let (FlowKey(ends), end) = FlowKey::of(attempt, &segment);
-    Some(reset(ends[1 - end], ends[end], 0, segment.next))
+/// Builds the RST that refuses a connection attempt.
+pub(super) fn build_refusal_reset(attempt: &Packet<'_>) -> Option<Vec<u8>> {
+    let segment = attempt.tcp_segment()?;
+    let (FlowKey(ends), end) = FlowKey::from_segment(attempt, &segment);
+    Some(build_reset(ends[1 - end], ends[end], 0, segment.next))
 }
 
-const fn later(a: u32, b: u32) -> u32 {
+/// Returns the later of two sequence numbers, allowing for wraparound.
+const fn later_sequence(a: u32, b: u32) -> u32 {
     if (b.wrapping_sub(a) as i32) > 0 { b } else { a }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fabric::switch::packet::tests::segment;
+    use crate::fabric::switch::packet::tests::tcp_packet;
 
     const CLIENT: TcpEndpoint = TcpEndpoint {
         address: std::net::Ipv4Addr::new(10, 70, 254, 1),
@@ -194,95 +220,97 @@ mod tests {
     /// The node's initial sequence number, in the upper half of the range.
     const ISN: u32 = 3_000_000_200;
 
-    /// A segment of the client (port 0) or the node (port 2), and what becomes of it.
-    fn say(
+    /// Feeds a segment of the client (port 0) or the node (port 2) to the table.
+    fn send_segment(
         flows: &mut FlowTable,
         from_client: bool,
         flags: u8,
         at: (u32, u32),
         data: &[u8],
-    ) -> SegmentFate {
+    ) -> SegmentAction {
         let (sockets, ports) = if from_client {
             ((CLIENT, NODE), (0, 2))
         } else {
             ((NODE, CLIENT), (2, 0))
         };
-        let mut bytes = segment(sockets, flags, at, data);
-        flows.pass(ports.0, ports.1, &Packet::parse(&mut bytes).unwrap())
+        let mut bytes = tcp_packet(sockets, flags, at, data);
+        flows.track_segment(ports.0, ports.1, &Packet::parse(&mut bytes).unwrap())
     }
 
     /// A connection on which the client has sent 5 bytes and the node 3.
-    fn connected() -> (FlowTable, FlowId) {
+    fn established_flow() -> (FlowTable, FlowId) {
         let mut flows = FlowTable::default();
-        let SegmentFate::Opens(connection) = say(&mut flows, true, flag::SYN, (100, 0), b"") else {
+        let SegmentAction::Opens(connection) =
+            send_segment(&mut flows, true, flag::SYN, (100, 0), b"")
+        else {
             panic!("not opened");
         };
         let answer = flag::SYN | flag::ACK;
-        let fate = say(&mut flows, false, answer, (ISN, 101), b"");
-        assert_eq!(fate, SegmentFate::Accepts);
-        let again = say(&mut flows, false, answer, (ISN, 101), b"");
-        assert_eq!(again, SegmentFate::Pass);
-        say(&mut flows, true, flag::ACK, (101, ISN + 1), b"hello");
-        say(&mut flows, false, flag::ACK, (ISN + 1, 106), b"abc");
+        let fate = send_segment(&mut flows, false, answer, (ISN, 101), b"");
+        assert_eq!(fate, SegmentAction::Accepts);
+        let again = send_segment(&mut flows, false, answer, (ISN, 101), b"");
+        assert_eq!(again, SegmentAction::Pass);
+        send_segment(&mut flows, true, flag::ACK, (101, ISN + 1), b"hello");
+        send_segment(&mut flows, false, flag::ACK, (ISN + 1, 106), b"abc");
         (flows, connection)
     }
 
-    fn told(delivery: &PacketDelivery) -> (usize, u32) {
+    fn reset_target(delivery: &PacketDelivery) -> (usize, u32) {
         let mut bytes = delivery.1.clone();
-        let segment = Packet::parse(&mut bytes).unwrap().segment().unwrap();
-        assert!(segment.has(flag::RST));
+        let segment = Packet::parse(&mut bytes).unwrap().tcp_segment().unwrap();
+        assert!(segment.has_flag(flag::RST));
         (delivery.0, segment.sequence)
     }
 
     #[test]
-    fn whoever_goes_on_after_a_reset_is_told_so_at_the_number_that_it_gives() {
-        let (mut flows, connection) = connected();
-        flows.reset(connection);
-        let fate = say(&mut flows, true, flag::ACK, (106, ISN + 7), b"more");
-        let SegmentFate::Answer(bytes) = fate else {
+    fn a_segment_after_a_reset_gets_an_rst_at_its_acknowledged_number() {
+        let (mut flows, connection) = established_flow();
+        flows.reset_connection(connection);
+        let fate = send_segment(&mut flows, true, flag::ACK, (106, ISN + 7), b"more");
+        let SegmentAction::Answer(bytes) = fate else {
             panic!("{fate:?}");
         };
         let to = Packet::parse(&mut bytes.clone()).unwrap().destination();
         assert_eq!(to, CLIENT.address);
-        assert_eq!(told(&(0, bytes)), (0, ISN + 7));
+        assert_eq!(reset_target(&(0, bytes)), (0, ISN + 7));
     }
 
     #[test]
-    fn ends_that_connect_anew_are_another_connection() {
-        let (mut flows, old) = connected();
-        flows.reset(old);
-        let fate = say(&mut flows, true, flag::SYN, (900, 0), b"");
-        assert!(matches!(fate, SegmentFate::Opens(_)), "{fate:?}");
+    fn reconnecting_from_the_same_port_is_a_new_connection() {
+        let (mut flows, old) = established_flow();
+        flows.reset_connection(old);
+        let fate = send_segment(&mut flows, true, flag::SYN, (900, 0), b"");
+        assert!(matches!(fate, SegmentAction::Opens(_)), "{fate:?}");
         assert_eq!(
-            say(&mut flows, true, flag::SYN, (900, 0), b""),
-            SegmentFate::Pass
+            send_segment(&mut flows, true, flag::SYN, (900, 0), b""),
+            SegmentAction::Pass
         );
-        assert!(flows.reset(old).is_empty());
-        assert_eq!(flows.between(0, 2).len(), 1);
+        assert!(flows.reset_connection(old).is_empty());
+        assert_eq!(flows.connections_between(0, 2).len(), 1);
     }
 
     #[test]
     fn a_connection_that_has_ended_is_not_reset() {
-        let (mut flows, _) = connected();
-        say(&mut flows, true, flag::FIN | flag::ACK, (106, ISN + 4), b"");
-        assert_eq!(flows.between(0, 2).len(), 1);
-        say(
+        let (mut flows, _) = established_flow();
+        send_segment(&mut flows, true, flag::FIN | flag::ACK, (106, ISN + 4), b"");
+        assert_eq!(flows.connections_between(0, 2).len(), 1);
+        send_segment(
             &mut flows,
             false,
             flag::FIN | flag::ACK,
             (ISN + 4, 107),
             b"",
         );
-        assert!(flows.between(0, 2).is_empty());
-        let (mut flows, _) = connected();
-        say(&mut flows, false, flag::RST, (ISN + 4, 0), b"");
-        assert!(flows.between(0, 2).is_empty());
+        assert!(flows.connections_between(0, 2).is_empty());
+        let (mut flows, _) = established_flow();
+        send_segment(&mut flows, false, flag::RST, (ISN + 4, 0), b"");
+        assert!(flows.connections_between(0, 2).is_empty());
     }
 
     #[test]
     fn sequence_numbers_wrap() {
-        assert_eq!(later(5, u32::MAX), 5);
-        assert_eq!(later(u32::MAX, 5), 5);
-        assert_eq!(later(7, 9), 9);
+        assert_eq!(later_sequence(5, u32::MAX), 5);
+        assert_eq!(later_sequence(u32::MAX, 5), 5);
+        assert_eq!(later_sequence(7, 9), 9);
     }
 }

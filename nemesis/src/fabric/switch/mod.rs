@@ -1,35 +1,38 @@
-//! The switch fabric: every node in a network namespace of its own, with one network interface,
-//! and this process between them.
+//! The switch fabric. Every node runs in its own network namespace with one network interface, and
+//! this process forwards the packets between those interfaces.
 //!
-//! Whatever a system sends, over TCP or UDP and to whatever address, passes the switch as packets. So a
-//! cut is silence, the kernels retransmit lost packets, and half-open connections are real. The
-//! controller is a member too: the rules of links apply to the packets of its clients, but not to its
-//! own questions to nodes.
+//! All traffic of the nodes, over TCP or UDP and to any address, passes through the switch as
+//! packets. Faults therefore behave as on a real network: a partition silently drops packets, the
+//! kernels retransmit lost packets, and connections can be truly half-open. The controller is
+//! attached to the switch too. Link rules apply to the packets of its clients, but not to its
+//! status probes.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `start` | creates namespaces, starts and stops the thread, explains what a machine does not allow |
+//! | `start` | creates namespaces, starts and stops the thread |
+//! | `refusal` | explains why a machine does not permit the switch |
 //! | `engine` | the thread that carries packets |
 //! | `device` | TUN devices |
-//! | `subnet` | addresses, and where packets go |
+//! | `subnet` | addresses and routing |
 //! | `packet` | reads and corrupts packets |
-//! | `flows` | follows TCP connections, so that they can be reset |
+//! | `flows` | tracks TCP connections, so that they can be reset |
 //!
 //! Only IPv4 is carried.
 //!
-//! All of it lives as long as some process is in it: after a SIGKILL of the controller nothing is
-//! left once the nodes are gone.
+//! Namespaces exist only while a process is in them, so even a SIGKILL of the controller leaves
+//! nothing behind once the nodes are gone.
 
 mod device;
 mod engine;
 mod flows;
 mod packet;
+mod refusal;
 mod start;
 mod subnet;
 
-pub use super::control::NodeNetwork;
 pub use device::loopback_up;
+pub use refusal::Refusal;
 pub(super) use start::Switch;
-pub use start::{NetworkNamespace, PrivateNetwork, Refusal, enter};
+pub use start::{NetworkNamespace, NodeNetwork, PrivateNetwork, enter};
 
 earlier_names!(fabric::switch);

@@ -1,18 +1,19 @@
 //! IPv4 packets as TUN devices hand them over: a `virtio_net_hdr` of ten bytes, then the packet.
 //!
-//! Only what the switch needs: addresses, TCP segments, and corruption.
+//! This module supports only what the switch needs: reading and rewriting addresses, parsing and
+//! building TCP segments, and corrupting payloads.
 
 use std::net::Ipv4Addr;
 
-/// Bytes before each packet: flags, kind of super-packet, and four numbers of two bytes.
+/// Size of the `virtio_net_hdr`: flags, GSO type, and four 16-bit fields.
 pub(super) const PREFIX: usize = 10;
-/// The longest packet with its prefix.
+/// The maximum size of a packet in bytes, including its `virtio_net_hdr` prefix.
 pub(super) const BYTES_MAX: usize = PREFIX + 65_535;
 
 /// Flag: the checksum of the bytes from `csum_start` is still incomplete.
 const NEEDS_CHECKSUM: u8 = 1;
-/// Offset of the kind of super-packet in the prefix; 0 is a packet of its own.
-const KIND: usize = 1;
+/// Offset of the GSO type in the prefix. Type 0 is an ordinary packet.
+const GSO_TYPE: usize = 1;
 const CSUM_START: usize = 6;
 const CSUM_OFFSET: usize = 8;
 
@@ -36,36 +37,37 @@ pub(super) struct TcpSegment {
     pub(super) sequence: u32,
     pub(super) acknowledged: u32,
     pub(super) flags: u8,
-    /// The sequence number after it.
+    /// The sequence number that follows this segment.
     pub(super) next: u32,
 }
 
 impl TcpSegment {
-    pub(super) const fn has(&self, flag: u8) -> bool {
+    pub(super) const fn has_flag(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
-    pub(super) const fn is_attempt(&self) -> bool {
-        self.has(flag::SYN) && !self.has(flag::ACK)
+    pub(super) const fn is_syn(&self) -> bool {
+        self.has_flag(flag::SYN) && !self.has_flag(flag::ACK)
     }
 }
 
-/// A packet with its prefix, whose headers are complete.
+/// An IPv4 packet, including its `virtio_net_hdr` prefix. Its IP header is known to be complete.
 #[derive(Debug)]
 pub(super) struct Packet<'a> {
     bytes: &'a mut [u8],
-    /// Offset of the header after the IP header.
+    /// The byte offset of the transport header (TCP or UDP), which follows the IP header.
     body: usize,
 }
 
 impl<'a> Packet<'a> {
-    /// `None` if it is not IPv4, or not whole.
+    /// Returns `None` if the packet is not IPv4 or its header is truncated.
     pub(super) fn parse(bytes: &'a mut [u8]) -> Option<Self> {
         let ip = bytes.get(PREFIX..)?;
         let first = *ip.first()?;
+        // The first byte holds the IP version and the header length in 32-bit words.
         let header = usize::from(first & 15) * 4;
-        let whole = first >> 4 == 4 && header >= IP_BYTES && ip.len() >= header;
-        whole.then_some(Self {
+        let is_valid = first >> 4 == 4 && header >= IP_BYTES && ip.len() >= header;
+        is_valid.then_some(Self {
             bytes,
             body: PREFIX + header,
         })
@@ -75,23 +77,23 @@ impl<'a> Packet<'a> {
         self.bytes
     }
 
-    /// Its length over the wire.
+    /// The length on the wire, without the prefix.
     pub(super) fn len(&self) -> usize {
         self.bytes.len() - PREFIX
     }
 
-    fn address(&self, at: usize) -> Ipv4Addr {
+    fn address_at(&self, offset: usize) -> Ipv4Addr {
         let mut octets = [0; 4];
-        octets.copy_from_slice(&self.bytes[PREFIX + at..PREFIX + at + 4]);
+        octets.copy_from_slice(&self.bytes[PREFIX + offset..PREFIX + offset + 4]);
         octets.into()
     }
 
     pub(super) fn source(&self) -> Ipv4Addr {
-        self.address(12)
+        self.address_at(12)
     }
 
     pub(super) fn destination(&self) -> Ipv4Addr {
-        self.address(16)
+        self.address_at(16)
     }
 
     /// Changes both addresses. The caller must choose them so that checksums stay valid.
@@ -105,23 +107,25 @@ impl<'a> Packet<'a> {
     }
 
     fn is_fragment(&self) -> bool {
-        // All but the flag "don't fragment".
+        // A packet is a fragment if its "more fragments" flag is set or its fragment offset is
+        // nonzero. The mask ignores the "don't fragment" flag.
         let fragment = u16_at(self.bytes, PREFIX + 6).unwrap_or_default();
         fragment & 0xbfff != 0
     }
 
-    fn is_super_packet(&self) -> bool {
-        self.bytes[KIND] != 0
+    fn uses_segmentation_offload(&self) -> bool {
+        self.bytes[GSO_TYPE] != 0
     }
 
-    pub(super) fn segment(&self) -> Option<TcpSegment> {
+    pub(super) fn tcp_segment(&self) -> Option<TcpSegment> {
         let tcp = self.bytes.get(self.body..)?;
         if self.protocol() != TCP || self.is_fragment() || tcp.len() < TCP_BYTES {
             return None;
         }
         let flags = tcp[13];
         let data = tcp.len().checked_sub(usize::from(tcp[12] >> 4) * 4)?;
-        let spare = u32::from(flags & flag::SYN != 0) + u32::from(flags & flag::FIN != 0);
+        // SYN and FIN each consume one sequence number.
+        let control_flags = u32::from(flags & flag::SYN != 0) + u32::from(flags & flag::FIN != 0);
         let sequence = u32_at(tcp, 4)?;
         Some(TcpSegment {
             source_port: u16_at(tcp, 0)?,
@@ -129,32 +133,37 @@ impl<'a> Packet<'a> {
             sequence,
             acknowledged: u32_at(tcp, 8)?,
             flags,
-            next: sequence.wrapping_add(data as u32).wrapping_add(spare),
+            next: sequence
+                .wrapping_add(data as u32)
+                .wrapping_add(control_flags),
         })
     }
 
-    /// Flips one bit of its payload, chosen by `choice`, if it has one. TCP sees a wrong checksum,
-    /// and sends again; a UDP datagram loses its checksum, so that the program gets it.
-    pub(super) fn corrupt(&mut self, choice: u64) -> bool {
-        let Some(payload) = self.payload() else {
+    /// Flips the payload bit that the random number `choice` selects. Returns `false` if there is
+    /// no payload to corrupt. TCP detects the bad checksum and retransmits. A UDP datagram has its
+    /// checksum removed, so that the corrupt data reaches the application.
+    pub(super) fn flip_payload_bit(&mut self, choice: u64) -> bool {
+        let Some(payload_offset) = self.payload_offset() else {
             return false;
         };
-        let bits = (self.bytes.len() - payload) as u64 * 8;
+        let bits = (self.bytes.len() - payload_offset) as u64 * 8;
         if bits == 0 {
             return false;
         }
+        // The checksum must cover the original bytes, or the receiver could not detect the flip.
         self.complete_checksum();
         if self.protocol() == UDP {
             self.bytes[self.body + 6..self.body + 8].fill(0);
         }
         let bit = choice % bits;
-        self.bytes[payload + (bit / 8) as usize] ^= 1 << (bit % 8);
+        self.bytes[payload_offset + (bit / 8) as usize] ^= 1 << (bit % 8);
         true
     }
 
-    /// Offset of the payload, if it can be corrupted.
-    fn payload(&self) -> Option<usize> {
-        if self.is_fragment() || self.is_super_packet() {
+    /// Returns the byte offset of the payload, or `None` if the packet has no payload that can be
+    /// corrupted.
+    fn payload_offset(&self) -> Option<usize> {
+        if self.is_fragment() || self.uses_segmentation_offload() {
             return None;
         }
         let rest = self.bytes.get(self.body..)?;
@@ -179,31 +188,32 @@ impl<'a> Packet<'a> {
         let Some(covered) = self.bytes.get(start..) else {
             return;
         };
-        // The field already holds the sum of the addresses.
-        let sum = checksum(covered);
+        // The checksum field already holds the sum of the pseudo-header.
+        let sum = internet_checksum(covered);
         if let Some(field) = self.bytes.get_mut(at..at + 2) {
             field.copy_from_slice(&sum.to_be_bytes());
         }
     }
 }
 
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    let two = bytes.get(at..at + 2)?;
+fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
+    let two = bytes.get(offset..offset + 2)?;
     Some(u16::from_be_bytes(two.try_into().ok()?))
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    let four = bytes.get(at..at + 4)?;
+fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
+    let four = bytes.get(offset..offset + 4)?;
     Some(u32::from_be_bytes(four.try_into().ok()?))
 }
 
 /// The internet checksum (RFC 1071).
-fn checksum(bytes: &[u8]) -> u16 {
+fn internet_checksum(bytes: &[u8]) -> u16 {
     let words = bytes.chunks(2).map(|word| {
         let low = word.get(1).copied().unwrap_or_default();
         u32::from(u16::from_be_bytes([word[0], low]))
     });
     let mut sum: u32 = words.sum();
+    // One's complement addition: fold the carries back into the low 16 bits.
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
@@ -216,8 +226,8 @@ pub(super) struct TcpEndpoint {
     pub(super) port: u16,
 }
 
-/// Builds a segment that resets the connection; `to` must expect the number `sequence`.
-pub(super) fn reset(
+/// Builds an RST segment. The receiver accepts it only if `sequence` is the next number it expects.
+pub(super) fn build_reset(
     from: TcpEndpoint,
     to: TcpEndpoint,
     sequence: u32,
@@ -228,24 +238,35 @@ pub(super) fn reset(
     tcp.extend(to.port.to_be_bytes());
     tcp.extend(sequence.to_be_bytes());
     tcp.extend(acknowledged.to_be_bytes());
-    // Five words of header; no window, checksum and urgent pointer.
+    // The header length (five 32-bit words) and the flags. The window, the checksum and the urgent
+    // pointer are zero.
     tcp.extend([5 << 4, flag::RST | flag::ACK, 0, 0, 0, 0, 0, 0]);
-    packet(from.address, to.address, TCP, tcp, 16)
+    build_packet(from.address, to.address, TCP, tcp, 16)
 }
 
-/// Puts headers before `body`, whose own checksum is at `sum_at`.
-fn packet(from: Ipv4Addr, to: Ipv4Addr, protocol: u8, mut body: Vec<u8>, sum_at: usize) -> Vec<u8> {
-    const HOPS: u8 = 64;
+/// Builds a packet by prepending the `virtio_net_hdr` and an IP header to `body`. Writes the TCP or
+/// UDP checksum into `body` at `checksum_offset`.
+fn build_packet(
+    from: Ipv4Addr,
+    to: Ipv4Addr,
+    protocol: u8,
+    mut body: Vec<u8>,
+    checksum_offset: usize,
+) -> Vec<u8> {
+    const TTL: u8 = 64;
     let length = (body.len() as u16).to_be_bytes();
     let total = ((IP_BYTES + body.len()) as u16).to_be_bytes();
     let (from, to) = (from.octets(), to.octets());
+    // TCP and UDP checksums also cover a pseudo-header: addresses, protocol and length.
     let pseudo = [&from[..], &to, &[0, protocol], &length, &body].concat();
-    body[sum_at..sum_at + 2].copy_from_slice(&checksum(&pseudo).to_be_bytes());
+    body[checksum_offset..checksum_offset + 2]
+        .copy_from_slice(&internet_checksum(&pseudo).to_be_bytes());
+    // IPv4 without options, with "don't fragment" set and the checksum still zero.
     let start = [
-        0x45, 0, total[0], total[1], 0, 0, 0x40, 0, HOPS, protocol, 0, 0,
+        0x45, 0, total[0], total[1], 0, 0, 0x40, 0, TTL, protocol, 0, 0,
     ];
     let mut ip = [&start[..], &from, &to].concat();
-    let sum = checksum(&ip).to_be_bytes();
+    let sum = internet_checksum(&ip).to_be_bytes();
     ip[10..12].copy_from_slice(&sum);
     [&[0; PREFIX][..], &ip, &body].concat()
 }
@@ -258,24 +279,24 @@ pub(super) mod tests {
     const B: Ipv4Addr = Ipv4Addr::new(10, 70, 254, 1);
 
     /// A UDP datagram from port 7 to port 9, with its prefix.
-    pub(in super::super) fn datagram(from: Ipv4Addr, to: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
+    pub(in super::super) fn udp_packet(from: Ipv4Addr, to: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
         let length = (UDP_BYTES + payload.len()) as u16;
         let header = [7, 9, length, 0].map(u16::to_be_bytes).concat();
-        packet(from, to, UDP, [&header, payload].concat(), 6)
+        build_packet(from, to, UDP, [&header, payload].concat(), 6)
     }
 
-    pub(in super::super) fn segment(
+    pub(in super::super) fn tcp_packet(
         (from, to): (TcpEndpoint, TcpEndpoint),
         flags: u8,
         (sequence, acknowledged): (u32, u32),
         payload: &[u8],
     ) -> Vec<u8> {
-        let mut bytes = reset(from, to, sequence, acknowledged);
+        let mut bytes = build_reset(from, to, sequence, acknowledged);
         let mut tcp = bytes.split_off(PREFIX + IP_BYTES);
         tcp[13] = flags;
         tcp[16..18].fill(0);
         tcp.extend(payload);
-        packet(from.address, to.address, TCP, tcp, 16)
+        build_packet(from.address, to.address, TCP, tcp, 16)
     }
 
     fn sockets() -> (TcpEndpoint, TcpEndpoint) {
@@ -284,27 +305,27 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_not_a_whole_ipv4_packet_is_not_parsed() {
+    fn truncated_and_non_ipv4_packets_are_rejected() {
         assert!(Packet::parse(&mut []).is_none());
         assert!(Packet::parse(&mut [0; PREFIX]).is_none());
-        let mut six = datagram(A, B, b"");
+        let mut six = udp_packet(A, B, b"");
         six[PREFIX] = 0x65;
         assert!(Packet::parse(&mut six).is_none());
-        let mut cut = datagram(A, B, b"");
+        let mut cut = udp_packet(A, B, b"");
         assert!(Packet::parse(&mut cut[..PREFIX + IP_BYTES - 1]).is_none());
     }
 
     #[test]
-    fn a_segment_says_what_comes_after_it() {
-        let syn_data = segment(sockets(), flag::SYN, (u32::MAX, 5), b"abc");
-        let said = Packet::parse(&mut syn_data.clone())
+    fn a_segment_yields_the_next_sequence_number() {
+        let syn_data = tcp_packet(sockets(), flag::SYN, (u32::MAX, 5), b"abc");
+        let parsed = Packet::parse(&mut syn_data.clone())
             .unwrap()
-            .segment()
+            .tcp_segment()
             .unwrap();
-        assert_eq!((said.source_port, said.destination_port), (1000, 2000));
-        assert_eq!((said.sequence, said.next), (u32::MAX, 3));
-        assert!(said.is_attempt());
-        let mut datagram = datagram(A, B, &[0; 40]);
-        assert_eq!(Packet::parse(&mut datagram).unwrap().segment(), None);
+        assert_eq!((parsed.source_port, parsed.destination_port), (1000, 2000));
+        assert_eq!((parsed.sequence, parsed.next), (u32::MAX, 3));
+        assert!(parsed.is_syn());
+        let mut datagram = udp_packet(A, B, &[0; 40]);
+        assert_eq!(Packet::parse(&mut datagram).unwrap().tcp_segment(), None);
     }
 }

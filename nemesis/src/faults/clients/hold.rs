@@ -1,8 +1,8 @@
-//! Pauses clients inside their critical section, until their lease has run out. A lock alone does
-//! not protect a resource against this; fencing tokens do.
+//! Pauses clients inside their critical section until their lease expires. A lock alone does not
+//! protect a resource from a client that resumes after such a pause, but fencing tokens do.
 //!
-//! It imitates a long pause of garbage collection or of the machine (M. Kleppmann, "How to do
-//! distributed locking", 2016). A paused client begins nothing; requests that it has sent go on.
+//! This imitates a long garbage collection or machine pause (M. Kleppmann, "How to do distributed
+//! locking", 2016). A paused client sends no new requests, but those in flight continue.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use tribunal_results::options::forms::{As, IntegerFormat};
 use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::Pending;
 
+use crate::context::FaultContext;
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, chooser,
+    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
-use crate::field::FaultContext;
 
 /// How long to wait for clients to enter a critical section.
-const ENTER_WITHIN: Duration = Duration::from_secs(3);
+const ENTER_TIMEOUT: Duration = Duration::from_secs(3);
 const CLIENTS_MAX: u64 = 1000;
 
 /// The fault `hold`.
@@ -31,7 +31,7 @@ pub struct Hold;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
-    /// How many clients are paused, each as it enters.
+    /// The number of clients to pause, each when it enters its critical section.
     #[serde(deserialize_with = "As::<IntegerFormat<1, CLIENTS_MAX>>::deserialize")]
     clients: usize,
 }
@@ -42,7 +42,7 @@ impl Default for Options {
     }
 }
 
-/// Kept in [`Injection::detail`].
+/// Stored in [`Injection::detail`].
 #[derive(Serialize, Deserialize)]
 struct HoldDetail {
     clients: usize,
@@ -50,17 +50,20 @@ struct HoldDetail {
     token: u64,
 }
 
-fn choose(clients: usize, rng: &mut Pcg64Mcg) -> Injection {
+fn choose_injection(client_count: usize, rng: &mut Pcg64Mcg) -> Injection {
     let token = rng.random();
     Injection {
         fault: Hold.name().to_owned(),
         nodes: Vec::new(),
         links: Vec::new(),
-        what: match clients {
-            1 => "hold the next client that enters".to_owned(),
-            _ => format!("hold the next {clients} clients that enter"),
+        what: match client_count {
+            1 => "pause the next client that enters a critical section".to_owned(),
+            _ => format!("pause the next {client_count} clients that enter a critical section"),
         },
-        detail: json!(HoldDetail { clients, token }),
+        detail: json!(HoldDetail {
+            clients: client_count,
+            token
+        }),
     }
 }
 
@@ -86,26 +89,31 @@ impl Fault for Hold {
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let read = decode::<Options>(options);
-        chooser(read, |it, _, rng| Ok(choose(it.clients, rng)))
+        let parsed = decode::<Options>(options);
+        build_chooser(parsed, |options, _, rng| {
+            Ok(choose_injection(options.clients, rng))
+        })
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            let HoldDetail { clients, token } = match injection.chosen() {
+            let HoldDetail { clients, token } = match injection.decode_detail() {
                 Ok(chosen) => chosen,
-                Err(why) => return InjectionOutcome::Skipped(why),
+                Err(reason) => return InjectionOutcome::Skipped(reason),
             };
-            let held = match timeout(ENTER_WITHIN, field.clients.hold(token, clients)).await {
+            let held = match timeout(ENTER_TIMEOUT, context.clients.hold(token, clients)).await {
                 Ok(held) => held,
-                Err(_) => field.clients.enough(token),
+                // Fewer clients than requested entered a critical section before the timeout.
+                // Continue with those that are already paused.
+                Err(_) => context.clients.enough(token),
             };
             if held.is_empty() {
-                let reason = format!("no client entered a critical section in {ENTER_WITHIN:?}");
+                let reason =
+                    format!("no client entered a critical section within {ENTER_TIMEOUT:?}");
                 return InjectionOutcome::Skipped(reason);
             }
             InjectionOutcome::Installed(json!({ "clients": held }))
@@ -115,11 +123,11 @@ impl Fault for Hold {
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            let chosen = injection.chosen::<HoldDetail>().ok();
-            let held = chosen.map(|chosen| field.clients.release(chosen.token));
+            let chosen = injection.decode_detail::<HoldDetail>().ok();
+            let held = chosen.map(|chosen| context.clients.release(chosen.token));
             let held = held.unwrap_or_default();
             HealOutcome {
                 bit: held.iter().any(|held| held.kept_ms > 0),
@@ -134,14 +142,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::faults::tests::{heal, installed, resolved};
-    use crate::field::clients::LockHolder;
-    use crate::field::fake::field;
+    use crate::context::LockHolder;
+    use crate::context::fake::fake_context;
+    use crate::faults::tests::{expect_installed, heal, resolve_fault};
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_enters_is_stopped_until_it_is_healed() {
-        let (mut field, _) = field(1).await;
-        let clients = crate::field::fake::FakeClients::default();
+        let (mut context, _) = fake_context(1).await;
+        let clients = crate::context::fake::FakeClients::default();
         let inside = LockHolder {
             process: 7,
             node: Some("n1".into()),
@@ -149,16 +157,16 @@ mod tests {
         };
         clients.inside.lock().unwrap().push(inside.clone());
         let clients = Arc::new(clients);
-        field.clients = clients.clone();
-        let injection = resolved("hold", &Json::Null, &field);
-        let proof = installed(&injection, &field).await;
+        context.clients = clients.clone();
+        let injection = resolve_fault("hold", &Json::Null, &context);
+        let proof = expect_installed(&injection, &context).await;
         assert_eq!(proof, json!({ "clients": [inside] }));
-        assert_eq!(clients.held(), [inside]);
-        let healed = heal(&injection, &field).await;
+        assert_eq!(clients.paused_clients(), [inside]);
+        let healed = heal(&injection, &context).await;
         assert!(healed.bit);
         assert_eq!(healed.proof["clients"][0]["process"], 7);
         assert_eq!(healed.proof["clients"][0]["kept_from"], "release");
-        assert_eq!(clients.held(), []);
-        assert!(!heal(&injection, &field).await.bit, "nobody is left");
+        assert_eq!(clients.paused_clients(), []);
+        assert!(!heal(&injection, &context).await.bit, "no client is paused");
     }
 }

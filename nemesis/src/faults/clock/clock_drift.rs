@@ -1,4 +1,5 @@
-//! Makes the clocks of some nodes run fast or slow; healing corrects them at once.
+//! Makes the clocks of some nodes run fast or slow. Healing sets the clocks back to the correct
+//! time in one jump.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use serde::Deserialize;
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
-use crate::field::clocks::{ClockOffsetRange, Skew, signed};
+use crate::context::clocks::{ClockOffsetRange, Skew, signed};
 
 /// The fault `clock-drift`.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub struct ClockDrift;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Gain or loss in each second; drawn for each node.
+    /// The time gained or lost per second, sampled for each node.
     rate: ClockOffsetRange,
 }
 
@@ -36,7 +37,7 @@ impl Default for Options {
 impl ClockFault for ClockDrift {
     const NAME: &'static str = "clock-drift";
     const ABOUT: &'static str =
-        "makes the clocks that nodes read run fast or slow; the machine's clock stays right";
+        "makes the clocks of nodes run fast or slow; the host's clock is not changed";
     const COLOUR: &'static str = "#6ec6bf";
     type Options = Options;
 
@@ -44,7 +45,8 @@ impl ClockFault for ClockDrift {
         if options.rate.ahead != Some(true) && options.rate.by.to.0 >= Duration::from_secs(1) {
             return Err(OptionError::new(
                 "rate",
-                "a clock must lose less than a second in each second, such as ±10ms..500ms",
+                "a clock must lose less than one second per second, or it would stop or \
+                 run backwards; use a rate such as ±10ms..500ms",
             ));
         }
         Ok(())
@@ -56,6 +58,6 @@ impl ClockFault for ClockDrift {
             drift_ppb,
             ..Skew::default()
         };
-        (skew, format!("by {} a second", signed(drift_ppb)))
+        (skew, format!("by {} per second", signed(drift_ppb)))
     }
 }

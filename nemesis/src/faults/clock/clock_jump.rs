@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
-use crate::field::clocks::{ClockOffsetRange, Skew, signed};
+use crate::context::clocks::{ClockOffsetRange, Skew, signed};
 
 /// The fault `clock-jump`.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub struct ClockJump;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Drawn for each node.
+    /// The offset, sampled for each node.
     by: ClockOffsetRange,
 }
 
@@ -34,7 +34,7 @@ impl Default for Options {
 impl ClockFault for ClockJump {
     const NAME: &'static str = "clock-jump";
     const ABOUT: &'static str =
-        "moves the clocks that nodes read ahead or back; the machine's clock stays right";
+        "moves the clocks of nodes forward or back; the host's clock is not changed";
     const COLOUR: &'static str = "#a0e9e3";
     type Options = Options;
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 
 use super::ClockFault;
-use crate::field::clocks::{ClockOffsetRange, Skew, signed};
+use crate::context::clocks::{ClockOffsetRange, Skew, signed};
 
 /// The fault `clock-strobe`.
 #[derive(Debug)]
@@ -18,9 +18,10 @@ pub struct ClockStrobe;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Drawn for each node.
+    /// The offset, sampled for each node.
     by: ClockOffsetRange,
-    /// Duration of one cycle: a jump, then the right time for just as long.
+    /// The length of one cycle. The offset applies during one half of each cycle, and the clock is
+    /// correct during the other half.
     period: DurationRange,
 }
 
@@ -39,7 +40,7 @@ impl Default for Options {
 impl ClockFault for ClockStrobe {
     const NAME: &'static str = "clock-strobe";
     const ABOUT: &'static str =
-        "makes the clocks that nodes read jump back and forth; the machine's clock stays right";
+        "makes the clocks of nodes jump back and forth; the host's clock is not changed";
     const COLOUR: &'static str = "#3fa39c";
     type Options = Options;
 

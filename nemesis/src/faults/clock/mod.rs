@@ -1,4 +1,4 @@
-//! Faults that move the clocks of processes. Each is a [`ClockFault`]: how clocks are moved.
+//! Faults that skew the clocks of node processes. Each implements [`ClockFault`].
 
 pub mod clock_drift;
 pub mod clock_jump;
@@ -15,14 +15,15 @@ use tribunal_targets::Pending;
 
 use super::aim::{NodeSelector, running};
 use super::process::{injected, proof_of};
-use super::split;
+use super::split_options;
+use crate::context::clocks::{ClockKind, ClockReading, Skew};
+use crate::context::{FaultContext, on_each};
 use crate::fault::{
-    Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome, chooser,
+    Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
+    build_chooser,
 };
-use crate::field::clocks::{ClockKind, ClockReading, Skew};
-use crate::field::{FaultContext, on_each};
 
-/// A fault of the clocks that some nodes read. It also has the options `nodes` and `clocks`.
+/// A fault that skews the clocks of some nodes. It also accepts the options `nodes` and `clocks`.
 pub trait ClockFault: Send + Sync {
     /// Options besides `nodes` and `clocks`.
     type Options: DeserializeOwned + Default + Send + Sync + 'static;
@@ -37,26 +38,28 @@ pub trait ClockFault: Send + Sync {
     /// Checks the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong one.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn check(options: &Self::Options) -> Result<(), OptionError>;
 
-    /// Draws the skew of one node, and its description such as `by +3s`.
+    /// Samples the skew for one node. Returns the skew and a description of it, such as `by +3s`.
     fn draw(options: &Self::Options, rng: &mut Pcg64Mcg) -> (Skew, String);
 }
 
-/// The clocks that a fault moves.
+/// Selects the nodes, and which of their clocks to skew.
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ClockSelector {
     nodes: NodeSelector,
-    #[serde(deserialize_with = "at_least_one")]
+    #[serde(deserialize_with = "deserialize_clocks")]
     clocks: Vec<ClockKind>,
 }
 
-fn at_least_one<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ClockKind>, D::Error> {
+fn deserialize_clocks<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ClockKind>, D::Error> {
     let clocks = Vec::deserialize(d)?;
     if clocks.is_empty() {
-        return Err(D::Error::custom("must name realtime, monotonic or both"));
+        return Err(D::Error::custom(
+            "must list `realtime`, `monotonic` or both",
+        ));
     }
     Ok(clocks)
 }
@@ -72,7 +75,7 @@ impl Default for ClockSelector {
     }
 }
 
-/// A [`ClockFault`] as a [`Fault`].
+/// Adapts a [`ClockFault`] to [`Fault`].
 #[derive(Debug)]
 pub struct ClockFaultWrapper<F>(pub F);
 
@@ -94,98 +97,103 @@ impl<F: ClockFault> Fault for ClockFaultWrapper<F> {
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let read = split(options, &SELECTOR_FIELDS, F::check);
-        chooser(read, |selected, field, rng| {
-            choose::<F>(selected, field, rng)
+        let parsed = split_options(options, &SELECTOR_FIELDS, F::check);
+        build_chooser(parsed, |selected, context, rng| {
+            choose_injection::<F>(selected, context, rng)
         })
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
-        Box::pin(move_clocks(injection, field))
+        Box::pin(skew_clocks(injection, context))
     }
 
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
-        Box::pin(heal_clocks(injection, field))
+        Box::pin(heal_clocks(injection, context))
     }
 }
 
 /// Chooses running nodes, and a skew for each.
-fn choose<F: ClockFault>(
-    (whose, own): &(ClockSelector, F::Options),
-    field: &FaultContext,
+fn choose_injection<F: ClockFault>(
+    (selector, options): &(ClockSelector, F::Options),
+    context: &FaultContext,
     rng: &mut Pcg64Mcg,
 ) -> Result<Injection, String> {
-    let nodes = whose.nodes.choose(field, &running(field), rng);
+    let nodes = selector.nodes.choose(context, &running(context), rng);
     if nodes.is_empty() {
-        return Err(whose.nodes.no_eligible_node(field));
+        return Err(selector.nodes.no_eligible_node(context));
     }
     let mut skews = BTreeMap::new();
-    let mut words = Vec::new();
+    let mut descriptions = Vec::new();
     for node in &nodes {
-        let (skew, what) = F::draw(own, rng);
-        let clocks = whose.clocks.clone();
+        let (skew, description) = F::draw(options, rng);
+        let clocks = selector.clocks.clone();
         skews.insert(node.to_string(), Skew { clocks, ..skew });
-        words.push(format!("{node} {what}"));
+        descriptions.push(format!("{node} {description}"));
     }
     Ok(Injection {
         fault: F::NAME.to_owned(),
-        what: format!("{} {}", F::NAME, words.join(", ")),
+        what: format!("{} {}", F::NAME, descriptions.join(", ")),
         nodes,
         links: Vec::new(),
         detail: json!(ClockFaultDetail { skews }),
     })
 }
 
-/// Kept in [`Injection::detail`].
+/// Stored in [`Injection::detail`].
 #[derive(Serialize, Deserialize)]
 struct ClockFaultDetail {
-    /// By node.
+    /// The skew of each node.
     skews: BTreeMap<String, Skew>,
 }
 
-/// Moves the clocks of every chosen node, and reads back that its process has the skew.
-async fn move_clocks(injection: &Injection, field: &FaultContext) -> InjectionOutcome {
-    let ClockFaultDetail { skews } = match injection.chosen() {
+/// Skews the clocks of every chosen node, and reads the skew back to verify it.
+async fn skew_clocks(injection: &Injection, context: &FaultContext) -> InjectionOutcome {
+    let ClockFaultDetail { skews } = match injection.decode_detail() {
         Ok(chosen) => chosen,
-        Err(why) => return InjectionOutcome::Skipped(why),
+        Err(reason) => return InjectionOutcome::Skipped(reason),
     };
-    let answers = on_each(&injection.nodes, field, |processes, node| {
+    let results = on_each(&injection.nodes, context, |processes, node| {
         let skew = skews.get(&*node).cloned();
         async move {
             let skew = skew.ok_or("the recorded injection has no skew for this node")?;
-            let view = processes.skew(&node, Some(&skew)).await?;
-            if view.skew.as_ref() == Some(&skew) {
-                Ok(json!(view))
+            let reading = processes.skew(&node, Some(&skew)).await?;
+            if reading.skew.as_ref() == Some(&skew) {
+                Ok(json!(reading))
             } else {
                 Err(format!(
-                    "its clocks show another skew: {}",
-                    json!(view.skew)
+                    "the skew read back from the node differs from the injected one: {}",
+                    json!(reading.skew)
                 ))
             }
         }
     });
-    injected(answers.await)
+    injected(results.await)
 }
 
-/// Corrects every chosen clock, and reads back that it is right. The fault took effect if a process
-/// read a wrong time, which one that asks past the vDSO does not.
-async fn heal_clocks(injection: &Injection, field: &FaultContext) -> HealOutcome {
-    let answers = on_each(&injection.nodes, field, |processes, node| {
+/// Removes the skew from every chosen node, and reads the clock state back to verify the removal.
+/// The fault took effect if a process read a skewed time. A process that reads its clocks through
+/// system calls instead of the vDSO never sees the skew.
+async fn heal_clocks(injection: &Injection, context: &FaultContext) -> HealOutcome {
+    let results = on_each(&injection.nodes, context, |processes, node| {
         async move {
             let during = processes.clock(&node);
             let after = processes.skew(&node, None).await?;
-            if let Some(left) = &after.skew {
-                return Err(format!("its clock is still wrong: {}", json!(left)));
+            if let Some(remaining) = &after.skew {
+                return Err(format!(
+                    "the node's clock is still skewed: {}",
+                    json!(remaining)
+                ));
             }
-            // Counters belong to one process: after a restart, only those of the new one are left.
+            // The count of skewed readings is kept per process. If the node restarted during the
+            // fault, only the count of its new process is available.
             let last: &ClockReading = during.as_ref().unwrap_or(&after);
             Ok(json!({
                 "pid": last.pid,
@@ -199,7 +207,7 @@ async fn heal_clocks(injection: &Injection, field: &FaultContext) -> HealOutcome
     .await;
     let was_effective = |proof: &Json| proof["effective"] == true;
     HealOutcome {
-        bit: answers.values().flatten().any(was_effective),
-        proof: proof_of(answers),
+        bit: results.values().flatten().any(was_effective),
+        proof: proof_of(results),
     }
 }

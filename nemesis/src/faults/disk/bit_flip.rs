@@ -1,4 +1,4 @@
-//! Flips one bit in a file of each node, directly on disk: this needs neither a layer nor privileges.
+//! Flips one bit in a file of each node, directly on disk. This needs neither FUSE nor privileges.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,16 +13,16 @@ use tribunal_results::options::OptionError;
 use walkdir::WalkDir;
 use wildmatch::WildMatch;
 
-use crate::chance::stream;
+use crate::context::{FaultContext, NodeResults};
 use crate::fault::Injection;
 use crate::faults::aim::NodeSelector;
 use crate::faults::process::{AffectedNode, ProcessFault};
-use crate::field::{FaultContext, NodeResults};
+use crate::rng::stream;
 
-/// The `tier` in the proof: how the file was reached.
+/// The value of the evidence field `tier`, which names the mechanism that changed the file.
 const TIER: &str = "files in the data directory";
 
-/// The fault `bit-flip`. The damage stays: healing starts the nodes.
+/// The fault `bit-flip`. The damage is permanent: healing only restarts the nodes.
 #[derive(Debug)]
 pub struct BitFlip;
 
@@ -32,7 +32,8 @@ pub struct BitFlip;
 pub struct Options {
     /// Patterns of paths in the data directory: `*` stands for any characters, `?` for one.
     files: Vec<String>,
-    /// Whether the node is killed first: most systems read their files only when they start.
+    /// Whether to kill the node before flipping the bit. Most systems read their files only at
+    /// startup.
     down: bool,
 }
 
@@ -48,7 +49,7 @@ impl Default for Options {
 impl ProcessFault for BitFlip {
     const NAME: &'static str = "bit-flip";
     const ABOUT: &'static str =
-        "flips a bit in a file of each node, for good; the node is down meanwhile unless asked";
+        "permanently flips a bit in a file of each node; by default kills the node first";
     const COLOUR: &'static str = "#8b008b";
     const NODES: NodeSelector = NodeSelector::One;
     type Options = Options;
@@ -57,7 +58,7 @@ impl ProcessFault for BitFlip {
         if options.files.is_empty() {
             return Err(OptionError::new(
                 "files",
-                "must name at least one file, such as [\"*\"]",
+                "must list at least one file pattern, such as [\"*\"]",
             ));
         }
         Ok(())
@@ -77,17 +78,18 @@ impl ProcessFault for BitFlip {
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let (root, patterns) = (node.data()?, node.drawn::<Vec<String>>("files")?);
-        let mut chance = stream(node.drawn("seed")?, &[&node.name]);
+        let mut rng = stream(node.drawn("seed")?, &[&node.name]);
         if node.drawn("down")? {
             node.kill_to_damage().await?;
         }
-        let found = files(&root, &patterns).map_err(|e| e.to_string())?;
-        let index = (chance.random::<f64>() * found.len() as f64) as usize;
-        let path = found.get(index).ok_or_else(|| {
+        let paths = files(&root, &patterns).map_err(|e| e.to_string())?;
+        let index = (rng.random::<f64>() * paths.len() as f64) as usize;
+        let path = paths.get(index).ok_or_else(|| {
             let patterns = patterns.join(", ");
-            format!("it has no file with content that matches {patterns}")
+            format!("the node has no non-empty file that matches {patterns}")
         })?;
-        let mut proof = flip(path, chance.random()).map_err(|e| e.to_string())?;
+        let mut proof = flip(path, rng.random()).map_err(|e| e.to_string())?;
+        // The kernel may have cached the old content through the FUSE layer.
         #[cfg(target_os = "linux")]
         if let Ok(disk) = node.disk() {
             disk.changed_outside(path).map_err(|e| e.to_string())?;
@@ -96,21 +98,21 @@ impl ProcessFault for BitFlip {
         Ok(proof)
     }
 
-    /// `inject` has already read the flipped bit back from the file.
+    /// Always true: `inject` has already read the flipped bit back from the file.
     fn took_effect(_: &Injection, _: &FaultContext, _: &NodeResults<Json>) -> bool {
         true
     }
 }
 
-/// Further files are ignored.
+/// The maximum number of matching files to list. The search stops when it has found this many.
 const FILES_MAX: usize = 10_000;
 
 /// Lists the non-empty files below `root` whose relative paths match a pattern, sorted.
 ///
 /// # Errors
-/// The directory can't be read.
+/// Fails if the directory cannot be read.
 pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in WalkDir::new(root).min_depth(1) {
         let entry = entry?;
         let name = entry.path().strip_prefix(root).unwrap_or(entry.path());
@@ -120,14 +122,14 @@ pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
             && patterns.iter().any(is_match)
             && entry.metadata()?.len() > 0
         {
-            found.push(entry.into_path());
+            paths.push(entry.into_path());
         }
-        if found.len() == FILES_MAX {
+        if paths.len() == FILES_MAX {
             break;
         }
     }
-    found.sort();
-    Ok(found)
+    paths.sort();
+    Ok(paths)
 }
 
 /// Whether a name matches a pattern, in which `*` stands for any characters and `?` for one.
@@ -135,41 +137,42 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     WildMatch::new(&String::from_utf8_lossy(pattern)).matches(&String::from_utf8_lossy(name))
 }
 
-/// Flips one bit of a non-empty file, at `share` (0 to 1) of its length. Returns the proof: the
-/// byte's place, its old and new value, and the file's CRC-32 before and after.
+/// Flips one bit of a non-empty file. `fraction` selects the bit, from 0 (the start of the file) to
+/// 1 (its end). Returns the evidence: the byte's offset, its old and new value, and the file's
+/// CRC-32 before and after.
 ///
 /// # Errors
-/// The file can't be read or written.
-pub fn flip(path: &Path, share: f64) -> io::Result<Json> {
+/// Fails if the file cannot be read or written.
+pub fn flip(path: &Path, fraction: f64) -> io::Result<Json> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let (length, crc) = (file.metadata()?.len(), checksum(&file)?);
-    let place = share.clamp(0.0, 1.0) * (length * 8) as f64;
+    let (length, crc) = (file.metadata()?.len(), file_crc32(&file)?);
+    let position = fraction.clamp(0.0, 1.0) * (length * 8) as f64;
     let last = length.saturating_sub(1);
-    let (at, bit) = ((place as u64 / 8).min(last), place as u64 % 8);
+    let (offset, bit) = ((position as u64 / 8).min(last), position as u64 % 8);
     let mut byte = [0];
-    file.read_exact_at(&mut byte, at)?;
+    file.read_exact_at(&mut byte, offset)?;
     let before = byte[0];
-    file.write_all_at(&[before ^ (1 << bit)], at)?;
-    file.read_exact_at(&mut byte, at)?;
+    file.write_all_at(&[before ^ (1 << bit)], offset)?;
+    file.read_exact_at(&mut byte, offset)?;
     file.sync_all()?;
     Ok(json!({
         "file": path.file_name().map(|name| name.to_string_lossy()),
-        "offset": at,
+        "offset": offset,
         "before": before,
         "after": byte[0],
         "crc32_before": format!("{crc:08x}"),
-        "crc32": format!("{:08x}", checksum(&file)?),
+        "crc32": format!("{:08x}", file_crc32(&file)?),
     }))
 }
 
-fn checksum(file: &File) -> io::Result<u32> {
-    let (mut hasher, mut at, mut bytes) = (crc32fast::Hasher::new(), 0, vec![0; 1 << 16]);
+fn file_crc32(file: &File) -> io::Result<u32> {
+    let (mut hasher, mut offset, mut bytes) = (crc32fast::Hasher::new(), 0, vec![0; 1 << 16]);
     loop {
-        match file.read_at(&mut bytes, at)? {
+        match file.read_at(&mut bytes, offset)? {
             0 => return Ok(hasher.finalize()),
-            some => {
-                hasher.update(&bytes[..some]);
-                at += some as u64;
+            length => {
+                hasher.update(&bytes[..length]);
+                offset += length as u64;
             }
         }
     }
@@ -209,8 +212,8 @@ mod tests {
             let now = std::fs::read(&path).unwrap();
             let ones: u32 = now.iter().map(|byte| byte.count_ones()).sum();
             assert_eq!((now.len(), ones), (100, 1));
-            let at = proof["offset"].as_u64().unwrap() as usize;
-            assert_eq!(proof["after"], now[at]);
+            let offset = proof["offset"].as_u64().unwrap() as usize;
+            assert_eq!(proof["after"], now[offset]);
             assert_ne!(proof["crc32"], proof["crc32_before"]);
         }
     }
@@ -227,9 +230,9 @@ mod tests {
         ] {
             std::fs::write(dir.path().join(name), vec![7_u8; bytes]).unwrap();
         }
-        let found = files(dir.path(), &["*.wal".into()]).unwrap();
+        let paths = files(dir.path(), &["*.wal".into()]).unwrap();
         assert_eq!(
-            found,
+            paths,
             [dir.path().join("b.wal"), dir.path().join("sub/a.wal")]
         );
     }

@@ -5,8 +5,8 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 
 use super::DiskFault;
+use crate::context::disk::{DiskCall, DiskCounters, DiskRules};
 use crate::faults::process::AffectedNode;
-use crate::field::disk::{DiskCall, DiskCounters, DiskRules};
 
 /// The fault `disk-error`.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl DiskFault for DiskError {
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.calls.is_empty() {
-            let text = "must name at least one of read, write and fsync";
+            let text = "must list at least one of `read`, `write` and `fsync`";
             return Err(OptionError::new("calls", text));
         }
         Ok(())
@@ -54,7 +54,7 @@ impl DiskFault for DiskError {
         rules.failing.clear();
     }
 
-    fn effect(did: &DiskCounters) -> u64 {
-        did.failed
+    fn effect(counters: &DiskCounters) -> u64 {
+        counters.failed
     }
 }

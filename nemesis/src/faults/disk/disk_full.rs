@@ -1,9 +1,9 @@
-//! The disks of some nodes have no space left.
+//! Makes the disks of some nodes run out of space.
 
 use super::DiskFault;
+use crate::context::disk::{DiskCounters, DiskRules};
 use crate::faults::NoOptions;
 use crate::faults::process::AffectedNode;
-use crate::field::disk::{DiskCounters, DiskRules};
 
 /// The fault `disk-full`.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl DiskFault for DiskFull {
         rules.full = false;
     }
 
-    fn effect(did: &DiskCounters) -> u64 {
-        did.refused
+    fn effect(counters: &DiskCounters) -> u64 {
+        counters.refused
     }
 }

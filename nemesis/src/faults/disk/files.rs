@@ -1,4 +1,4 @@
-//! The files of a node that is down: measures, empties, lengthens and cuts them.
+//! Measures, deletes, extends and truncates the files of a node that is down.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -12,21 +12,21 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 use walkdir::WalkDir;
 
-use crate::chance::stream;
 use crate::faults::process::AffectedNode;
+use crate::rng::stream;
 
-/// Limit of the bytes that are added or cut off.
+/// Maximum number of bytes to append or remove.
 const BYTES_MAX: u64 = 1 << 20;
-/// A node with more files is refused.
+/// The maximum number of files in a node's directory. The fault is skipped on a node with more files.
 const FILES_MAX: usize = 10_000;
 
 /// The options of a fault that changes the end of a file.
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TailOptions {
-    /// Upper limit; the number is drawn.
+    /// The maximum number of bytes to append or remove. The actual number is random.
     bytes: u64,
-    /// The file, by its path in the node's directory; otherwise the one written last.
+    /// The file's path in the node's directory. Defaults to the most recently written file.
     file: Option<String>,
 }
 
@@ -40,13 +40,13 @@ impl Default for TailOptions {
 }
 
 impl TailOptions {
-    pub(crate) fn check(&self) -> Result<(), OptionError> {
+    pub(crate) fn validate(&self) -> Result<(), OptionError> {
         if !(1..=BYTES_MAX).contains(&self.bytes) {
             let message = format!("must be between 1 and {BYTES_MAX}");
             return Err(OptionError::new("bytes", message));
         }
         match &self.file {
-            Some(file) if !is_inside(file) => Err(OptionError::new(
+            Some(file) if !is_plain_relative_path(file) => Err(OptionError::new(
                 "file",
                 "must be a path within the node's directory, such as wal",
             )),
@@ -54,7 +54,7 @@ impl TailOptions {
         }
     }
 
-    pub(crate) fn draw(&self, rng: &mut Pcg64Mcg) -> Map<String, Json> {
+    pub(crate) fn draw_detail(&self, rng: &mut Pcg64Mcg) -> Map<String, Json> {
         Map::from_iter([
             ("bytes".to_owned(), json!(rng.random_range(1..=self.bytes))),
             ("file".to_owned(), json!(self.file)),
@@ -62,8 +62,9 @@ impl TailOptions {
     }
 }
 
-/// Kills the node and changes the end of the file. `change` returns the lengths.
-pub(super) async fn change_tail(
+/// Kills the node, and lets `change` modify the end of one of its files. `change` returns the
+/// file's length before and after. Returns the evidence.
+pub(super) async fn kill_and_change_tail(
     node: &AffectedNode,
     change: impl FnOnce(&Path) -> Result<(u64, u64), String>,
 ) -> Result<Json, String> {
@@ -81,7 +82,7 @@ pub(super) async fn change_tail(
     }))
 }
 
-fn is_inside(file: &str) -> bool {
+fn is_plain_relative_path(file: &str) -> bool {
     let is_name = |part| matches!(part, Component::Normal(_));
     !file.is_empty() && Path::new(file).components().all(is_name)
 }
@@ -95,24 +96,24 @@ pub struct DirectorySize {
     pub bytes: u64,
 }
 
-/// Measures a directory, with everything below it.
+/// Counts the regular files in a directory and its subdirectories, and sums their sizes.
 ///
 /// # Errors
-/// If it cannot be read, in words.
+/// Fails if the directory cannot be read.
 pub fn content(dir: &Path) -> Result<DirectorySize, String> {
-    let files = regular(dir)?;
+    let files = list_regular_files(dir)?;
     Ok(DirectorySize {
         files: files.len() as u64,
         bytes: files.iter().map(|file| file.bytes).sum(),
     })
 }
 
-/// Removes everything in a directory, but not itself.
+/// Removes everything in a directory, but keeps the directory.
 ///
 /// # Errors
-/// What could not be removed.
+/// Fails if an entry cannot be listed or removed. The error includes its path.
 pub fn empty(dir: &Path) -> Result<(), String> {
-    for entry in entries(dir)? {
+    for entry in list_entries(dir)? {
         let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
         let path = entry.path();
         let removed = if is_dir {
@@ -125,30 +126,31 @@ pub fn empty(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Finds the named file in the directory, or the one written last.
+/// Finds the named file in the directory or, without a name, the most recently written one.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if there is no such file, or if its path contains a symbolic link.
 pub fn chosen(dir: &Path, name: Option<String>) -> Result<PathBuf, String> {
     if let Some(name) = name {
         let path = dir.join(&name);
-        let mut below = path.ancestors().take_while(|above| *above != dir);
-        if is_inside(&name) && below.any(Path::is_symlink) {
+        // A symbolic link in any component of the path could lead out of the run's directory.
+        let mut ancestors = path.ancestors().take_while(|ancestor| *ancestor != dir);
+        if is_plain_relative_path(&name) && ancestors.any(Path::is_symlink) {
             return Err(format!(
-                "{name} is behind a link, which faults do not follow"
+                "the path {name} contains a symbolic link; faults do not follow links"
             ));
         }
-        return if is_inside(&name) && path.is_file() {
+        return if is_plain_relative_path(&name) && path.is_file() {
             Ok(path)
         } else {
-            Err(format!("it has no file {name}"))
+            Err(format!("there is no file {name} in the node's directory"))
         };
     }
-    regular(dir)?
+    list_regular_files(dir)?
         .into_iter()
-        .max_by_key(|file| (file.written, file.bytes))
+        .max_by_key(|file| (file.modified, file.bytes))
         .map(|file| file.path)
-        .ok_or_else(|| "its directory holds no file".into())
+        .ok_or_else(|| "the node's directory has no files".into())
 }
 
 /// The path of a file relative to the directory, for messages.
@@ -159,31 +161,32 @@ pub fn within(dir: &Path, file: &Path) -> String {
 /// Appends random bytes; returns the file's length before and after.
 ///
 /// # Errors
-/// The file cannot be changed.
+/// Fails if the file cannot be changed.
 pub fn append(file: &Path, bytes: u64, seed: u64) -> Result<(u64, u64), String> {
     let mut junk = vec![0; usize::try_from(bytes.min(BYTES_MAX)).unwrap_or_default()];
     stream(seed, &["torn"]).fill_bytes(&mut junk);
-    changed(file, |_| {
-        let mut open = OpenOptions::new().append(true).open(file)?;
-        open.write_all(&junk)?;
-        open.sync_all()
+    change_file_length(file, |_| {
+        let mut handle = OpenOptions::new().append(true).open(file)?;
+        handle.write_all(&junk)?;
+        handle.sync_all()
     })
 }
 
-/// Cuts bytes off the end, at most all; returns the file's length before and after.
+/// Truncates a file by up to `bytes` bytes. Returns the file's length before and after.
 ///
 /// # Errors
-/// The file is empty, or cannot be changed.
+/// Fails if the file is empty or cannot be changed.
 pub fn cut(file: &Path, bytes: u64) -> Result<(u64, u64), String> {
-    changed(file, |length| {
-        let open = OpenOptions::new().write(true).open(file)?;
-        open.set_len(length.saturating_sub(bytes))?;
-        open.sync_all()
+    change_file_length(file, |length| {
+        let handle = OpenOptions::new().write(true).open(file)?;
+        handle.set_len(length.saturating_sub(bytes))?;
+        handle.sync_all()
     })
 }
 
-/// Applies a change and returns the file's length before and after it; an error if they are equal.
-fn changed(
+/// Applies a change and returns the file's length before and after it. Fails if the length is
+/// unchanged.
+fn change_file_length(
     file: &Path,
     change: impl FnOnce(u64) -> std::io::Result<()>,
 ) -> Result<(u64, u64), String> {
@@ -193,9 +196,10 @@ fn changed(
         Ok((before, length()?))
     });
     match lengths {
-        Ok((before, after)) if before == after => {
-            Err(format!("{} still has {before} bytes", file.display()))
-        }
+        Ok((before, after)) if before == after => Err(format!(
+            "{} was not changed: it still has {before} bytes",
+            file.display()
+        )),
         Ok(lengths) => Ok(lengths),
         Err(e) => Err(format!("cannot change {}: {e}", file.display())),
     }
@@ -204,32 +208,34 @@ fn changed(
 struct RegularFile {
     path: PathBuf,
     bytes: u64,
-    written: Option<SystemTime>,
+    modified: Option<SystemTime>,
 }
 
-/// The regular files in a directory and below.
-fn regular(dir: &Path) -> Result<Vec<RegularFile>, String> {
+/// Lists the regular files in a directory, recursively.
+fn list_regular_files(dir: &Path) -> Result<Vec<RegularFile>, String> {
     let mut files = Vec::new();
     for entry in WalkDir::new(dir).min_depth(1) {
         let entry = entry.map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
-        // This does not follow links.
+        // `metadata` does not follow symbolic links here.
         if let Ok(metadata) = entry.metadata()
             && metadata.is_file()
         {
             files.push(RegularFile {
                 path: entry.into_path(),
                 bytes: metadata.len(),
-                written: metadata.modified().ok(),
+                modified: metadata.modified().ok(),
             });
         }
         if files.len() > FILES_MAX {
-            return Err(format!("it has more than {FILES_MAX} files"));
+            return Err(format!(
+                "the node has more than {FILES_MAX} files, which is too many for this fault"
+            ));
         }
     }
     Ok(files)
 }
 
-fn entries(dir: &Path) -> Result<Vec<fs::DirEntry>, String> {
+fn list_entries(dir: &Path) -> Result<Vec<fs::DirEntry>, String> {
     fs::read_dir(dir)
         .and_then(Iterator::collect)
         .map_err(|e| format!("cannot read {}: {e}", dir.display()))

@@ -1,4 +1,4 @@
-//! Simulates a power failure: nodes end at once and lose what they had not synced.
+//! Simulates a power failure: nodes are killed and lose their unsynced writes.
 
 use serde_json::{Value as Json, json};
 
@@ -14,13 +14,14 @@ pub struct LoseUnsynced;
 impl ProcessFault for LoseUnsynced {
     const NAME: &'static str = "lose-unsynced";
     const ABOUT: &'static str =
-        "kills nodes and drops writes that were not synced; heals by starting them";
+        "kills nodes and drops writes that were not synced; heals by restarting them";
     const COLOUR: &'static str = "#6b4f3a";
     const NEEDS: Option<FaultRequirement> = Some(FaultRequirement::Disk);
     type Options = NoOptions;
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
-        // Before the kill: without a disk layer nothing could be lost, and no node should end.
+        // Check for the FUSE layer before killing the node. Without that layer no writes can be
+        // discarded, so the fault must fail without a kill.
         let disk = node.disk()?;
         let exit = node.kill().await?;
         disk.released().await?;

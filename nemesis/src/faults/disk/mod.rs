@@ -1,4 +1,5 @@
-//! Faults of files and disks: rules for a node's disk ([`DiskFault`]), or damage while it is down.
+//! Faults of files and disks. They either make a running node's disk calls fail or slow down
+//! ([`DiskFault`]), or damage a node's files while the node is down.
 
 pub mod bit_flip;
 pub mod disk_error;
@@ -17,14 +18,14 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 
 use super::process::{AffectedNode, ProcessFault};
+use crate::context::disk::{DiskCounters, DiskRules};
+use crate::context::{FaultContext, NodeResults};
 use crate::fault::{FaultRequirement, Injection};
-use crate::field::disk::{DiskCounters, DiskRules};
-use crate::field::{FaultContext, NodeResults};
 
-/// The `tier` in the proof: how the disk was reached.
+/// The value of the evidence field `tier`, which names the mechanism that injected the disk fault.
 pub(crate) const TIER: &str = "FUSE layer over the data directory";
 
-/// A fault that is a rule for the disks of some nodes.
+/// A fault that sets a rule on the disks of some nodes.
 pub trait DiskFault: Send + Sync + 'static {
     /// See [`crate::Fault::name`].
     const NAME: &'static str;
@@ -32,33 +33,33 @@ pub trait DiskFault: Send + Sync + 'static {
     const ABOUT: &'static str;
     /// See [`crate::Fault::colour`].
     const COLOUR: &'static str;
-    /// Its options, besides `nodes`.
+    /// The fault's options besides `nodes`.
     type Options: DeserializeOwned + Send + Sync + 'static;
 
     /// Checks the values of the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn check(_options: &Self::Options) -> Result<(), OptionError> {
         Ok(())
     }
 
-    /// The values that an injection keeps, so that it can be repeated.
+    /// The values to record in the injection, so that it can be replayed.
     fn keep(_options: &Self::Options) -> Map<String, Json> {
         Map::new()
     }
 
-    /// Builds the change that breaks a disk.
+    /// Returns a function that sets the fault's rule.
     ///
     /// # Errors
-    /// The recorded injection lacks a value.
+    /// Fails if the recorded injection lacks a value.
     fn rule(node: &AffectedNode) -> Result<impl FnOnce(&mut DiskRules) + Send, String>;
 
-    /// Undoes the change.
+    /// Clears the fault's rule.
     fn heal(rules: &mut DiskRules);
 
-    /// How often the rule took effect, according to the disk's counters.
-    fn effect(did: &DiskCounters) -> u64;
+    /// Returns the number of disk calls that the fault's rule affected, according to `counters`.
+    fn effect(counters: &DiskCounters) -> u64;
 }
 
 impl<F: DiskFault> ProcessFault for F {
@@ -83,7 +84,8 @@ impl<F: DiskFault> ProcessFault for F {
         Ok(json!({ "tier": TIER, "rules": disk.rules() }))
     }
 
-    /// Also starts the node if it has stopped: that is right with a failing disk.
+    /// Clears the fault's rule. Also restarts the node if it has exited, because exiting is a valid
+    /// reaction to a failing disk.
     async fn heal(node: AffectedNode) -> Result<Json, String> {
         let disk = node.disk()?;
         disk.change(<F as DiskFault>::heal);
@@ -92,7 +94,7 @@ impl<F: DiskFault> ProcessFault for F {
         Ok(json!({ "tier": TIER, "calls_affected": affected, "rules": disk.rules(), "pid": pid }))
     }
 
-    /// At least one call was refused, failed or delayed.
+    /// Whether at least one disk call failed with `ENOSPC` or `EIO`, or was delayed.
     fn took_effect(_: &Injection, _: &FaultContext, healed: &NodeResults<Json>) -> bool {
         let affected = |proof: &Json| proof["calls_affected"].as_u64().unwrap_or(0) > 0;
         healed.values().flatten().any(affected)

@@ -5,8 +5,8 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::DiskFault;
+use crate::context::disk::{DiskCounters, DiskRules};
 use crate::faults::process::AffectedNode;
-use crate::field::disk::{DiskCounters, DiskRules};
 
 /// The fault `slow-fsync`.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl DiskFault for SlowFsync {
         rules.fsync_takes = None;
     }
 
-    fn effect(did: &DiskCounters) -> u64 {
-        did.slowed
+    fn effect(counters: &DiskCounters) -> u64 {
+        counters.slowed
     }
 }

@@ -1,15 +1,15 @@
-//! Simulates a crash in the middle of a write: after the restart, the newest file ends with a part
-//! of a record that was never acknowledged.
+//! Simulates a crash in the middle of a write. After the restart, the newest file ends with a
+//! partial record that was never acknowledged.
 //!
-//! The part is random bytes, so that it cannot contain a whole record by accident. A log with
-//! checksums ends before it. Nothing durable is lost; [`truncate`](super::truncate) does that.
+//! The appended bytes are random, so they do not form a valid record by accident, and a log with
+//! checksums ends before them. No durable data is lost; see [`truncate`](super::truncate) for that.
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 
-use super::files::{TailOptions, append, change_tail};
+use super::files::{TailOptions, append, kill_and_change_tail};
 use crate::faults::process::{AffectedNode, ProcessFault};
 
 /// The fault `tear`.
@@ -23,17 +23,17 @@ impl ProcessFault for Tear {
     type Options = TailOptions;
 
     fn check(options: &TailOptions) -> Result<(), OptionError> {
-        options.check()
+        options.validate()
     }
 
     fn draw(options: &TailOptions, rng: &mut Pcg64Mcg) -> Map<String, Json> {
-        let mut drawn = options.draw(rng);
+        let mut drawn = options.draw_detail(rng);
         drawn.insert("seed".into(), json!(rng.random::<u64>()));
         drawn
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
-        change_tail(&node, |file| {
+        kill_and_change_tail(&node, |file| {
             append(file, node.drawn("bytes")?, node.drawn("seed")?)
         })
         .await

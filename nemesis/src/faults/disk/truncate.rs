@@ -1,13 +1,14 @@
-//! Simulates a disk that acknowledges writes and loses them: kills nodes, cuts the newest bytes off
-//! their newest file, and starts the nodes to heal.
+//! Simulates a disk that loses acknowledged writes. Kills nodes and truncates their newest file;
+//! healing restarts them.
 //!
-//! Durable, acknowledged data is lost. Few systems survive this on more nodes than they can lose.
+//! This destroys data that was durable and acknowledged. Few systems survive that on more nodes
+//! than the number of failures that they are designed to tolerate.
 
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Map, Value as Json};
 use tribunal_results::options::OptionError;
 
-use super::files::{TailOptions, change_tail, cut};
+use super::files::{TailOptions, cut, kill_and_change_tail};
 use crate::faults::process::{AffectedNode, ProcessFault};
 
 /// The fault `truncate`.
@@ -16,19 +17,19 @@ pub struct Truncate;
 
 impl ProcessFault for Truncate {
     const NAME: &'static str = "truncate";
-    const ABOUT: &'static str = "kills nodes and cuts the newest bytes off their log";
+    const ABOUT: &'static str = "kills nodes and truncates the end of their log";
     const COLOUR: &'static str = "#b98fa0";
     type Options = TailOptions;
 
     fn check(options: &TailOptions) -> Result<(), OptionError> {
-        options.check()
+        options.validate()
     }
 
     fn draw(options: &TailOptions, rng: &mut Pcg64Mcg) -> Map<String, Json> {
-        options.draw(rng)
+        options.draw_detail(rng)
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
-        change_tail(&node, |file| cut(file, node.drawn("bytes")?)).await
+        kill_and_change_tail(&node, |file| cut(file, node.drawn("bytes")?)).await
     }
 }

@@ -1,4 +1,4 @@
-//! Kills nodes, empties their directories, and starts them to heal. The data stays lost.
+//! Kills nodes and empties their directories. Healing restarts them, without their data.
 
 use serde_json::{Value as Json, json};
 
@@ -12,7 +12,7 @@ pub struct Wipe;
 
 impl ProcessFault for Wipe {
     const NAME: &'static str = "wipe";
-    const ABOUT: &'static str = "kills nodes and empties their directory; heals by starting them";
+    const ABOUT: &'static str = "kills nodes and empties their directory; heals by restarting them";
     const COLOUR: &'static str = "#9c6b4f";
     type Options = NoOptions;
 
@@ -24,7 +24,7 @@ impl ProcessFault for Wipe {
         files::empty(&data)?;
         let after = files::content(&data)?;
         if before.files == 0 {
-            return Err("its directory was empty: there was nothing to wipe".into());
+            return Err("the node's directory was empty: there was nothing to wipe".into());
         }
         Ok(json!({ "pid": pid, "status": status, "before": before, "after": after }))
     }

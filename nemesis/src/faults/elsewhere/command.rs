@@ -1,8 +1,9 @@
-//! Breaks nodes by a command of the suite, and heals them by another.
+//! Injects and heals a fault by running commands that the suite specifies.
 //!
-//! What has to be healed is noted before anything is injected, so that it can be healed even after a
-//! SIGKILL of the controller. While a command that heals fails, nothing more is injected, and at its
-//! end the run fails and names the command.
+//! The heal command is recorded before anything is injected, so that a node can be healed even
+//! after a SIGKILL of the controller. While a heal command keeps failing, further injections of
+//! this fault are skipped. If the command still fails at the end of the run, the run fails with an
+//! error that names the command.
 
 use std::time::Duration;
 
@@ -14,65 +15,76 @@ use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::Pending;
-use tribunal_targets::command::template::{TemplateVariables, specimen};
+use tribunal_targets::custom::command::template::{TemplateVariables, specimen};
 
-use crate::fault::{Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, chooser};
+use crate::context::{FaultContext, HealDebt};
+use crate::fault::{
+    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, build_chooser,
+};
 use crate::faults::aim::NodeSelector;
-use crate::field::{FaultContext, HealDebt};
 
-/// How long the effect may take to show.
-const SHOWN_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How long to wait until the command in the option `shows` confirms that the fault took effect.
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The fault `command`.
 #[derive(Debug)]
 pub struct Command;
 
-/// The commands, in which variables such as `{{node.host}}` stand for the node.
+/// The commands. Variables such as `{{node.host}}` refer to the affected node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Options {
-    /// What it is called in reports.
+    /// The fault's name in reports.
     #[serde(default)]
     name: Option<String>,
-    #[serde(default = "one", skip_serializing)]
+    #[serde(default = "default_nodes", skip_serializing)]
     nodes: NodeSelector,
     inject: Vec<String>,
     heal: Vec<String>,
-    /// Succeeds when the node is broken.
+    /// An optional command that confirms the injection: it must succeed once the fault has taken
+    /// effect.
     #[serde(default)]
     shows: Option<Vec<String>>,
 }
 
-const fn one() -> NodeSelector {
+const fn default_nodes() -> NodeSelector {
     NodeSelector::One
 }
 
-/// Kept in [`Injection::detail`].
+/// Stored in [`Injection::detail`].
 #[derive(Serialize, Deserialize)]
 struct CommandDetail {
     #[serde(flatten)]
     commands: Options,
-    /// Identifies what has to be healed.
+    /// Identifies the pending heals of this injection.
     token: u64,
 }
 
 impl Options {
-    fn check(&self) -> Result<(), OptionError> {
-        for (path, words) in [("inject", &self.inject), ("heal", &self.heal)] {
-            if words.is_empty() {
-                return Err(OptionError::new(path, "a command needs a program"));
+    fn validate(&self) -> Result<(), OptionError> {
+        for (path, command) in [("inject", &self.inject), ("heal", &self.heal)] {
+            if command.is_empty() {
+                return Err(OptionError::new(
+                    path,
+                    "must not be empty; list the executable to run, followed by its arguments",
+                ));
             }
         }
         Ok(())
     }
 
-    fn choose(&self, field: &FaultContext, rng: &mut Pcg64Mcg) -> Result<Injection, String> {
-        let nodes = self.nodes.choose(field, &field.nodes, rng);
+    fn choose_injection(
+        &self,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
+        let nodes = self.nodes.choose(context, &context.nodes, rng);
         if nodes.is_empty() {
-            return Err(self.nodes.no_eligible_node(field));
+            return Err(self.nodes.no_eligible_node(context));
         }
-        let node = specimen(&field.nodes);
+        // Expand the templates for a sample node, to reject unknown variables up front.
+        let node = specimen(&context.nodes);
         let variables = TemplateVariables::of(&node);
         let shows = self.shows.iter().flatten();
         for word in self.inject.iter().chain(&self.heal).chain(shows) {
@@ -90,20 +102,26 @@ impl Options {
     }
 }
 
-/// Waits until the command that shows the effect succeeds.
-async fn shown(node: &NodeId, words: &[String], field: &FaultContext) -> Result<String, String> {
-    let mut last = "it takes too long".to_owned();
-    let look = async {
+/// Retries the `shows` command until it succeeds, and returns its output.
+async fn wait_for_effect(
+    node: &NodeId,
+    command: &[String],
+    context: &FaultContext,
+) -> Result<String, String> {
+    let mut last_error = "timed out".to_owned();
+    let poll = async {
         loop {
-            match field.processes.run_command(node, words).await {
-                Ok(said) => return said,
-                Err(why) => last = why,
+            match context.processes.run_command(node, command).await {
+                Ok(output) => return output,
+                Err(reason) => last_error = reason,
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    let seen = timeout(SHOWN_WITHIN, look).await;
-    seen.map_err(|_| format!("nothing shows that {node} is broken: {last}"))
+    let result = timeout(EFFECT_TIMEOUT, poll).await;
+    result.map_err(|_| {
+        format!("the `shows` command did not confirm that {node} is broken: {last_error}")
+    })
 }
 
 impl Fault for Command {
@@ -112,7 +130,7 @@ impl Fault for Command {
     }
 
     fn about(&self) -> &'static str {
-        "breaks nodes by a command of yours, and heals them by another"
+        "runs your own commands to inject and heal a fault on nodes"
     }
 
     fn colour(&self) -> &'static str {
@@ -124,45 +142,54 @@ impl Fault for Command {
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let read = decode::<Options>(options).and_then(|it| it.check().map(|()| it));
-        chooser(read, Options::choose)
+        let parsed = decode::<Options>(options)
+            .and_then(|parsed_options| parsed_options.validate().map(|()| parsed_options));
+        build_chooser(parsed, Options::choose_injection)
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            let CommandDetail { commands, token } = match injection.chosen() {
+            let CommandDetail { commands, token } = match injection.decode_detail() {
                 Ok(chosen) => chosen,
-                Err(why) => return InjectionOutcome::Skipped(why),
+                Err(reason) => return InjectionOutcome::Skipped(reason),
             };
-            if let Some(debt) = field.tasks.debts().first() {
-                return InjectionOutcome::Skipped(format!("{} is not healed yet", debt.node));
+            if let Some(pending_heal) = context.tasks.pending_heals().first() {
+                return InjectionOutcome::Skipped(format!(
+                    "an earlier `command` fault on {} is not healed yet",
+                    pending_heal.node
+                ));
             }
             let mut proof = serde_json::Map::new();
             for node in &injection.nodes {
-                let debt = HealDebt {
+                let pending_heal = HealDebt {
                     token,
                     node: node.clone(),
                     words: commands.heal.clone(),
                 };
                 let injected = async {
-                    field.owe(debt)?;
-                    let said = field.processes.run_command(node, &commands.inject).await?;
+                    // Record the heal first, in case the controller dies during the injection.
+                    context.add_pending_heal(pending_heal)?;
+                    let output = context
+                        .processes
+                        .run_command(node, &commands.inject)
+                        .await?;
                     let shown = match &commands.shows {
-                        Some(words) => Some(shown(node, words, field).await?),
+                        Some(command) => Some(wait_for_effect(node, command, context).await?),
                         None => None,
                     };
-                    Ok(json!({ "said": said, "shown": shown }))
+                    Ok(json!({ "said": output, "shown": shown }))
                 };
                 match injected.await {
-                    Ok(said) => drop(proof.insert(node.to_string(), said)),
-                    Err::<_, String>(why) => {
-                        // It may have done something before it failed.
-                        field.pay(token).await;
-                        return InjectionOutcome::Skipped(why);
+                    Ok(output) => drop(proof.insert(node.to_string(), output)),
+                    Err::<_, String>(reason) => {
+                        // The inject command may have taken effect before it failed, so heal the
+                        // node anyway.
+                        context.run_pending_heals(token).await;
+                        return InjectionOutcome::Skipped(reason);
                     }
                 }
             }
@@ -173,15 +200,17 @@ impl Fault for Command {
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            let Ok(CommandDetail { token, .. }) = injection.chosen() else {
+            let Ok(CommandDetail { token, .. }) = injection.decode_detail() else {
                 return HealOutcome::default();
             };
-            let debts = field.tasks.debts();
-            let was_broken = debts.iter().any(|debt| debt.token == token);
-            let problems = field.pay(token).await;
+            let pending = context.tasks.pending_heals();
+            let was_broken = pending
+                .iter()
+                .any(|pending_heal| pending_heal.token == token);
+            let problems = context.run_pending_heals(token).await;
             HealOutcome {
                 bit: was_broken,
                 proof: json!({ "problems": problems }),
@@ -193,47 +222,53 @@ impl Fault for Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::context::fake::fake_context;
     use crate::faults::heal_all;
-    use crate::faults::tests::{heal, installed, refused, resolved, skipped};
-    use crate::field::fake::field;
+    use crate::faults::tests::{
+        expect_installed, expect_option_error, expect_skipped, heal, resolve_fault,
+    };
 
     #[tokio::test(start_paused = true)]
-    async fn commands_break_and_heal_a_node_and_what_fails_is_owed() {
-        let (field, fake) = field(1).await;
+    async fn commands_break_and_heal_a_node_and_a_failed_heal_stays_pending() {
+        let (context, fake) = fake_context(1).await;
         let options = json!({ "name": "stop-db", "inject": ["stop"], "heal": ["start"], "shows": ["is-down"] });
-        let injection = resolved("command", &options, &field);
+        let injection = resolve_fault("command", &options, &context);
         assert_eq!(injection.what, "stop-db n1");
-        installed(&injection, &field).await;
-        assert!(heal(&injection, &field).await.bit);
-        assert!(!heal(&injection, &field).await.bit, "it is healed");
+        expect_installed(&injection, &context).await;
+        assert!(heal(&injection, &context).await.bit);
+        assert!(!heal(&injection, &context).await.bit, "it is healed");
         assert_eq!(
             fake.calls(),
             ["run stop n1", "run is-down n1", "run start n1"]
         );
 
-        installed(&injection, &field).await;
+        expect_installed(&injection, &context).await;
         fake.failing_commands.lock().unwrap().push("start".into());
-        let healed = heal(&injection, &field).await;
+        let healed = heal(&injection, &context).await;
         assert!(
             healed.proof["problems"][0]
                 .as_str()
                 .unwrap()
                 .contains("`start`")
         );
-        assert!(skipped(&injection, &field).await.contains("not healed"));
-        assert_eq!(heal_all(&field).await.len(), 1);
+        assert!(
+            expect_skipped(&injection, &context)
+                .await
+                .contains("not healed")
+        );
+        assert_eq!(heal_all(&context).await.len(), 1);
         fake.failing_commands.lock().unwrap().clear();
-        assert_eq!(heal_all(&field).await, Vec::<String>::new());
+        assert_eq!(heal_all(&context).await, Vec::<String>::new());
     }
 
     #[test]
     fn both_commands_are_needed() {
         assert_eq!(
-            refused("command", json!({ "inject": ["x"], "heal": [] })).path,
+            expect_option_error("command", json!({ "inject": ["x"], "heal": [] })).path,
             "heal"
         );
         assert!(
-            refused("command", json!({ "heal": ["x"] }))
+            expect_option_error("command", json!({ "heal": ["x"] }))
                 .message
                 .contains("inject")
         );

@@ -1,3 +1,3 @@
-//! Faults of nodes that other programs control: on other machines, in a cluster manager, in a cloud.
+//! Faults for externally managed nodes: on other machines, in a cluster manager, or in a cloud.
 
 pub mod command;

@@ -1,5 +1,5 @@
-//! Faults that change the members of the system while it runs, one at a time. A leader must confirm
-//! each change before the next.
+//! Faults that change the cluster's membership at run time, one node at a time. A leader must
+//! confirm each change before the next one starts.
 
 earlier_names!(faults::members);
 
@@ -14,21 +14,21 @@ use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::{MemberChange, Pending};
 
 use super::aim::NodeSelector;
+use crate::context::{FaultContext, query_roles};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, chooser,
+    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
-use crate::field::{FaultContext, ask};
 
-const CHANGED_WITHIN: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one request to change members.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// The shortest and the longest pause between two questions to the leader. Within these limits it
-/// is as long as the last answer took, so that a slow system has time for its clients, too.
-const LOOK_AFTER: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
-/// A change is given up after this number of refusals in a row.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum and maximum pause between polls of the leader. Within these limits, the pause is as long
+/// as the last poll took, so that a slow system still has time for its clients.
+const POLL_PAUSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
+/// A membership change is abandoned after the leader has rejected this many consecutive requests.
 const REFUSALS_MAX: usize = 10;
 
-/// A fault that changes the members of the system.
+/// A fault that changes the cluster's membership.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberFault {
     /// See [`Fault::name`].
@@ -46,16 +46,16 @@ pub struct MemberFault {
 /// The fault `add-node`.
 pub static ADD_NODE: MemberFault = MemberFault {
     name: "add-node",
-    about: "adds a node to the members; heals by removing it",
+    about: "adds a node to the cluster; heals by removing it",
     colour: "#6fb38f",
     adds: true,
     removes: false,
 };
 
-/// The fault `remove-node`. The node keeps running.
+/// The fault `remove-node`. The removed node's process keeps running.
 pub static REMOVE_NODE: MemberFault = MemberFault {
     name: "remove-node",
-    about: "removes a node from the members; heals by adding it again",
+    about: "removes a node from the cluster; heals by adding it again",
     colour: "#5f9ea0",
     adds: false,
     removes: true,
@@ -64,7 +64,7 @@ pub static REMOVE_NODE: MemberFault = MemberFault {
 /// The fault `replace-node`.
 pub static REPLACE_NODE: MemberFault = MemberFault {
     name: "replace-node",
-    about: "replaces a member by another node; heals by changing back",
+    about: "replaces a cluster member with a node that is not a member; heals by swapping them back",
     colour: "#86a7d6",
     adds: true,
     removes: true,
@@ -86,10 +86,10 @@ impl Default for Options {
 }
 
 impl MemberFault {
-    fn choose(
+    fn choose_injection(
         &self,
-        aim: &NodeSelector,
-        field: &FaultContext,
+        selector: &NodeSelector,
+        context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
         let mut injection = Injection {
@@ -99,58 +99,62 @@ impl MemberFault {
             what: self.name.to_owned(),
             detail: Json::Null,
         };
-        // If the members are unknown, injecting says so.
-        let Some(before) = &field.roles.members else {
+        // If the members are unknown, `inject` skips the fault and reports that.
+        let Some(before) = &context.roles.members else {
             return Ok(injection);
         };
-        let after = self.after(aim, before, field, rng);
-        let after = after.ok_or_else(|| aim.no_eligible_node(field))?;
-        let moves = |node: &&NodeId| before.contains(node) != after.contains(node);
-        injection.nodes = field.nodes.iter().filter(moves).cloned().collect();
+        let after = self.choose_members(selector, before, context, rng);
+        let after = after.ok_or_else(|| selector.no_eligible_node(context))?;
+        let is_changed = |node: &&NodeId| before.contains(node) != after.contains(node);
+        injection.nodes = context.nodes.iter().filter(is_changed).cloned().collect();
         injection.what = format!("{} {}", self.name, injection.nodes.join(","));
         let before = before.clone();
         injection.detail = json!(MemberFaultDetail { before, after });
         Ok(injection)
     }
 
-    /// The members during the fault; `None` if it can change nothing.
-    fn after(
+    /// Chooses the list of members that the cluster will have during the fault. Returns `None` if
+    /// no node can be added or removed.
+    fn choose_members(
         &self,
-        aim: &NodeSelector,
-        before: &[NodeId],
-        field: &FaultContext,
+        selector: &NodeSelector,
+        current_members: &[NodeId],
+        context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Option<Vec<NodeId>> {
-        let is_member = |node: &&NodeId| before.contains(node);
-        let (members, spares): (Vec<_>, Vec<_>) = field.nodes.iter().partition(is_member);
-        let own = |nodes: Vec<&NodeId>| nodes.into_iter().cloned().collect::<Vec<_>>();
-        let (members, spares) = (own(members), own(spares));
-        let mut out = if self.removes {
-            aim.choose(field, &members, rng)
+        let is_member = |node: &&NodeId| current_members.contains(node);
+        let (members, spares): (Vec<_>, Vec<_>) = context.nodes.iter().partition(is_member);
+        let cloned = |nodes: Vec<&NodeId>| nodes.into_iter().cloned().collect::<Vec<_>>();
+        let (members, spares) = (cloned(members), cloned(spares));
+        let mut removed = if self.removes {
+            selector.choose(context, &members, rng)
         } else {
             Vec::new()
         };
-        let mut into = match (self.adds, self.removes) {
-            (true, false) => aim.choose(field, &spares, rng),
+        let mut added = match (self.adds, self.removes) {
+            (true, false) => selector.choose(context, &spares, rng),
             (true, true) => crate::faults::aim::shuffled(&spares, rng),
             (false, _) => Vec::new(),
         };
         if self.adds && self.removes {
-            let pairs = out.len().min(into.len());
-            out.truncate(pairs);
-            into.truncate(pairs);
+            // A replacement keeps the size of the cluster.
+            let pairs = removed.len().min(added.len());
+            removed.truncate(pairs);
+            added.truncate(pairs);
         } else {
             // At least one member must stay.
-            out.truncate(members.len().saturating_sub(1));
+            removed.truncate(members.len().saturating_sub(1));
         }
-        let stays =
-            |node: &&NodeId| into.contains(node) || (before.contains(node) && !out.contains(node));
-        let after: Vec<NodeId> = field.nodes.iter().filter(stays).cloned().collect();
+        let stays = |node: &&NodeId| {
+            added.contains(node) || (current_members.contains(node) && !removed.contains(node))
+        };
+        let after: Vec<NodeId> = context.nodes.iter().filter(stays).cloned().collect();
         (after != members).then_some(after)
     }
 }
 
-/// Kept in [`Injection::detail`], unless the members were unknown.
+/// The members before and during the fault. This is stored in [`Injection::detail`] if the members
+/// were known when the fault was chosen.
 #[derive(Serialize, Deserialize)]
 struct MemberFaultDetail {
     before: Vec<NodeId>,
@@ -176,31 +180,31 @@ impl Fault for MemberFault {
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
         let fault = *self;
-        chooser(decode(options), move |Options { nodes }, field, rng| {
-            fault.choose(nodes, field, rng)
+        build_chooser(decode(options), move |Options { nodes }, context, rng| {
+            fault.choose_injection(nodes, context, rng)
         })
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            let Ok(MemberFaultDetail { before, after }) = injection.chosen() else {
+            let Ok(MemberFaultDetail { before, after }) = injection.decode_detail() else {
                 return InjectionOutcome::Skipped(
                     "the members are unknown: there is no leader, or the target cannot change its \
                      members while it runs"
                         .into(),
                 );
             };
-            match change(field, &after).await {
+            match change(context, &after).await {
                 Ok(steps) => InjectionOutcome::Installed(json!({
                     "before": before,
                     "steps": steps,
                     "confirmed": after,
                 })),
-                Err(why) => InjectionOutcome::Skipped(why),
+                Err(reason) => InjectionOutcome::Skipped(reason),
             }
         })
     }
@@ -208,13 +212,13 @@ impl Fault for MemberFault {
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            let Ok(MemberFaultDetail { before, .. }) = injection.chosen() else {
+            let Ok(MemberFaultDetail { before, .. }) = injection.decode_detail() else {
                 return HealOutcome::default();
             };
-            match change(field, &before).await {
+            match change(context, &before).await {
                 Ok(steps) => HealOutcome {
                     bit: !steps.is_empty(),
                     proof: json!({ "steps": steps, "confirmed": before }),
@@ -229,69 +233,75 @@ impl Fault for MemberFault {
     }
 }
 
-/// Makes `goal` the members, adding before removing, and waits until a leader confirms it. Returns
-/// a description of each step; none if nothing had to change.
+/// Changes the membership to `goal`, adding before removing, and waits until a leader confirms it.
+/// Returns a description of each step.
 ///
 /// # Errors
-/// The change was refused, or not confirmed in time. It may still happen.
-pub async fn change(field: &FaultContext, goal: &[NodeId]) -> Result<Vec<String>, String> {
+/// Fails if the change was refused or not confirmed in time. It may still take effect later.
+pub async fn change(context: &FaultContext, goal: &[NodeId]) -> Result<Vec<String>, String> {
     let mut steps = Vec::new();
-    let mut last = String::from("no leader says who the members are");
-    let changing = timeout(
-        CHANGED_WITHIN,
-        step_until(field, goal, &mut steps, &mut last),
+    let mut last_error = String::from("no leader reported the cluster's members");
+    let result = timeout(
+        CHANGE_TIMEOUT,
+        converge_members(context, goal, &mut steps, &mut last_error),
     )
     .await;
-    match changing {
+    match result {
         Ok(true) => Ok(steps),
-        Ok(false) => Err(format!("refused: {last}")),
-        Err(_) => Err(format!("not confirmed in {CHANGED_WITHIN:?}: {last}")),
+        Ok(false) => Err(format!("the membership change was refused: {last_error}")),
+        Err(_) => Err(format!(
+            "the membership change was not confirmed in {CHANGE_TIMEOUT:?}: {last_error}"
+        )),
     }
 }
 
-/// Returns whether the members became `goal`; otherwise the change was refused.
-async fn step_until(
-    field: &FaultContext,
+/// Requests membership changes until the members equal `goal`, and then returns `true`. Returns
+/// `false` if the leader rejects [`REFUSALS_MAX`] requests in a row.
+async fn converge_members(
+    context: &FaultContext,
     goal: &[NodeId],
     steps: &mut Vec<String>,
-    last: &mut String,
+    last_error: &mut String,
 ) -> bool {
     let mut refusals = 0;
     while refusals < REFUSALS_MAX {
-        let asked = Instant::now();
-        let roles = ask(field).await;
-        let pause = asked.elapsed().clamp(LOOK_AFTER[0], LOOK_AFTER[1]);
+        // Derive each step from the leader's current view: the leader may change, and a request
+        // that timed out may still have taken effect.
+        let poll_start = Instant::now();
+        let roles = query_roles(context).await;
+        let pause = poll_start.elapsed().clamp(POLL_PAUSE[0], POLL_PAUSE[1]);
         let (Some(leader), Some(members)) = (roles.leaders.first(), &roles.members) else {
             sleep(pause).await;
             continue;
         };
-        let Some(change) = next_change(members, goal) else {
+        let Some(change) = next_member_change(members, goal) else {
             return true;
         };
-        let words = match &change {
+        let step = match &change {
             MemberChange::Add(node) => format!("add {node}"),
             MemberChange::Remove(node) => format!("remove {node}"),
         };
-        let asked = field.processes.change_members(leader, &change);
-        match timeout(ANSWER_WITHIN, asked).await {
+        let request = context.processes.change_members(leader, &change);
+        match timeout(REQUEST_TIMEOUT, request).await {
             Ok(Ok(())) => refusals = 0,
-            Ok(Err(why)) => {
+            Ok(Err(reason)) => {
                 refusals += 1;
-                *last = format!("{words}: {why}");
+                *last_error = format!("{step}: {reason}");
             }
-            Err(_) => *last = format!("{words}: {leader} does not answer"),
+            Err(_) => *last_error = format!("{step}: the request to {leader} timed out"),
         }
-        if steps.last() != Some(&words) {
-            steps.push(words);
+        if steps.last() != Some(&step) {
+            steps.push(step);
         }
         sleep(pause).await;
     }
     false
 }
 
-fn next_change(members: &[NodeId], goal: &[NodeId]) -> Option<MemberChange> {
+fn next_member_change(members: &[NodeId], goal: &[NodeId]) -> Option<MemberChange> {
     let missing = goal.iter().find(|node| !members.contains(node));
     let excess = || members.iter().find(|node| !goal.contains(node));
+    // Add before removing, so that a replacement never shrinks the cluster.
     match missing {
         Some(node) => Some(MemberChange::Add(node.clone())),
         None => excess().map(|node| MemberChange::Remove(node.clone())),

@@ -1,112 +1,115 @@
-//! Changes of members in a fake system with one leader.
+//! Tests of membership changes in a fake system with one leader.
 
 use std::sync::Arc;
 
 use tribunal_targets::Status;
 
 use super::*;
-use crate::chance::stream;
-use crate::faults::tests::{heal, installed, resolved, skipped};
+use crate::context::fake::{FakeProcesses, fake_context};
+use crate::faults::tests::{expect_installed, expect_skipped, heal, resolve_fault};
 use crate::faults::{find, heal_all};
-use crate::field::fake::{FakeProcesses, field};
+use crate::rng::stream;
 
-/// Five nodes, of which the first leads and three belong to the system.
-async fn system() -> (FaultContext, Arc<FakeProcesses>) {
-    let (mut field, fake) = field(5).await;
+/// Five nodes, of which three are members and the first is the leader.
+async fn three_member_cluster() -> (FaultContext, Arc<FakeProcesses>) {
+    let (mut context, fake) = fake_context(5).await;
     let leads = Status {
         leader: Some("n1".into()),
-        members: Some(field.nodes[..3].to_vec()),
+        members: Some(context.nodes[..3].to_vec()),
         ..Status::default()
     };
     fake.statuses.lock().unwrap().insert("n1".into(), leads);
-    field = field.look().await;
-    field.members = field.roles.members.clone();
-    (field, fake)
+    context = context.with_current_roles().await;
+    context.members = context.roles.members.clone();
+    (context, fake)
 }
 
-async fn members(field: &FaultContext) -> String {
-    ask(field).await.members.unwrap().join(",")
+async fn current_members(context: &FaultContext) -> String {
+    query_roles(context).await.members.unwrap().join(",")
 }
 
 #[tokio::test(start_paused = true)]
 async fn members_change_when_it_is_confirmed_and_change_back_to_heal() {
     for (fault, size) in [("add-node", 4), ("remove-node", 2), ("replace-node", 3)] {
-        let (field, fake) = system().await;
-        let injection = resolved(fault, &Json::Null, &field);
-        let proof = installed(&injection, &field).await;
-        let then = members(&field).await;
-        assert_eq!(then.split(',').count(), size, "{fault}: {then}");
-        assert_ne!(then, "n1,n2,n3");
+        let (context, fake) = three_member_cluster().await;
+        let injection = resolve_fault(fault, &Json::Null, &context);
+        let proof = expect_installed(&injection, &context).await;
+        let during = current_members(&context).await;
+        assert_eq!(during.split(',').count(), size, "{fault}: {during}");
+        assert_ne!(during, "n1,n2,n3");
         assert_eq!(proof["confirmed"].as_array().unwrap().len(), size);
         let steps = fake.calls().len();
         assert_eq!(steps, if size == 3 { 2 } else { 1 });
-        assert!(heal(&injection, &field).await.bit);
-        assert_eq!(members(&field).await, "n1,n2,n3");
-        assert!(!heal(&injection, &field).await.bit, "nothing to do");
+        assert!(heal(&injection, &context).await.bit);
+        assert_eq!(current_members(&context).await, "n1,n2,n3");
+        assert!(!heal(&injection, &context).await.bit, "nothing to do");
         assert_eq!(fake.calls().len(), 2 * steps);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replacement_takes_in_before_it_takes_out() {
-    let (field, fake) = system().await;
-    let injection = resolved("replace-node", &json!({ "nodes": ["n2"] }), &field);
-    installed(&injection, &field).await;
+async fn a_replacement_adds_before_it_removes() {
+    let (context, fake) = three_member_cluster().await;
+    let injection = resolve_fault("replace-node", &json!({ "nodes": ["n2"] }), &context);
+    expect_installed(&injection, &context).await;
     let calls = fake.calls();
     assert!(calls[0].starts_with("add n"), "{calls:?}");
     assert_eq!(calls[1], "remove n2");
 }
 
 #[tokio::test(start_paused = true)]
-async fn somebody_is_left() {
-    let (field, _) = system().await;
-    let injection = resolved("remove-node", &json!({ "nodes": "all" }), &field);
+async fn at_least_one_member_remains() {
+    let (context, _) = three_member_cluster().await;
+    let injection = resolve_fault("remove-node", &json!({ "nodes": "all" }), &context);
     assert_eq!(injection.nodes.join(","), "n1,n2");
-    let named = resolved("remove-node", &json!({ "nodes": ["n3"] }), &field);
+    let named = resolve_fault("remove-node", &json!({ "nodes": ["n3"] }), &context);
     assert_eq!(named.what, "remove-node n3");
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_nobody_says_who_belongs_to_it_nothing_is_changed() {
-    let (field, fake) = field(3).await;
+async fn nothing_changes_if_the_members_are_unknown() {
+    let (context, fake) = fake_context(3).await;
     for fault in ["add-node", "remove-node", "replace-node"] {
-        let injection = resolved(fault, &Json::Null, &field);
-        let why = skipped(&injection, &field).await;
-        assert!(why.contains("cannot change"), "{why}");
-        assert!(!heal(&injection, &field).await.bit);
+        let injection = resolve_fault(fault, &Json::Null, &context);
+        let reason = expect_skipped(&injection, &context).await;
+        assert!(reason.contains("cannot change"), "{reason}");
+        assert!(!heal(&injection, &context).await.bit);
     }
     assert!(fake.calls().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_no_node_is_left_to_take_in_there_is_nothing_to_do() {
-    let (mut field, _) = system().await;
-    field.roles.members = Some(field.nodes.clone());
+async fn nothing_is_added_without_a_spare_node() {
+    let (mut context, _) = three_member_cluster().await;
+    context.roles.members = Some(context.nodes.clone());
     for fault in ["add-node", "replace-node"] {
         let resolved = find(fault)
             .unwrap()
-            .resolve(&Json::Null, &field, &mut stream(1, &[]));
+            .resolve(&Json::Null, &context, &mut stream(1, &[]));
         assert_eq!(resolved, None);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_that_is_not_confirmed_is_skipped_and_one_that_is_refused_at_once() {
-    let (field, fake) = system().await;
-    let injection = resolved("remove-node", &json!({ "nodes": ["n2"] }), &field);
+async fn unconfirmed_and_refused_changes_are_skipped() {
+    let (context, fake) = three_member_cluster().await;
+    let injection = resolve_fault("remove-node", &json!({ "nodes": ["n2"] }), &context);
     *fake.members_answer.lock().unwrap() = Some(Ok(()));
-    let why = skipped(&injection, &field).await;
-    assert!(why.contains("not confirmed in 5s"), "{why}");
+    let reason = expect_skipped(&injection, &context).await;
+    assert!(reason.contains("not confirmed in 5s"), "{reason}");
     *fake.members_answer.lock().unwrap() = Some(Err("it can't be removed".into()));
-    let why = skipped(&injection, &field).await;
-    assert_eq!(why, "refused: remove n2: it can't be removed");
+    let reason = expect_skipped(&injection, &context).await;
+    assert_eq!(
+        reason,
+        "the membership change was refused: remove n2: it can't be removed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_the_end_those_are_members_that_were_at_the_beginning() {
-    let (field, _) = system().await;
-    let injection = resolved("replace-node", &Json::Null, &field);
-    installed(&injection, &field).await;
-    assert_eq!(heal_all(&field).await, Vec::<String>::new());
-    assert_eq!(members(&field).await, "n1,n2,n3");
+async fn heal_all_restores_the_original_members() {
+    let (context, _) = three_member_cluster().await;
+    let injection = resolve_fault("replace-node", &Json::Null, &context);
+    expect_installed(&injection, &context).await;
+    assert_eq!(heal_all(&context).await, Vec::<String>::new());
+    assert_eq!(current_members(&context).await, "n1,n2,n3");
 }

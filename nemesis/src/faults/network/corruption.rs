@@ -1,4 +1,4 @@
-//! Changes single messages in transit, so that their sender seems to lie (L. Lamport, R. Shostak,
+//! Corrupts messages in transit, so that their sender appears Byzantine (L. Lamport, R. Shostak,
 //! M. Pease, "The Byzantine Generals Problem", TOPLAS 4, 1982).
 
 use serde::{Deserialize, Serialize};
@@ -8,11 +8,11 @@ use super::{Direction, LinkFault, check_probability};
 pub use crate::fabric::CorruptionKind;
 use crate::fabric::{CorruptionKinds, Counters, LinkRule, MessageRule};
 
-/// The fault `corruption`. The selected nodes are the ones that seem to lie.
+/// The fault `corruption`. The selected nodes are the ones that appear Byzantine.
 #[derive(Debug)]
 pub struct Corruption;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -38,21 +38,21 @@ impl LinkFault for Corruption {
     type Options = Options;
 
     const NAME: &'static str = "corruption";
-    const ABOUT: &'static str = "changes single messages, as if their sender lied";
+    const ABOUT: &'static str = "corrupts some messages, so that their sender appears Byzantine";
     const COLOUR: &'static str = "#d0607f";
     const DIRECTION: Direction = Direction::Out;
     const IS_FRAMED: bool = true;
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.lies.is_empty() {
-            let text = "must name at least one of flip, forge and equivocate";
+            let text = "must list at least one of `flip`, `forge` and `equivocate`";
             return Err(OptionError::new("lies", text));
         }
         check_probability("probability", options.probability)
     }
 
     fn what(options: &Options) -> String {
-        format!("corrupt 1 message in {:.0}", 1.0 / options.probability)
+        format!("corrupt 1 in {:.0} messages", 1.0 / options.probability)
     }
 
     fn rule(options: &Options) -> LinkRule {
@@ -68,7 +68,7 @@ impl LinkFault for Corruption {
         })
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.corrupted
+    fn effect(counters: &Counters) -> u64 {
+        counters.corrupted
     }
 }

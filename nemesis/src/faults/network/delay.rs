@@ -1,4 +1,4 @@
-//! Bytes of some links arrive late.
+//! Delays the bytes on some links.
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::options::{DurationRange, OptionError};
@@ -10,13 +10,13 @@ use crate::fabric::{self, Counters, DelayDistribution, FabricKind, LinkRule};
 #[derive(Debug)]
 pub struct Delay;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     by: DurationRange,
     distribution: DelayDistribution,
-    /// Between successive delays, from 0 to 1.
+    /// The correlation between successive delays, from 0 to 1.
     correlation: f64,
 }
 
@@ -34,7 +34,7 @@ impl LinkFault for Delay {
     type Options = Options;
 
     const NAME: &'static str = "delay";
-    const ABOUT: &'static str = "delivers the bytes of some links late";
+    const ABOUT: &'static str = "adds latency to some links";
     const COLOUR: &'static str = "#8cc084";
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
 
@@ -66,7 +66,7 @@ impl LinkFault for Delay {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.bytes_delayed
+    fn effect(counters: &Counters) -> u64 {
+        counters.bytes_delayed
     }
 }

@@ -1,4 +1,4 @@
-//! Single messages arrive twice.
+//! Delivers some messages twice.
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::options::{HumanDuration, OptionError};
@@ -10,7 +10,7 @@ use crate::fabric::{Counters, LinkRule, MessageRule};
 #[derive(Debug)]
 pub struct Duplication;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -33,7 +33,7 @@ impl LinkFault for Duplication {
     type Options = Options;
 
     const NAME: &'static str = "duplication";
-    const ABOUT: &'static str = "delivers single messages twice";
+    const ABOUT: &'static str = "delivers some messages twice";
     const COLOUR: &'static str = "#6fb0d2";
     const IS_FRAMED: bool = true;
 
@@ -42,7 +42,7 @@ impl LinkFault for Duplication {
     }
 
     fn what(options: &Options) -> String {
-        format!("double 1 message in {:.0}", 1.0 / options.probability)
+        format!("duplicate 1 in {:.0} messages", 1.0 / options.probability)
     }
 
     fn rule(options: &Options) -> LinkRule {
@@ -53,7 +53,7 @@ impl LinkFault for Duplication {
         })
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.duplicated
+    fn effect(counters: &Counters) -> u64 {
+        counters.duplicated
     }
 }

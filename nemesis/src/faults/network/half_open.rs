@@ -1,15 +1,16 @@
 //! Leaves existing connections half-open: one end is reset, and the other does not learn of it.
 //!
-//! What the remaining end sends is discarded, and it receives nothing, until healing resets it.
-//! Connections opened meanwhile are not affected. On a real half-open connection the sender's
-//! kernel retransmits and gives up; a proxy cannot show that, since it acknowledges what it
-//! discards.
+//! The end that stays open receives nothing, and the bytes that it sends are discarded. Healing
+//! resets that end too. Connections opened meanwhile are not affected. On a real half-open
+//! connection, the sender's
+//! kernel retransmits and eventually gives up. A proxy cannot reproduce that, because it
+//! acknowledges the bytes that it discards.
 
 use super::{Direction, LinkFault};
 use crate::fabric::{Counters, LinkRule};
 use crate::faults::NoOptions;
 
-/// The fault `half-open`. The selected nodes keep the remaining ends.
+/// The fault `half-open`. The ends at the selected nodes stay open, and their peers are reset.
 #[derive(Debug)]
 pub struct HalfOpen;
 
@@ -17,7 +18,8 @@ impl LinkFault for HalfOpen {
     type Options = NoOptions;
 
     const NAME: &'static str = "half-open";
-    const ABOUT: &'static str = "resets one end of existing connections; the other end is not told";
+    const ABOUT: &'static str =
+        "resets one end of existing connections; the other end is not notified";
     const COLOUR: &'static str = "#c98fb5";
     const DIRECTION: Direction = Direction::Out;
 
@@ -32,7 +34,7 @@ impl LinkFault for HalfOpen {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.half_opened
+    fn effect(counters: &Counters) -> u64 {
+        counters.half_opened
     }
 }

@@ -1,4 +1,4 @@
-//! Faults of links: mostly a rule for them ([`LinkFault`]) or their packets ([`PacketFault`]).
+//! Network faults. Most set a rule on links ([`LinkFault`]) or on their packets ([`PacketFault`]).
 
 pub mod corruption;
 pub mod delay;
@@ -30,14 +30,14 @@ use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
 use super::aim::NodeSelector;
-use super::split;
+use super::split_options;
+use crate::context::FaultContext;
 use crate::fabric::{Counters, FabricKind, LinkRule, PacketRule};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, chooser,
+    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
-use crate::field::FaultContext;
 
-/// A fault that puts a rule on links. Besides its own options it has those of [`LinkSelector`].
+/// A fault that sets a rule on links. It also accepts the options of [`LinkSelector`].
 pub trait LinkFault: Send + Sync {
     /// Options besides those of [`LinkSelector`]. They determine the rule.
     type Options: DeserializeOwned + Serialize + Default + Send + Sync + 'static;
@@ -50,42 +50,46 @@ pub trait LinkFault: Send + Sync {
     const COLOUR: &'static str;
     /// Default of the option `direction`.
     const DIRECTION: Direction = Direction::Random;
-    /// Whether it acts on single messages, not on bytes.
+    /// Whether the fault acts on messages rather than bytes.
     const IS_FRAMED: bool = false;
-    /// The fabrics that support it.
+    /// The fabrics that support the fault.
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy];
     /// See [`Fault::cuts_links`].
     const CUTS_LINKS: bool = false;
-    /// Whether nodes that it separates from most others cannot serve: see [`Fault::disables`].
+    /// Whether nodes that the fault separates from the majority count as disabled; see
+    /// [`Fault::disables`].
     const ISOLATES: bool = false;
 
     /// Checks the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong one.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn check(_options: &Self::Options) -> Result<(), OptionError> {
         Ok(())
     }
 
-    /// Describes the fault without its nodes: `delay by 20ms..80ms`.
+    /// Returns a short description of the fault that does not name its nodes, such as `delay by
+    /// 20ms..80ms`.
     fn what(options: &Self::Options) -> String;
 
     /// The rule for each link.
     fn rule(options: &Self::Options) -> LinkRule;
 
-    /// How often the rule took effect, according to the link's counters.
-    fn effect(did: &Counters) -> u64;
+    /// Returns how much traffic the rule affected (such as bytes, messages or connections),
+    /// according to a link's counters.
+    fn effect(counters: &Counters) -> u64;
 }
 
-/// The links that a fault hits.
+/// Selects the links that a fault targets.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LinkSelector {
     nodes: NodeSelector,
     direction: Option<Direction>,
-    /// Directed links such as `[[n1, n2]]`, instead of those of `nodes`.
+    /// Explicit directed links, such as `[[n1, n2]]`. If set, they are used instead of the links of
+    /// `nodes`.
     links: Vec<(String, String)>,
-    /// All links between two nodes or groups, instead of those of `nodes`.
+    /// Two nodes or groups. If set, all links between them are used instead of the links of `nodes`.
     between: Option<(String, String)>,
     clients: bool,
 }
@@ -93,24 +97,24 @@ pub struct LinkSelector {
 const SELECTOR_FIELDS: [&str; 5] = ["nodes", "direction", "links", "between", "clients"];
 
 impl LinkSelector {
-    fn choose(
+    fn choose_links(
         &self,
         direction: Direction,
-        field: &FaultContext,
+        context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<(Vec<NodeId>, Vec<DirectedLink>), String> {
         let links: Vec<DirectedLink> = match &self.between {
             Some(ends) => {
                 let direction = self.direction.or(Some(direction));
-                partition::between(ends, direction, field, rng)?
+                partition::cut_between(ends, direction, context, rng)?
                     .links
                     .into_iter()
                     .collect()
             }
             None if self.links.is_empty() => {
-                let nodes = self.nodes.choose(field, &field.nodes, rng);
+                let nodes = self.nodes.choose(context, &context.nodes, rng);
                 let direction = self.direction.unwrap_or(direction).decide(rng);
-                let links = links_of(&nodes, &field.nodes, self.clients, direction);
+                let links = links_of(&nodes, &context.nodes, self.clients, direction);
                 return Ok((nodes, links));
             }
             None => {
@@ -119,12 +123,15 @@ impl LinkSelector {
                 self.links.iter().map(link).collect()
             }
         };
-        let is_hit = |node: &&_| links.iter().any(|(a, b)| a == *node || b == *node);
-        Ok((field.nodes.iter().filter(is_hit).cloned().collect(), links))
+        let is_affected = |node: &&_| links.iter().any(|(a, b)| a == *node || b == *node);
+        Ok((
+            context.nodes.iter().filter(is_affected).cloned().collect(),
+            links,
+        ))
     }
 }
 
-/// A [`LinkFault`] as a [`Fault`].
+/// Adapts a [`LinkFault`] to [`Fault`].
 #[derive(Debug)]
 pub struct LinkFaultWrapper<F>(pub F);
 
@@ -153,38 +160,39 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
         F::IS_FRAMED.then_some(Requirement::Messages)
     }
 
-    fn disables(&self, injection: &Injection, field: &FaultContext) -> Vec<NodeId> {
+    fn disables(&self, injection: &Injection, context: &FaultContext) -> Vec<NodeId> {
         if F::ISOLATES {
-            cut_off(&injection.links, &field.nodes)
+            cut_off(&injection.links, &context.nodes)
         } else {
             Vec::new()
         }
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let read = split(options, &SELECTOR_FIELDS, F::check);
-        chooser(read, |selected, field, rng| {
-            choose::<F>(selected, field, rng)
+        let parsed = split_options(options, &SELECTOR_FIELDS, F::check);
+        build_chooser(parsed, |selected, context, rng| {
+            choose_injection::<F>(selected, context, rng)
         })
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            if !F::WORKS_ON.contains(&field.fabric.kind()) {
-                let able: Vec<String> = F::WORKS_ON.iter().map(FabricKind::to_string).collect();
-                let why = format!("it needs `fabric: {}`", able.join(" or "));
-                return InjectionOutcome::Skipped(why);
+            if !F::WORKS_ON.contains(&context.fabric.kind()) {
+                let supported: Vec<String> =
+                    F::WORKS_ON.iter().map(FabricKind::to_string).collect();
+                let reason = format!("the fault needs `fabric: {}`", supported.join(" or "));
+                return InjectionOutcome::Skipped(reason);
             }
-            if F::IS_FRAMED && !field.fabric.is_framed() {
+            if F::IS_FRAMED && !context.fabric.is_framed() {
                 return InjectionOutcome::Skipped(Requirement::Messages.lack().into());
             }
-            match injection.chosen() {
-                Ok(own) => install(injection, field, F::rule(&own)),
-                Err(why) => InjectionOutcome::Skipped(why),
+            match injection.decode_detail() {
+                Ok(options) => install(injection, context, F::rule(&options)),
+                Err(reason) => InjectionOutcome::Skipped(reason),
             }
         })
     }
@@ -192,40 +200,40 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
-        Box::pin(async move { heal_links(injection, field, F::effect) })
+        Box::pin(async move { heal_links(injection, context, F::effect) })
     }
 }
 
-fn choose<F: LinkFault>(
-    (whom, own): &(LinkSelector, F::Options),
-    field: &FaultContext,
+fn choose_injection<F: LinkFault>(
+    (selector, options): &(LinkSelector, F::Options),
+    context: &FaultContext,
     rng: &mut Pcg64Mcg,
 ) -> Result<Injection, String> {
-    let (nodes, links) = whom.choose(F::DIRECTION, field, rng)?;
+    let (nodes, links) = selector.choose_links(F::DIRECTION, context, rng)?;
     if links.is_empty() {
-        return Err(whom.nodes.no_eligible_node(field));
+        return Err(selector.nodes.no_eligible_node(context));
     }
     let plural = if links.len() == 1 { "" } else { "s" };
     Ok(Injection {
         fault: F::NAME.to_owned(),
         what: format!(
             "{} at {} ({} link{plural})",
-            F::what(own),
+            F::what(options),
             nodes.join(","),
             links.len()
         ),
         nodes,
         links,
-        detail: json!(own),
+        detail: json!(options),
     })
 }
 
 /// Checks that a probability is greater than 0 and at most 1.
 ///
 /// # Errors
-/// It is not; the error is at `path`.
+/// Returns an error at `path` otherwise.
 pub fn check_probability(path: &str, probability: f64) -> Result<(), OptionError> {
     if probability > 0.0 && probability <= 1.0 {
         return Ok(());
@@ -234,23 +242,23 @@ pub fn check_probability(path: &str, probability: f64) -> Result<(), OptionError
     Err(OptionError::new(path, text))
 }
 
-/// A directed link: bytes from the first to the second.
+/// A directed link, as `(from, to)`.
 pub type DirectedLink = (NodeId, NodeId);
 
-/// The name of the clients' end of links.
+/// The name that stands for all clients as an endpoint of a link.
 pub const CLIENTS: &str = "clients";
 
-/// Which of a node's bytes a fault affects.
+/// The direction of a node's traffic that a fault affects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
-    /// Bytes that it sends.
+    /// Outgoing bytes.
     Out,
-    /// Bytes that it receives.
+    /// Incoming bytes.
     In,
     /// All bytes.
     Both,
-    /// One of the above, drawn.
+    /// One of the above, at random.
     #[default]
     Random,
 }
@@ -268,16 +276,17 @@ impl Direction {
     }
 }
 
-/// The links between `aimed` and all other nodes, and the clients if asked; each once.
+/// Returns the directed links between `targets` and all other nodes, without duplicates. With
+/// `include_clients`, also returns the links between `targets` and the clients.
 pub fn links_of(
-    aimed: &[NodeId],
+    targets: &[NodeId],
     nodes: &[NodeId],
-    clients: bool,
+    include_clients: bool,
     direction: Direction,
 ) -> Vec<DirectedLink> {
-    let clients = clients.then(|| NodeId::from(CLIENTS));
+    let clients = include_clients.then(|| NodeId::from(CLIENTS));
     let mut links = Vec::new();
-    for node in aimed {
+    for node in targets {
         for other in nodes.iter().chain(&clients).filter(|other| *other != node) {
             if direction != Direction::In {
                 links.push((node.clone(), other.clone()));
@@ -287,87 +296,91 @@ pub fn links_of(
             }
         }
     }
+    // A link between two selected nodes may have been added from both ends.
     links.sort();
     links.dedup();
     links
 }
 
-/// The nodes outside the largest group whose nodes still reach each other both ways.
-pub fn cut_off(cut: &[DirectedLink], nodes: &[NodeId]) -> Vec<NodeId> {
-    let parted = |a: &NodeId, b: &NodeId| {
-        let mut cut = cut.iter();
+/// Returns the nodes that `cut_links` separate from the largest connected group of nodes. Two nodes
+/// count as connected only if neither direction between them is cut.
+pub fn cut_off(cut_links: &[DirectedLink], nodes: &[NodeId]) -> Vec<NodeId> {
+    let is_cut = |a: &NodeId, b: &NodeId| {
+        let mut cut = cut_links.iter();
         cut.any(|(from, to)| (from == a && to == b) || (from == b && to == a))
     };
-    let mut best: Vec<&NodeId> = Vec::new();
+    let mut largest: Vec<&NodeId> = Vec::new();
     for start in nodes {
-        let (mut side, mut next) = (Vec::new(), vec![start]);
-        while let Some(at) = next.pop() {
-            if !side.contains(&at) {
-                side.push(at);
-                next.extend(nodes.iter().filter(|other| !parted(at, other)));
+        // Depth-first search for the component of `start`. On a tie, the first component wins.
+        let (mut component, mut stack) = (Vec::new(), vec![start]);
+        while let Some(current) = stack.pop() {
+            if !component.contains(&current) {
+                component.push(current);
+                stack.extend(nodes.iter().filter(|other| !is_cut(current, other)));
             }
         }
-        if side.len() > best.len() {
-            best = side;
+        if component.len() > largest.len() {
+            largest = component;
         }
     }
-    let is_out = |node: &&NodeId| !best.contains(node);
-    nodes.iter().filter(is_out).cloned().collect()
+    let is_outside = |node: &&NodeId| !largest.contains(node);
+    nodes.iter().filter(is_outside).cloned().collect()
 }
 
-/// Puts `rule` in force on every link of the injection.
-pub fn install(injection: &Injection, field: &FaultContext, rule: LinkRule) -> InjectionOutcome {
+/// Sets `rule` on every link of the injection.
+pub fn install(injection: &Injection, context: &FaultContext, rule: LinkRule) -> InjectionOutcome {
     let links = &injection.links;
     let installed = links
         .iter()
-        .filter(|(from, to)| field.fabric.impose(&injection.fault, from, to, rule))
+        .filter(|(from, to)| context.fabric.impose(&injection.fault, from, to, rule))
         .count();
     if installed == 0 {
         return InjectionOutcome::Skipped(
-            "the network between the nodes has none of these links".into(),
+            "none of the selected links passes through the fault-injecting network".into(),
         );
     }
     InjectionOutcome::Installed(json!({ "links": installed }))
 }
 
-/// Clears the rule on every link. The fault took effect if `effect` of any is above zero.
+/// Clears the fault's rule on every link of the injection. The fault took effect if
+/// `count_affected` returns a positive number for the counters of any link.
 pub fn heal_links(
     injection: &Injection,
-    field: &FaultContext,
-    effect: impl Fn(&Counters) -> u64,
+    context: &FaultContext,
+    count_affected: impl Fn(&Counters) -> u64,
 ) -> HealOutcome {
     let mut total = Counters::default();
-    let mut links_bit = 0;
+    let mut affected_links = 0;
     for (from, to) in &injection.links {
-        field.fabric.clear_of(&injection.fault, from, to);
-        let did = field.fabric.since_imposed(&injection.fault, from, to);
-        links_bit += u64::from(effect(&did) > 0);
-        total += did;
+        context.fabric.clear_of(&injection.fault, from, to);
+        let counters = context.fabric.since_imposed(&injection.fault, from, to);
+        affected_links += u64::from(count_affected(&counters) > 0);
+        total += counters;
     }
-    let mut proof = json!({ "links_bit": links_bit, "total": total });
+    let mut proof = json!({ "links_bit": affected_links, "total": total });
     if let Some(mean) = total.late_us.checked_div(total.late) {
         proof["mean_lateness_us"] = json!(mean);
     }
     HealOutcome {
-        bit: links_bit > 0,
+        bit: affected_links > 0,
         proof,
     }
 }
 
-/// A fault of single packets, which only the switch has.
+/// A per-packet fault. Requires the switch.
 pub trait PacketFault: Send + Sync {
-    /// Its name in suites.
+    /// The fault's name in suites.
     const NAME: &'static str;
-    /// What it does, in one line.
+    /// A one-line description.
     const ABOUT: &'static str;
-    /// Its colour on reports.
+    /// The fault's colour in reports.
     const COLOUR: &'static str;
 
-    /// The rule that hits each packet with this probability.
+    /// Returns the rule that applies the fault to each packet with this probability.
     fn packets(probability: f64) -> PacketRule;
 
-    /// How often the rule took effect, according to the link's counters.
-    fn effect(did: &Counters) -> u64;
+    /// Returns the number of packets that the rule affected, according to a link's counters.
+    fn effect(counters: &Counters) -> u64;
 }
 
 /// The options of a packet fault, besides those of [`LinkSelector`].
@@ -403,8 +416,8 @@ impl<T: PacketFault> LinkFault for T {
         LinkRule::packets(T::packets(options.probability))
     }
 
-    fn effect(did: &Counters) -> u64 {
-        T::effect(did)
+    fn effect(counters: &Counters) -> u64 {
+        T::effect(counters)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::fabric::{Counters, LinkRule, MessageRule};
 #[derive(Debug)]
 pub struct Omission;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -28,7 +28,7 @@ impl LinkFault for Omission {
     type Options = Options;
 
     const NAME: &'static str = "omission";
-    const ABOUT: &'static str = "drops single messages";
+    const ABOUT: &'static str = "drops some messages";
     const COLOUR: &'static str = "#d98b5f";
     const IS_FRAMED: bool = true;
 
@@ -37,7 +37,7 @@ impl LinkFault for Omission {
     }
 
     fn what(options: &Options) -> String {
-        format!("drop 1 message in {:.0}", 1.0 / options.probability)
+        format!("drop 1 in {:.0} messages", 1.0 / options.probability)
     }
 
     fn rule(options: &Options) -> LinkRule {
@@ -47,7 +47,7 @@ impl LinkFault for Omission {
         })
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.omitted
+    fn effect(counters: &Counters) -> u64 {
+        counters.omitted
     }
 }

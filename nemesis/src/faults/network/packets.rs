@@ -1,4 +1,4 @@
-//! Faults of single packets, which only a switch carries.
+//! Per-packet faults. They require the switch.
 
 use super::PacketFault;
 use crate::fabric::{Counters, PacketRule};
@@ -9,7 +9,7 @@ pub struct PacketLoss;
 
 impl PacketFault for PacketLoss {
     const NAME: &'static str = "packet-loss";
-    const ABOUT: &'static str = "loses some packets of links; only on a switch";
+    const ABOUT: &'static str = "drops some packets; requires `fabric: switch`";
     const COLOUR: &'static str = "#c76b5a";
 
     fn packets(probability: f64) -> PacketRule {
@@ -19,8 +19,8 @@ impl PacketFault for PacketLoss {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.packets_lost
+    fn effect(counters: &Counters) -> u64 {
+        counters.packets_lost
     }
 }
 
@@ -30,7 +30,7 @@ pub struct PacketDuplication;
 
 impl PacketFault for PacketDuplication {
     const NAME: &'static str = "packet-duplication";
-    const ABOUT: &'static str = "delivers some packets of links twice; only on a switch";
+    const ABOUT: &'static str = "delivers some packets twice; requires `fabric: switch`";
     const COLOUR: &'static str = "#a9a35a";
 
     fn packets(probability: f64) -> PacketRule {
@@ -40,8 +40,8 @@ impl PacketFault for PacketDuplication {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.packets_duplicated
+    fn effect(counters: &Counters) -> u64 {
+        counters.packets_duplicated
     }
 }
 
@@ -51,7 +51,7 @@ pub struct PacketReordering;
 
 impl PacketFault for PacketReordering {
     const NAME: &'static str = "packet-reordering";
-    const ABOUT: &'static str = "lets packets of links overtake each other; only on a switch";
+    const ABOUT: &'static str = "reorders some packets; requires `fabric: switch`";
     const COLOUR: &'static str = "#6f9f8a";
 
     fn packets(probability: f64) -> PacketRule {
@@ -61,21 +61,21 @@ impl PacketFault for PacketReordering {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.packets_overtaken
+    fn effect(counters: &Counters) -> u64 {
+        counters.packets_overtaken
     }
 }
 
-/// The fault `packet-corruption`: a bit flips.
+/// The fault `packet-corruption`: flips one bit in the payload of some packets.
 ///
-/// TCP detects it and sends the segment again. The checksum of a UDP datagram is removed, so that
-/// the program receives the wrong bytes.
+/// TCP detects the bad checksum and retransmits the segment. The checksum of a UDP datagram is
+/// removed, so that the application receives the wrong bytes.
 #[derive(Debug)]
 pub struct PacketCorruption;
 
 impl PacketFault for PacketCorruption {
     const NAME: &'static str = "packet-corruption";
-    const ABOUT: &'static str = "flips a bit in some packets of links; only on a switch";
+    const ABOUT: &'static str = "flips a bit in some packets; requires `fabric: switch`";
     const COLOUR: &'static str = "#8f7ab0";
 
     fn packets(probability: f64) -> PacketRule {
@@ -85,7 +85,7 @@ impl PacketFault for PacketCorruption {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.packets_corrupted
+    fn effect(counters: &Counters) -> u64 {
+        counters.packets_corrupted
     }
 }

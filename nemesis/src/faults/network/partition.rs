@@ -1,8 +1,8 @@
 //! Partitions: bytes and connection attempts between parts of the cluster are held back until the
 //! fault is healed.
 //!
-//! A shape is a pure function from an order of nodes to the links that are cut. It takes the nodes in
-//! random order, and is itself deterministic.
+//! Each shape is a deterministic function from an ordering of the nodes to the links to cut.
+//! Randomness comes from shuffling the nodes first.
 
 use std::collections::BTreeSet;
 
@@ -16,36 +16,39 @@ use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::Pending;
 
 use super::{CLIENTS, DirectedLink, Direction, cut_off, heal_links, install};
+use crate::context::FaultContext;
 use crate::fabric::LinkRule;
-use crate::fault::{Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, chooser};
+use crate::fault::{
+    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, build_chooser,
+};
 use crate::faults::aim::{self, NameOrList, NodeSelector};
-use crate::field::FaultContext;
 
 /// The fault `partition`.
 #[derive(Debug)]
 pub struct Partition;
 
-/// Adds the links of services, which are where clients are, to a cut.
-fn served(
+/// Extends a partition to the target's auxiliary services, by putting them on the same side as the
+/// clients. The clients' own links stay cut only if `cut_clients` is set.
+fn extend_to_services(
     links: &BTreeSet<DirectedLink>,
-    clients: bool,
+    cut_clients: bool,
     services: &[NodeId],
 ) -> BTreeSet<DirectedLink> {
     let is_client = |end: &NodeId| **end == *CLIENTS;
-    let mut all = BTreeSet::new();
+    let mut extended = BTreeSet::new();
     for (from, to) in links {
         for service in services {
             match (is_client(from), is_client(to)) {
-                (true, _) => all.insert((service.clone(), to.clone())),
-                (_, true) => all.insert((from.clone(), service.clone())),
+                (true, _) => extended.insert((service.clone(), to.clone())),
+                (_, true) => extended.insert((from.clone(), service.clone())),
                 _ => false,
             };
         }
-        if clients || !(is_client(from) || is_client(to)) {
-            all.insert((from.clone(), to.clone()));
+        if cut_clients || !(is_client(from) || is_client(to)) {
+            extended.insert((from.clone(), to.clone()));
         }
     }
-    all
+    extended
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -56,33 +59,38 @@ struct Options {
     between: Option<(String, String)>,
     /// Whether the smaller side is separated from the clients too.
     clients: bool,
-    /// Whether it is separated from the services too, if the target has any.
+    /// Whether the smaller side is also separated from the target's auxiliary services, if there
+    /// are any.
     services: bool,
-    /// Which bytes of the smaller side are cut.
+    /// Which direction of the smaller side's traffic is cut.
     direction: Option<Direction>,
 }
 
 impl Options {
-    fn choose(&self, field: &FaultContext, rng: &mut Pcg64Mcg) -> Result<Injection, String> {
+    fn choose_injection(
+        &self,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
         let clients = self.clients || self.services;
         let cut = match &self.between {
-            Some(ends) => Some(between(ends, self.direction, field, rng)?),
-            None => self.shape.choose(field, clients, self.direction, rng),
+            Some(ends) => Some(cut_between(ends, self.direction, context, rng)?),
+            None => self.shape.choose(context, clients, self.direction, rng),
         };
         let mut cut = cut.ok_or_else(|| {
-            let aim = match self.shape {
+            let selector = match self.shape {
                 PartitionShape::Primaries => NodeSelector::Leader,
                 _ => NodeSelector::Random,
             };
-            aim.no_eligible_node(field)
+            selector.no_eligible_node(context)
         })?;
         if self.services {
-            cut.links = served(&cut.links, self.clients, field.fabric.services());
+            cut.links = extend_to_services(&cut.links, self.clients, context.fabric.services());
         }
-        let is_hit = |node: &&_| cut.links.iter().any(|(a, b)| a == *node || b == *node);
+        let is_affected = |node: &&_| cut.links.iter().any(|(a, b)| a == *node || b == *node);
         Ok(Injection {
             fault: Partition.name().to_owned(),
-            nodes: field.nodes.iter().filter(is_hit).cloned().collect(),
+            nodes: context.nodes.iter().filter(is_affected).cloned().collect(),
             what: format!("partition {}", cut.what),
             links: cut.links.into_iter().collect(),
             detail: Json::Null,
@@ -96,7 +104,7 @@ impl Fault for Partition {
     }
 
     fn about(&self) -> &'static str {
-        "silences links between parts of the cluster; heals by delivering what was held back"
+        "cuts the links between groups of nodes; healing delivers the blocked traffic"
     }
 
     fn colour(&self) -> &'static str {
@@ -108,38 +116,38 @@ impl Fault for Partition {
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        chooser(decode(options), Options::choose)
+        build_chooser(decode(options), Options::choose_injection)
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
-        Box::pin(async move { install(injection, field, LinkRule::cut()) })
+        Box::pin(async move { install(injection, context, LinkRule::cut()) })
     }
 
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            heal_links(injection, field, |did| {
-                did.bytes_held + did.attempts_while_cut
+            heal_links(injection, context, |counters| {
+                counters.bytes_held + counters.attempts_while_cut
             })
         })
     }
 
-    fn disables(&self, injection: &Injection, field: &FaultContext) -> Vec<NodeId> {
-        cut_off(&injection.links, &field.nodes)
+    fn disables(&self, injection: &Injection, context: &FaultContext) -> Vec<NodeId> {
+        cut_off(&injection.links, &context.nodes)
     }
 }
 
-/// A partition with everything chosen.
+/// A concrete partition: the links to cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionCut {
-    /// The separated nodes, in a short phrase.
+    /// A short description of the separated nodes.
     pub what: String,
     /// The directed links that are cut.
     pub links: BTreeSet<DirectedLink>,
@@ -148,11 +156,11 @@ pub struct PartitionCut {
 /// A kind of partition. In suites: one of the names below, or groups such as `[[n1], [n2, n3]]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PartitionShape {
-    /// `one`: a single node and the rest.
+    /// `one`: separates a single node from all others.
     One,
-    /// `halves`.
+    /// `halves`: two sides of (almost) equal size.
     Halves,
-    /// `majority`: the smallest majority and the rest.
+    /// `majority`: separates the smallest majority from the remaining nodes.
     Majority,
     /// `majorities-ring`: every node sees a majority, but not the same one.
     MajoritiesRing,
@@ -160,14 +168,14 @@ pub enum PartitionShape {
     Bridge,
     /// `one-way`: one node sends nothing, or receives nothing.
     OneWay,
-    /// `primaries`: each node that claims to lead is alone; the others see each other.
+    /// `primaries`: isolates each node that claims to be the leader. All other nodes stay connected.
     Primaries,
-    /// `ring-cut`: a node and the next one lose each other, so that a ring becomes a line.
+    /// `ring-cut`: arranges the nodes in a ring, and cuts only the link between two neighbours.
     RingCut,
     /// `random`: any of the above except `ring-cut`, which often has little effect.
     #[default]
     Random,
-    /// Groups that don't see each other; nodes in none of them form one more.
+    /// Groups that cannot reach each other. Unlisted nodes form an additional group.
     Groups(Vec<Vec<String>>),
 }
 
@@ -184,18 +192,21 @@ static NAMED: [(&str, PartitionShape); 9] = [
 ];
 
 impl PartitionShape {
-    /// Chooses the links to cut; `None` if the cluster is too small for this shape, or no node
-    /// leads. With `clients`, the smaller side is also separated from the clients. `direction` says
-    /// which bytes of the smaller side are cut; by default all, except in shapes that are one-way
-    /// by nature, where it is drawn.
+    /// Chooses the links to cut. Returns `None` if the cluster is too small for this shape, or if
+    /// the shape needs a leader and there is none.
+    ///
+    /// With `cut_clients`, the smaller side is also separated from the clients. `direction` selects
+    /// which of the smaller side's traffic is cut. It defaults to both directions, except for
+    /// `one-way` and `ring-cut`, where it is random.
     pub fn choose(
         &self,
-        field: &FaultContext,
-        clients: bool,
+        context: &FaultContext,
+        cut_clients: bool,
         direction: Option<Direction>,
         rng: &mut Pcg64Mcg,
     ) -> Option<PartitionCut> {
-        let nodes = &field.nodes;
+        let nodes = &context.nodes;
+        // Make all random choices up front, so that building a shape consumes no randomness.
         let order = aim::shuffled(nodes, rng);
         let outgoing = match direction.unwrap_or_default() {
             Direction::Out => true,
@@ -203,73 +214,75 @@ impl PartitionShape {
             Direction::Both | Direction::Random => rng.random_bool(0.5),
         };
         let at = rng.random_range(0..nodes.len().max(1));
-        let of_ring = direction.unwrap_or_default().decide(rng);
-        let of_sides = direction.unwrap_or(Direction::Both).decide(rng);
-        let part = |groups: &[Vec<NodeId>]| part(groups, clients, of_sides);
-        let draw = |shape: &Self| {
+        let ring_direction = direction.unwrap_or_default().decide(rng);
+        let side_direction = direction.unwrap_or(Direction::Both).decide(rng);
+        let part = |groups: &[Vec<NodeId>]| part(groups, cut_clients, side_direction);
+        let build = |shape: &Self| {
             let cut = match shape {
                 Self::One => part(&lone(&order)),
                 Self::Halves => part(&halves(&order)),
                 Self::Majority => part(&majority(&order)),
                 Self::MajoritiesRing => majorities_ring(&order),
                 Self::Bridge => bridge(&order),
-                Self::OneWay => one_way(&order, outgoing, clients),
-                Self::Primaries => part(&primaries(nodes, &field.roles.leaders)),
-                Self::RingCut => ring_cut(nodes, at, of_ring),
-                Self::Groups(groups) => part(&given(groups, nodes)),
+                Self::OneWay => one_way(&order, outgoing, cut_clients),
+                Self::Primaries => part(&primaries(nodes, &context.roles.leaders)),
+                Self::RingCut => ring_cut(nodes, at, ring_direction),
+                Self::Groups(groups) => part(&resolve_groups(groups, nodes)),
                 Self::Random => PartitionCut::default(),
             };
             (!cut.links.is_empty()).then_some(cut)
         };
         if *self != Self::Random {
-            return draw(self);
+            return build(self);
         }
+        // Choose only among the shapes that cut at least one link in this cluster.
         let possible: Vec<PartitionCut> = NAMED
             .iter()
             .filter(|(_, shape)| *shape != Self::RingCut)
-            .filter_map(|(_, shape)| draw(shape))
+            .filter_map(|(_, shape)| build(shape))
             .collect();
         possible.choose(rng).cloned()
     }
 }
 
-/// The first node, and the others.
+/// Splits the nodes into two groups: the first node, and all others.
 pub fn lone(order: &[NodeId]) -> Vec<Vec<NodeId>> {
-    split(order, 1)
+    split_nodes(order, 1)
 }
 
-/// The smaller half, and the larger.
+/// Splits into two halves, the smaller one first.
 pub fn halves(order: &[NodeId]) -> Vec<Vec<NodeId>> {
-    split(order, order.len() / 2)
+    split_nodes(order, order.len() / 2)
 }
 
-/// The largest minority, and the smallest majority.
+/// Splits into the largest minority and the smallest majority.
 pub fn majority(order: &[NodeId]) -> Vec<Vec<NodeId>> {
-    split(
+    split_nodes(
         order,
         order.len() - aim::majority(order.len()).min(order.len()),
     )
 }
 
-fn split(order: &[NodeId], at: usize) -> Vec<Vec<NodeId>> {
-    let (left, right) = order.split_at(at.min(order.len()));
+fn split_nodes(order: &[NodeId], index: usize) -> Vec<Vec<NodeId>> {
+    let (left, right) = order.split_at(index.min(order.len()));
     vec![left.to_vec(), right.to_vec()]
 }
 
-/// The links between two nodes or groups, or the clients.
+/// Returns the partition that cuts all links between two endpoints. Each endpoint is a node, a node
+/// group or the clients.
 ///
 /// # Errors
-/// One of them does not exist.
-pub(super) fn between(
-    (one, other): &(String, String),
+/// Fails if an endpoint does not exist.
+pub(super) fn cut_between(
+    (first, second): &(String, String),
     direction: Option<Direction>,
-    field: &FaultContext,
+    context: &FaultContext,
     rng: &mut Pcg64Mcg,
 ) -> Result<PartitionCut, String> {
-    let end = |name: &String| match aim::meant(name, &field.nodes) {
+    let end = |name: &String| match aim::resolve_node_or_group(name, &context.nodes) {
         _ if name == CLIENTS => Ok(vec![CLIENTS.into()]),
-        none if none.is_empty() => {
-            let nodes = field.nodes.join(", ");
+        unknown if unknown.is_empty() => {
+            let nodes = context.nodes.join(", ");
             Err(format!(
                 "there is no node or group `{name}`; the nodes are {nodes}"
             ))
@@ -277,15 +290,18 @@ pub(super) fn between(
         nodes => Ok(nodes),
     };
     let direction = direction.unwrap_or(Direction::Both).decide(rng);
-    Ok(part(&[end(one)?, end(other)?], false, direction))
+    Ok(part(&[end(first)?, end(second)?], false, direction))
 }
 
-/// The groups that a suite names. Other nodes form one more; the first naming counts.
-fn given(groups: &[Vec<String>], nodes: &[NodeId]) -> Vec<Vec<NodeId>> {
+/// Resolves the groups of a suite to nodes. A node joins the first group that lists it. Unlisted
+/// nodes form an additional group.
+fn resolve_groups(groups: &[Vec<String>], nodes: &[NodeId]) -> Vec<Vec<NodeId>> {
     let group_of = |node: &NodeId| {
         let names = |group: &Vec<String>| {
             let mut names = group.iter();
-            names.any(|name| !aim::meant(name, std::slice::from_ref(node)).is_empty())
+            names.any(|name| {
+                !aim::resolve_node_or_group(name, std::slice::from_ref(node)).is_empty()
+            })
         };
         groups.iter().position(names).unwrap_or(groups.len())
     };
@@ -297,7 +313,7 @@ fn given(groups: &[Vec<String>], nodes: &[NodeId]) -> Vec<Vec<NodeId>> {
     chosen
 }
 
-/// Each leader alone, then all other nodes together.
+/// Puts each leader in a group of its own, and all other nodes in one group.
 pub fn primaries(nodes: &[NodeId], leaders: &[NodeId]) -> Vec<Vec<NodeId>> {
     if leaders.is_empty() {
         return Vec::new();
@@ -311,14 +327,15 @@ pub fn primaries(nodes: &[NodeId], leaders: &[NodeId]) -> Vec<Vec<NodeId>> {
     groups
 }
 
-/// Cuts all links between groups. With `clients`, these belong to the largest one.
-pub fn separate(groups: &[Vec<NodeId>], clients: bool) -> PartitionCut {
-    part(groups, clients, Direction::Both)
+/// Returns the partition that cuts all links between `groups`. With `cut_clients`, the clients can
+/// reach only the largest group.
+pub fn separate(groups: &[Vec<NodeId>], cut_clients: bool) -> PartitionCut {
+    part(groups, cut_clients, Direction::Both)
 }
 
-/// Like [`separate`], but may cut one direction only: `Out` cuts what each group sends to those
-/// after it, `In` what it receives from them.
-pub fn part(groups: &[Vec<NodeId>], clients: bool, direction: Direction) -> PartitionCut {
+/// Like [`separate`], but can cut one direction only. `Out` cuts the traffic from each group to the
+/// groups after it in `groups`, and `In` cuts the opposite direction.
+pub fn part(groups: &[Vec<NodeId>], cut_clients: bool, direction: Direction) -> PartitionCut {
     let sign = match direction {
         Direction::Out => "→",
         Direction::In => "←",
@@ -330,17 +347,17 @@ pub fn part(groups: &[Vec<NodeId>], clients: bool, direction: Direction) -> Part
         .map(|group| format!("{{{}}}", group.join(",")))
         .collect();
     let mut groups = groups.to_vec();
-    if clients && let Some(largest) = groups.iter_mut().max_by_key(|group| group.len()) {
+    if cut_clients && let Some(largest) = groups.iter_mut().max_by_key(|group| group.len()) {
         largest.push(CLIENTS.into());
     }
     let mut links = BTreeSet::new();
     for (i, group) in groups.iter().enumerate() {
         for other in groups.iter().skip(i + 1) {
             if direction != Direction::In {
-                links.extend(pairs(group, other));
+                links.extend(all_links(group, other));
             }
             if direction != Direction::Out {
-                links.extend(pairs(other, group));
+                links.extend(all_links(other, group));
             }
         }
     }
@@ -350,13 +367,15 @@ pub fn part(groups: &[Vec<NodeId>], clients: bool, direction: Direction) -> Part
     }
 }
 
-fn pairs<'a>(from: &'a [NodeId], to: &'a [NodeId]) -> impl Iterator<Item = DirectedLink> + 'a {
+fn all_links<'a>(from: &'a [NodeId], to: &'a [NodeId]) -> impl Iterator<Item = DirectedLink> + 'a {
     from.iter()
         .flat_map(move |a| to.iter().map(move |b| (a.clone(), b.clone())))
 }
 
-/// Two halves that see each other only through the first node of the larger one.
+/// Splits the nodes into two halves that can reach each other only through a bridge node. The first
+/// node of the second half becomes the bridge.
 pub fn bridge(order: &[NodeId]) -> PartitionCut {
+    // The bridge is in neither group, so none of its links is cut.
     let (left, right) = order.split_at(order.len() / 2);
     let Some((bridge, right)) = right.split_first() else {
         return PartitionCut::default();
@@ -366,24 +385,25 @@ pub fn bridge(order: &[NodeId]) -> PartitionCut {
     cut
 }
 
-/// Cuts what the first node sends (`outgoing`) or receives; with `clients`, theirs, too.
-pub fn one_way(order: &[NodeId], outgoing: bool, clients: bool) -> PartitionCut {
+/// Cuts either the outgoing or the incoming links of the first node. With `cut_clients`, this
+/// includes the node's link with the clients.
+pub fn one_way(order: &[NodeId], outgoing: bool, cut_clients: bool) -> PartitionCut {
     let Some(loner) = order.first() else {
         return PartitionCut::default();
     };
-    let (direction, what) = match outgoing {
+    let (direction, verb) = match outgoing {
         true => (Direction::Out, "sends"),
         false => (Direction::In, "receives"),
     };
     PartitionCut {
-        what: format!("one-way: {loner} {what} nothing"),
-        ..part(&lone(order), clients, direction)
+        what: format!("one-way: {loner} {verb} nothing"),
+        ..part(&lone(order), cut_clients, direction)
     }
 }
 
-/// Cuts the link between node `at` and the next one in the ring, or what `at` sends or gets.
-pub fn ring_cut(nodes: &[NodeId], at: usize, direction: Direction) -> PartitionCut {
-    let ring = || nodes.iter().cycle().skip(at);
+/// Cuts the link between the node at `index` and its successor in the ring, in the given direction.
+pub fn ring_cut(nodes: &[NodeId], index: usize, direction: Direction) -> PartitionCut {
+    let ring = || nodes.iter().cycle().skip(index);
     let (Some(node), Some(next)) = (ring().next(), ring().nth(1)) else {
         return PartitionCut::default();
     };
@@ -396,14 +416,15 @@ pub fn ring_cut(nodes: &[NodeId], at: usize, direction: Direction) -> PartitionC
     cut
 }
 
-/// Leaves each node just enough links to see a majority, but not the same one for all.
+/// Leaves each node just enough links to see a majority, so that the nodes see different majorities.
 ///
 /// The remaining links form a Harary graph (F. Harary, "The maximum connectivity of a graph", PNAS
 /// 48, 1962) of degree ⌊n/2⌋, the best connected graph with that number of links. For 3 nodes it is
 /// a path: its ends see two nodes, its middle sees all.
 pub fn majorities_ring(order: &[NodeId]) -> PartitionCut {
     let n = order.len();
-    let kept = harary(n / 2, n);
+    // With ⌊n/2⌋ neighbours plus itself, a node sees the smallest majority.
+    let kept = harary_edges(n / 2, n);
     let is_cut = |a: usize, b: usize| a != b && !kept.contains(&(a, b)) && !kept.contains(&(b, a));
     let mut links = BTreeSet::new();
     for (a, from) in order.iter().enumerate() {
@@ -419,14 +440,16 @@ pub fn majorities_ring(order: &[NodeId]) -> PartitionCut {
     }
 }
 
-/// The edges of the Harary graph of least degree `degree` on `n` vertices, for `degree` < `n`.
-fn harary(degree: usize, n: usize) -> BTreeSet<(usize, usize)> {
+/// The edges of the Harary graph with minimum degree `degree` on `n` vertices, for `degree` < `n`.
+fn harary_edges(degree: usize, n: usize) -> BTreeSet<(usize, usize)> {
     let mut edges = BTreeSet::new();
+    // Connect each vertex to its `degree / 2` nearest neighbours on either side of the ring.
     for step in 1..=degree / 2 {
         edges.extend((0..n).map(|i| (i, (i + step) % n)));
     }
     if degree % 2 == 1 {
-        // Opposite vertices. If n is odd, one has two, as degrees add up to an even number.
+        // For an odd degree, also connect opposite vertices. If `n` is odd too, one vertex must get
+        // two of these edges, because the sum of all degrees is always even.
         let opposites = n.div_ceil(2);
         edges.extend((0..opposites).map(|i| (i, (i + n / 2) % n)));
     }
@@ -442,7 +465,7 @@ impl<'de> Deserialize<'de> for PartitionShape {
             from_list: |groups: Vec<Vec<String>>| match groups.is_empty()
                 || groups.iter().any(Vec::is_empty)
             {
-                true => Err("name at least one group, and at least one node in each"),
+                true => Err("must list at least one group, with at least one node in each"),
                 false => Ok(Self::Groups(groups)),
             },
         })

@@ -1,17 +1,17 @@
-//! Every shape in clusters of one to nine nodes.
+//! Tests of every partition shape in clusters of one to nine nodes.
 
 use serde_json::json;
 
 use super::*;
-use crate::chance::stream;
-use crate::field::fake::field;
+use crate::context::fake::fake_context;
+use crate::rng::stream;
 
 fn nodes(n: usize) -> Vec<NodeId> {
     (1..=n).map(|i| NodeId::from(format!("n{i}"))).collect()
 }
 
 /// How many nodes the node can talk to in both directions, itself included.
-fn sees(node: &NodeId, order: &[NodeId], cut: &PartitionCut) -> usize {
+fn reachable_count(node: &NodeId, order: &[NodeId], cut: &PartitionCut) -> usize {
     let linked = |other: &&NodeId| {
         !cut.links.contains(&(node.clone(), (*other).clone()))
             && !cut.links.contains(&((*other).clone(), node.clone()))
@@ -26,7 +26,7 @@ fn is_symmetric(cut: &PartitionCut) -> bool {
 }
 
 #[test]
-fn groups_are_parted_in_both_directions_and_whole_within() {
+fn groups_are_separated_both_ways_and_connected_inside() {
     for n in 1..=9 {
         let order = nodes(n);
         for groups in [lone(&order), halves(&order), majority(&order)] {
@@ -35,7 +35,7 @@ fn groups_are_parted_in_both_directions_and_whole_within() {
             assert_eq!(cut.links.len(), 2 * groups[0].len() * groups[1].len());
             for group in &groups {
                 for node in group {
-                    assert_eq!(sees(node, &order, &cut), group.len());
+                    assert_eq!(reachable_count(node, &order, &cut), group.len());
                 }
             }
         }
@@ -61,7 +61,10 @@ fn in_a_ring_of_majorities_every_node_sees_one_and_not_all_the_same() {
         let order = nodes(n);
         let cut = majorities_ring(&order);
         assert!(is_symmetric(&cut), "a one-way cut leaves no TCP connection");
-        let views: Vec<usize> = order.iter().map(|node| sees(node, &order, &cut)).collect();
+        let views: Vec<usize> = order
+            .iter()
+            .map(|node| reachable_count(node, &order, &cut))
+            .collect();
         let majority = n / 2 + 1;
         assert!(views.iter().all(|v| *v >= majority), "n={n}: {views:?}");
         // Degrees must add up to an even number, so one node may see one more.
@@ -81,7 +84,7 @@ fn a_bridge_sees_everybody_and_the_halves_only_it() {
         for (i, node) in order.iter().enumerate() {
             let side = if i < bridge { n / 2 } else { n - n / 2 - 1 };
             let expected = if i == bridge { n } else { side + 1 };
-            assert_eq!(sees(node, &order, &cut), expected, "n={n} i={i}");
+            assert_eq!(reachable_count(node, &order, &cut), expected, "n={n} i={i}");
         }
         assert_eq!(cut.links.is_empty(), n < 3);
     }
@@ -126,7 +129,7 @@ fn nodes_that_no_group_names_form_one_more() {
             .collect()
     };
     let all = nodes(4);
-    let groups = given(&names(&[&["n1"], &["n3", "n9"]]), &all);
+    let groups = resolve_groups(&names(&[&["n1"], &["n3", "n9"]]), &all);
     assert_eq!(separate(&groups, false).what, "{n1} | {n3} | {n2,n4}");
 }
 
@@ -162,7 +165,11 @@ fn primaries_are_each_alone_and_the_others_see_each_other() {
             for node in &order {
                 let is_leading = leading.contains(node);
                 let expected = if is_leading { 1 } else { n - leaders };
-                assert_eq!(sees(node, &order, &cut), expected, "n={n} {node}");
+                assert_eq!(
+                    reachable_count(node, &order, &cut),
+                    expected,
+                    "n={n} {node}"
+                );
             }
         }
     }
@@ -191,9 +198,9 @@ fn a_cut_ring_is_a_line_in_whichever_direction() {
 
 #[tokio::test]
 async fn random_meets_every_shape_and_never_an_empty_one() {
-    let (mut of_five, _) = field(5).await;
+    let (mut of_five, _) = fake_context(5).await;
     of_five.roles.leaders = vec!["n2".into(), "n3".into()];
-    let mut whats = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let mut rng = stream(seed, &[]);
         let cut = PartitionShape::Random
@@ -201,21 +208,21 @@ async fn random_meets_every_shape_and_never_an_empty_one() {
             .unwrap();
         assert!(!cut.links.is_empty());
         let size = cut.links.len();
-        whats.insert((cut.what.split(['n', '{']).next().unwrap().to_owned(), size));
+        seen.insert((cut.what.split(['n', '{']).next().unwrap().to_owned(), size));
     }
     // lone 8, halves and majority 12, bridge 8, ring 10, one-way 4, primaries 14.
-    let sizes: BTreeSet<usize> = whats.iter().map(|(_, size)| *size).collect();
-    assert_eq!(sizes, [4, 8, 10, 12, 14].into(), "{whats:?}");
-    let choose = |field: &FaultContext, clients| {
-        PartitionShape::Random.choose(field, clients, None, &mut stream(1, &[]))
+    let sizes: BTreeSet<usize> = seen.iter().map(|(_, size)| *size).collect();
+    assert_eq!(sizes, [4, 8, 10, 12, 14].into(), "{seen:?}");
+    let choose = |context: &FaultContext, clients| {
+        PartitionShape::Random.choose(context, clients, None, &mut stream(1, &[]))
     };
-    assert_eq!(choose(&field(1).await.0, false), None);
-    assert!(choose(&field(2).await.0, true).is_some());
+    assert_eq!(choose(&fake_context(1).await.0, false), None);
+    assert!(choose(&fake_context(2).await.0, true).is_some());
 }
 
 #[tokio::test]
-async fn shapes_that_are_one_way_by_nature_draw_the_direction_and_others_only_if_told() {
-    let (of_five, _) = field(5).await;
+async fn only_one_way_shapes_have_a_random_direction_by_default() {
+    let (of_five, _) = fake_context(5).await;
     let links = |shape: &PartitionShape, direction| -> BTreeSet<usize> {
         let choose = |seed| shape.choose(&of_five, false, direction, &mut stream(seed, &[]));
         (0..40)
@@ -237,7 +244,7 @@ async fn shapes_that_are_one_way_by_nature_draw_the_direction_and_others_only_if
         [2].into()
     );
     let primaries = PartitionShape::Primaries.choose(&of_five, false, None, &mut stream(1, &[]));
-    assert_eq!(primaries, None, "nobody leads");
+    assert_eq!(primaries, None, "there is no leader");
 }
 
 #[test]
@@ -257,7 +264,7 @@ fn suites_name_a_shape_or_list_groups() {
 }
 
 #[test]
-fn services_are_where_clients_are() {
+fn services_are_on_the_side_of_the_clients() {
     let link = |from: &str, to: &str| (NodeId::from(from), NodeId::from(to));
     let cut = BTreeSet::from([
         link("n1", "n2"),
@@ -272,19 +279,20 @@ fn services_are_where_clients_are() {
         link("lin-kv", "n1"),
         link("lin-tso", "n1"),
     ]);
-    assert_eq!(served(&cut, false, &services), expected);
+    assert_eq!(extend_to_services(&cut, false, &services), expected);
     let with_clients: BTreeSet<DirectedLink> = expected.union(&cut).cloned().collect();
-    assert_eq!(served(&cut, true, &services), with_clients);
+    assert_eq!(extend_to_services(&cut, true, &services), with_clients);
 }
 
 #[tokio::test]
 async fn a_partition_can_lie_between_two_groups_alone() {
-    let (mut field, _) = field(4).await;
-    field.nodes = ["api.n1", "cache.n1", "store.n1", "store.n2"]
+    let (mut context, _) = fake_context(4).await;
+    context.nodes = ["api.n1", "cache.n1", "store.n1", "store.n2"]
         .map(NodeId::from)
         .into();
     let cut = |options: serde_json::Value| {
-        let chosen = Partition.configured(&options).unwrap().unwrap()(&field, &mut stream(1, &[]));
+        let chosen =
+            Partition.configured(&options).unwrap().unwrap()(&context, &mut stream(1, &[]));
         chosen.map(|injection| {
             let links = injection
                 .links
@@ -294,9 +302,9 @@ async fn a_partition_can_lie_between_two_groups_alone() {
         })
     };
     let both = "api.n1→store.n1 api.n1→store.n2 store.n1→api.n1 store.n2→api.n1";
-    let (links, what) = cut(json!({ "between": ["api", "store"] })).unwrap();
+    let (links, description) = cut(json!({ "between": ["api", "store"] })).unwrap();
     assert_eq!(
-        (links.as_str(), what.as_str()),
+        (links.as_str(), description.as_str()),
         (both, "partition {api.n1} | {store.n1,store.n2}")
     );
     let one_way = json!({ "between": ["clients", "api"], "direction": "out" });

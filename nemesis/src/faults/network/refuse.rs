@@ -1,7 +1,7 @@
 //! Refuses new connections.
 //!
-//! Peers keep their connections open, so that refusing alone would change nothing: existing ones
-//! are reset first, and then the attempts to reconnect are refused.
+//! Peers keep their connections open, so refusing alone would have no effect. The fault therefore
+//! resets existing connections, and then refuses the attempts to reconnect.
 
 use std::time::Duration;
 
@@ -30,13 +30,14 @@ impl LinkFault for Refuse {
 
     fn rule(_: &NoOptions) -> LinkRule {
         LinkRule {
-            // Resets existing connections; new ones are refused before they reach any age.
+            // The reset rule affects only existing connections, because new connections are refused
+            // anyway.
             reset: Some(Duration::ZERO),
             ..LinkRule::refuse()
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.refused
+    fn effect(counters: &Counters) -> u64 {
+        counters.refused
     }
 }

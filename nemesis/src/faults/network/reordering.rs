@@ -1,4 +1,4 @@
-//! Messages overtake each other.
+//! Holds some messages back, so that later ones overtake them.
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::options::{HumanDuration, OptionError};
@@ -10,13 +10,13 @@ use crate::fabric::{Counters, LinkRule, MessageRule};
 #[derive(Debug)]
 pub struct Reordering;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Probability that a message is held back, so that later ones overtake it.
     probability: f64,
-    /// Longest time for which it is held back.
+    /// The maximum time for which a message is held back.
     by: HumanDuration,
 }
 
@@ -33,7 +33,7 @@ impl LinkFault for Reordering {
     type Options = Options;
 
     const NAME: &'static str = "reordering";
-    const ABOUT: &'static str = "lets messages overtake each other";
+    const ABOUT: &'static str = "delays some messages, so that they arrive out of order";
     const COLOUR: &'static str = "#9fc46a";
     const IS_FRAMED: bool = true;
 
@@ -57,7 +57,7 @@ impl LinkFault for Reordering {
         })
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.overtook
+    fn effect(counters: &Counters) -> u64 {
+        counters.overtook
     }
 }

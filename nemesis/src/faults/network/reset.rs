@@ -1,4 +1,5 @@
-//! Resets connections: existing ones at once, later ones at a given age.
+//! Resets connections. Existing connections are reset immediately, and new connections after they
+//! have been open for a given time.
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::options::HumanDuration;
@@ -10,7 +11,7 @@ use crate::fabric::{Counters, FabricKind, LinkRule};
 #[derive(Debug)]
 pub struct Reset;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -31,7 +32,7 @@ impl LinkFault for Reset {
 
     const NAME: &'static str = "reset";
     const ABOUT: &'static str =
-        "resets the connections of nodes at once, and new ones soon after they open";
+        "resets existing connections at once, and new ones soon after they open";
     const COLOUR: &'static str = "#d9a0f0";
     const DIRECTION: Direction = Direction::Both;
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
@@ -45,7 +46,7 @@ impl LinkFault for Reset {
         LinkRule::reset(options.after.0)
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.reset
+    fn effect(counters: &Counters) -> u64 {
+        counters.reset
     }
 }

@@ -1,8 +1,8 @@
 //! Delays the closing of connections.
 //!
-//! Existing connections are closed at the sender at once, and at the receiver later: until then it
-//! keeps a connection whose peer may already have opened a new one. Connections that end or are
-//! reset by themselves during the fault are delayed in the same way.
+//! Existing connections are closed at the sender immediately, and at the receiver after a delay.
+//! During that delay, the receiver keeps a connection whose peer may already have opened a new one.
+//! A FIN or RST that a node itself sends is delayed in the same way.
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::options::{HumanDuration, OptionError};
@@ -14,11 +14,11 @@ use crate::fabric::{Counters, LinkRule};
 #[derive(Debug)]
 pub struct SlowClose;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// How much later the receiver learns of it.
+    /// The delay until the receiver sees the close.
     by: HumanDuration,
 }
 
@@ -34,7 +34,8 @@ impl LinkFault for SlowClose {
     type Options = Options;
 
     const NAME: &'static str = "slow-close";
-    const ABOUT: &'static str = "closes connections at one end; the other end learns of it late";
+    const ABOUT: &'static str =
+        "closes connections at one end; the other end sees the close after a delay";
     const COLOUR: &'static str = "#a58fd0";
 
     fn check(options: &Options) -> Result<(), OptionError> {
@@ -46,7 +47,7 @@ impl LinkFault for SlowClose {
     }
 
     fn what(options: &Options) -> String {
-        format!("close {} late", options.by)
+        format!("delay closes by {}", options.by)
     }
 
     fn rule(options: &Options) -> LinkRule {
@@ -56,7 +57,7 @@ impl LinkFault for SlowClose {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.slowly_closed
+    fn effect(counters: &Counters) -> u64 {
+        counters.slowly_closed
     }
 }

@@ -1,4 +1,4 @@
-//! Interrupts messages halfway for a while.
+//! Pauses messages halfway through their delivery.
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::options::{HumanDuration, OptionError};
@@ -10,13 +10,13 @@ use crate::fabric::{self, Counters, LinkRule};
 #[derive(Debug)]
 pub struct Stall;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Probability for each message.
     probability: f64,
-    /// Length of the interruption.
+    /// Length of the pause.
     time: HumanDuration,
 }
 
@@ -33,7 +33,7 @@ impl LinkFault for Stall {
     type Options = Options;
 
     const NAME: &'static str = "stall";
-    const ABOUT: &'static str = "pauses messages halfway for a while";
+    const ABOUT: &'static str = "stalls some messages halfway through their delivery";
     const COLOUR: &'static str = "#b8a86a";
 
     fn check(options: &Options) -> Result<(), OptionError> {
@@ -59,7 +59,7 @@ impl LinkFault for Stall {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.stalls
+    fn effect(counters: &Counters) -> u64 {
+        counters.stalls
     }
 }

@@ -10,12 +10,12 @@ use crate::fabric::{Bandwidth, Counters, FabricKind, LinkRule};
 #[derive(Debug)]
 pub struct Throttle;
 
-/// Its own options.
+/// Options besides those that select the links.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     rate: ByteRate,
-    /// Bytes that pass at once after a pause.
+    /// The number of bytes that may pass without delay after an idle period.
     burst: u64,
 }
 
@@ -58,7 +58,7 @@ impl LinkFault for Throttle {
         }
     }
 
-    fn effect(did: &Counters) -> u64 {
-        did.bytes_throttled
+    fn effect(counters: &Counters) -> u64 {
+        counters.bytes_throttled
     }
 }

@@ -1,4 +1,4 @@
-//! Ends nodes by SIGKILL; healing starts them.
+//! Kills nodes with SIGKILL. Healing restarts them.
 
 use serde_json::{Value as Json, json};
 
@@ -11,7 +11,7 @@ pub struct Kill;
 
 impl ProcessFault for Kill {
     const NAME: &'static str = "kill";
-    const ABOUT: &'static str = "ends nodes by SIGKILL; heals by starting them again";
+    const ABOUT: &'static str = "kills nodes with SIGKILL; heals by restarting them";
     const COLOUR: &'static str = "#e07a7a";
     type Options = NoOptions;
 

@@ -1,4 +1,4 @@
-//! Nodes are killed, started, and killed again before they are ready.
+//! Kills nodes, restarts them, and kills them again before they are ready.
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -36,8 +36,7 @@ impl Default for Options {
 
 impl ProcessFault for KillStarting {
     const NAME: &'static str = "kill-starting";
-    const ABOUT: &'static str =
-        "kills nodes while they start, several times; heals by starting them";
+    const ABOUT: &'static str = "repeatedly kills nodes during startup; heals by restarting them";
     const COLOUR: &'static str = "#b5545c";
     type Options = Options;
 
@@ -66,11 +65,15 @@ impl ProcessFault for KillStarting {
             let status = node.kill().await?;
             starts.push(json!({ "pid": pid, "state": state, "status": status }));
         }
+        // The fault counts as injected only if at least one kill happened while the node was still
+        // starting.
         let caught = |start: &&Json| start["state"] == json!(NodeState::Starting);
         match starts.iter().filter(caught).count() {
-            0 => {
-                Err("it was ready each time before it was killed; choose a shorter `after`".into())
-            }
+            0 => Err(
+                "no kill interrupted the startup, because the node was always \
+                 ready before the kill; choose a shorter `after`"
+                    .into(),
+            ),
             caught => Ok(json!({
                 "old_pid": old,
                 "status": status,

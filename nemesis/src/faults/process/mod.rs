@@ -1,8 +1,8 @@
-//! Faults of processes. Each is a [`ProcessFault`]: what it does to one node, and how to heal it if
-//! starting the node is not enough.
+//! Process faults. Each implements [`ProcessFault`], which defines how to inject the fault into one
+//! node. By default, healing restarts the node.
 //!
-//! The rest of [`Fault`] is implemented here: choosing running nodes, acting on several at once, and
-//! proof by process ids.
+//! This module implements the rest of [`Fault`]: it chooses running nodes, acts on them
+//! concurrently, and collects process ids as evidence.
 
 pub mod kill;
 pub mod kill_starting;
@@ -26,13 +26,13 @@ use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
 use super::aim::{NodeSelector, running};
-use super::split;
+use super::split_options;
+use crate::context::disk::Disk;
+use crate::context::{FaultContext, FaultTasks, NodeResults, Processes, on_each, revive};
 use crate::fault::{
     Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
-    Requirement, chooser,
+    Requirement, build_chooser,
 };
-use crate::field::disk::Disk;
-use crate::field::{FaultContext, FaultTasks, NodeResults, Processes, on_each, revive};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -45,34 +45,39 @@ const SELECTOR_FIELDS: [&str; 1] = ["nodes"];
 /// One node that a fault acts on.
 #[derive(Clone)]
 pub struct AffectedNode {
-    /// Its name.
+    /// The node's name.
     pub name: NodeId,
-    /// The process id that it had when it was chosen.
+    /// The node's process id at the time when it was chosen.
     pub chosen_pid: Option<u32>,
     detail: Arc<Json>,
     processes: Arc<dyn Processes>,
     tasks: FaultTasks,
 }
 
-/// What a fault may do to the node. Errors are messages.
-#[expect(clippy::missing_errors_doc, reason = "said once, for all of them")]
+/// The actions that a fault can take on the node. Errors are messages for the user.
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "no `# Errors` sections: the doc comment of this block covers all methods"
+)]
 impl AffectedNode {
     /// The node's state.
     pub fn state(&self) -> NodeState {
         self.processes.state(&self.name)
     }
 
-    /// Its process id, if it runs.
+    /// The node's process id, if it is running.
     pub fn pid(&self) -> Option<u32> {
         self.processes.pid(&self.name)
     }
 
-    /// The node's data directory. Fails if the node replaced it with a link, since a fault must not
-    /// damage files outside of the run.
+    /// Returns the node's data directory. Fails if the node replaced the directory with a symbolic
+    /// link, because a fault must not damage files outside of the run's directory.
     pub fn data(&self) -> Result<PathBuf, String> {
         let data = self.processes.data(&self.name)?;
         if data.is_symlink() {
-            return Err("its data directory is a link, which faults do not follow".into());
+            return Err(
+                "the node's data directory is a symbolic link; faults do not follow links".into(),
+            );
         }
         Ok(data)
     }
@@ -107,18 +112,19 @@ impl AffectedNode {
         self.processes.start(&self.name).await
     }
 
-    /// Starts the node if a fault ended it; returns its process id.
+    /// Restarts the node if a fault killed it; returns its process id.
     pub async fn revive(&self) -> Result<Option<u32>, String> {
         revive(&*self.processes, &self.name).await
     }
 
-    /// Chooses the version of later starts; returns what that version says of itself.
+    /// Selects the old or new version of the system for the node's future starts. Returns that
+    /// version's description.
     pub fn choose_version(&self, is_new: bool) -> Result<String, String> {
         self.processes.choose_version(&self.name, is_new)
     }
 
-    /// The version that the running node tells, if it can be asked.
-    pub async fn told_version(&self) -> Option<String> {
+    /// The version that the running node reports, if the target supports the query.
+    pub async fn reported_version(&self) -> Option<String> {
         self.processes.told_version(&self.name).await
     }
 
@@ -147,20 +153,21 @@ impl AffectedNode {
         self.tasks.repeat(&self.name, move || work(node.clone()));
     }
 
-    /// Stops repeated work; returns how often it was done.
+    /// Stops the background task that [`repeat`](Self::repeat) started. Returns the number of
+    /// completed repetitions.
     pub async fn end_repeated(&self) -> u64 {
         self.tasks.end(&self.name).await
     }
 
-    /// Parses a value that [`ProcessFault::draw`] put into the injection.
+    /// Parses the parameter `name`, which [`ProcessFault::draw`] recorded in the injection.
     pub fn drawn<T: DeserializeOwned>(&self, name: &str) -> Result<T, String> {
         let value = self.detail.get(name).cloned().unwrap_or_default();
         serde_json::from_value(value)
-            .map_err(|e| format!("the recorded injection has a wrong `{name}`: {e}"))
+            .map_err(|e| format!("the recorded injection has an invalid `{name}`: {e}"))
     }
 }
 
-/// A fault of processes.
+/// A fault that acts on node processes.
 pub trait ProcessFault: Send + Sync + 'static {
     /// See [`Fault::name`].
     const NAME: &'static str;
@@ -172,46 +179,46 @@ pub trait ProcessFault: Send + Sync + 'static {
     const NEEDS: Option<FaultRequirement> = None;
     /// See [`Fault::requires`].
     const REQUIRES: Option<Requirement> = None;
-    /// Which nodes it hits unless a suite says otherwise.
+    /// The default selection of nodes.
     const NODES: NodeSelector = NodeSelector::Random;
-    /// Its options, besides `nodes`.
+    /// The fault's options besides `nodes`.
     type Options: DeserializeOwned + Send + Sync + 'static;
 
     /// Checks the values of the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// Returns the path of the first invalid option, and the problem with it.
     fn check(_options: &Self::Options) -> Result<(), OptionError> {
         Ok(())
     }
 
-    /// Draws the values that an injection keeps, so that it can be repeated.
+    /// Samples the values to record in the injection, so that it can be replayed.
     fn draw(_options: &Self::Options, _rng: &mut Pcg64Mcg) -> Map<String, Json> {
         Map::new()
     }
 
-    /// Chooses which of the selected nodes it hits.
+    /// Chooses the target nodes.
     ///
     /// # Errors
-    /// Why it can hit none now.
+    /// Explains why no node is eligible now.
     fn choose(
         options: &Self::Options,
         nodes: &NodeSelector,
-        field: &FaultContext,
+        context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
-        choose(Self::NAME, nodes, Self::draw(options, rng), field, rng)
+        choose_running_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
     }
 
-    /// Whether the nodes are broken one after another.
+    /// Whether to inject into one node after another, instead of into all concurrently.
     fn is_one_by_one(_injection: &Injection) -> bool {
         false
     }
 
-    /// Injects the fault into one node; returns the proof.
+    /// Injects the fault into one node; returns the evidence.
     fn inject(node: AffectedNode) -> impl Future<Output = Result<Json, String>> + Send;
 
-    /// Heals one node; returns the proof. Idempotent.
+    /// Heals one node; returns the evidence. Must be idempotent.
     fn heal(node: AffectedNode) -> impl Future<Output = Result<Json, String>> + Send {
         async move {
             let new = node.revive().await?;
@@ -219,13 +226,13 @@ pub trait ProcessFault: Send + Sync + 'static {
         }
     }
 
-    /// Whether the fault had an effect.
+    /// Whether the fault took effect. By default, whether any node now has a new process id.
     fn took_effect(
         injection: &Injection,
-        field: &FaultContext,
+        context: &FaultContext,
         _healed: &NodeResults<Json>,
     ) -> bool {
-        replaced(injection, field)
+        replaced(injection, context)
     }
 }
 
@@ -251,61 +258,69 @@ impl<F: ProcessFault> Fault for F {
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let read = split(options, &SELECTOR_FIELDS, F::check);
-        chooser(read, |(whom, own): &(ProcessSelector, _), field, rng| {
-            let nodes = whom.nodes.clone().unwrap_or(F::NODES);
-            F::choose(own, &nodes, field, rng)
-        })
+        let parsed = split_options(options, &SELECTOR_FIELDS, F::check);
+        build_chooser(
+            parsed,
+            |(selector, own_options): &(ProcessSelector, _), context, rng| {
+                let nodes = selector.nodes.clone().unwrap_or(F::NODES);
+                F::choose(own_options, &nodes, context, rng)
+            },
+        )
     }
 
     fn inject<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            let all = injection.nodes.len().max(1);
-            let at_once = if F::is_one_by_one(injection) { 1 } else { all };
-            let mut answers = BTreeMap::new();
-            for nodes in injection.nodes.chunks(at_once) {
-                let inject = as_node(injection, field, <F as ProcessFault>::inject);
-                answers.extend(on_each(nodes, field, inject).await);
+            let node_count = injection.nodes.len().max(1);
+            let batch_size = if F::is_one_by_one(injection) {
+                1
+            } else {
+                node_count
+            };
+            let mut results = BTreeMap::new();
+            // Nodes within a batch are handled concurrently, and batches one after another.
+            for nodes in injection.nodes.chunks(batch_size) {
+                let inject = wrap_node_action(injection, context, <F as ProcessFault>::inject);
+                results.extend(on_each(nodes, context, inject).await);
             }
-            injected(answers)
+            injected(results)
         })
     }
 
     fn heal<'a>(
         &'a self,
         injection: &'a Injection,
-        field: &'a FaultContext,
+        context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            let answers = on_each(
+            let results = on_each(
                 &injection.nodes,
-                field,
-                as_node(injection, field, <F as ProcessFault>::heal),
+                context,
+                wrap_node_action(injection, context, <F as ProcessFault>::heal),
             )
             .await;
             HealOutcome {
-                bit: F::took_effect(injection, field, &answers),
-                proof: proof_of(answers),
+                bit: F::took_effect(injection, context, &results),
+                proof: proof_of(results),
             }
         })
     }
 }
 
-/// Adapts `act` to [`on_each`].
-fn as_node<W>(
+/// Adapts `act`, which takes an [`AffectedNode`], to the callback that [`on_each`] expects.
+fn wrap_node_action<W>(
     injection: &Injection,
-    field: &FaultContext,
+    context: &FaultContext,
     act: impl Fn(AffectedNode) -> W,
 ) -> impl Fn(Arc<dyn Processes>, NodeId) -> W {
     let detail = Arc::new(injection.detail.clone());
-    let tasks = field.tasks.clone();
+    let tasks = context.tasks.clone();
     move |processes, node| {
         act(AffectedNode {
-            chosen_pid: pid_in(&detail, &node),
+            chosen_pid: recorded_pid(&detail, &node),
             processes,
             name: node,
             detail: Arc::clone(&detail),
@@ -314,23 +329,24 @@ fn as_node<W>(
     }
 }
 
-/// Chooses running nodes, and keeps their process ids to prove a replacement.
-fn choose(
+/// Chooses running nodes for a fault, and records their process ids. A changed process id later
+/// shows that a node was restarted.
+fn choose_running_nodes(
     fault: &str,
-    aim: &NodeSelector,
-    drawn: Map<String, Json>,
-    field: &FaultContext,
+    selector: &NodeSelector,
+    parameters: Map<String, Json>,
+    context: &FaultContext,
     rng: &mut Pcg64Mcg,
 ) -> Result<Injection, String> {
-    let nodes = aim.choose(field, &running(field), rng);
+    let nodes = selector.choose(context, &running(context), rng);
     if nodes.is_empty() {
-        return Err(aim.no_eligible_node(field));
+        return Err(selector.no_eligible_node(context));
     }
     let pids: Map<String, Json> = nodes
         .iter()
-        .map(|node| (node.to_string(), json!(field.processes.pid(node))))
+        .map(|node| (node.to_string(), json!(context.processes.pid(node))))
         .collect();
-    let mut detail = drawn;
+    let mut detail = parameters;
     detail.insert("pids".into(), pids.into());
     Ok(Injection {
         fault: fault.to_owned(),
@@ -341,51 +357,55 @@ fn choose(
     })
 }
 
-fn pid_in(detail: &Json, node: &str) -> Option<u32> {
+fn recorded_pid(detail: &Json, node: &str) -> Option<u32> {
     let pid = detail.get("pids")?.get(node)?.as_u64()?;
     u32::try_from(pid).ok()
 }
 
-/// Replaces the process ids in a recorded injection by those of the processes that run now.
-pub fn refreshed(injection: &Injection, field: &FaultContext) -> Injection {
+/// Replaces the process ids in a recorded injection by the current ones.
+pub fn refreshed(injection: &Injection, context: &FaultContext) -> Injection {
     let mut injection = injection.clone();
     if let Some(Json::Object(pids)) = injection.detail.get_mut("pids") {
         for (node, pid) in pids.iter_mut() {
-            let known = field.nodes.iter().any(|known| **known == **node);
-            *pid = json!(known.then(|| field.processes.pid(node)).flatten());
+            let known = context.nodes.iter().any(|known| **known == **node);
+            *pid = json!(known.then(|| context.processes.pid(node)).flatten());
         }
     }
     injection
 }
 
-/// Turns the answers of nodes into a proof, errors included.
-pub fn proof_of(answers: NodeResults<Json>) -> Json {
-    answers
+/// Converts per-node results into a JSON object that maps each node to its evidence or its error.
+pub fn proof_of(results: NodeResults<Json>) -> Json {
+    results
         .into_iter()
-        .map(|(node, answer)| {
-            let answer = answer.unwrap_or_else(|problem| json!({ "problem": problem }));
-            (node.to_string(), answer)
+        .map(|(node, result)| {
+            let result = result.unwrap_or_else(|problem| json!({ "problem": problem }));
+            (node.to_string(), result)
         })
         .collect::<Map<_, _>>()
         .into()
 }
 
-/// The outcome of injecting: in force if any node has the fault.
-pub fn injected(answers: NodeResults<Json>) -> InjectionOutcome {
-    if answers.values().any(Result::is_ok) {
-        return InjectionOutcome::Installed(proof_of(answers));
+/// Combines the per-node results of an injection. The fault counts as installed if it succeeded on
+/// at least one node, and as skipped otherwise.
+pub fn injected(results: NodeResults<Json>) -> InjectionOutcome {
+    if results.values().any(Result::is_ok) {
+        return InjectionOutcome::Installed(proof_of(results));
     }
-    let problems: Vec<String> = answers
+    let problems: Vec<String> = results
         .iter()
-        .filter_map(|(node, answer)| Some(format!("{node}: {}", answer.as_ref().err()?)))
+        .filter_map(|(node, result)| Some(format!("{node}: {}", result.as_ref().err()?)))
         .collect();
     InjectionOutcome::Skipped(problems.join("; "))
 }
 
-/// Whether any of the injection's nodes runs with another process id than when it was chosen.
-pub fn replaced(injection: &Injection, field: &FaultContext) -> bool {
+/// Whether any of the injection's nodes now runs under a different process id.
+pub fn replaced(injection: &Injection, context: &FaultContext) -> bool {
     injection.nodes.iter().any(|node| {
-        let (old, new) = (pid_in(&injection.detail, node), field.processes.pid(node));
+        let (old, new) = (
+            recorded_pid(&injection.detail, node),
+            context.processes.pid(node),
+        );
         old.is_some() && new.is_some() && old != new
     })
 }

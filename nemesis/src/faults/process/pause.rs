@@ -1,4 +1,4 @@
-//! Freezes nodes by SIGSTOP; healing sends SIGCONT.
+//! Freezes nodes with SIGSTOP. Healing sends SIGCONT.
 
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
@@ -6,35 +6,36 @@ use serde_json::{Value as Json, json};
 use tribunal_results::NodeState;
 
 use super::{AffectedNode, ProcessFault};
+use crate::context::{FaultContext, NodeResults};
 use crate::fault::Injection;
 use crate::faults::NoOptions;
-use crate::field::{FaultContext, NodeResults};
 
 /// The fault `pause`.
 #[derive(Debug)]
 pub struct Pause;
 
-/// The process state in `/proc` (`T` means stopped by a signal), if there is a `/proc`.
-fn kernel_state(pid: Option<u32>) -> Option<char> {
+/// Reads the process's state letter from `/proc`, where `T` means stopped by a signal. Returns
+/// `None` if the state cannot be read.
+fn read_process_state(pid: Option<u32>) -> Option<char> {
     let stat = Stat::from_file(format!("/proc/{}/stat", pid?)).ok()?;
     Some(stat.state)
 }
 
 impl ProcessFault for Pause {
     const NAME: &'static str = "pause";
-    const ABOUT: &'static str = "freezes nodes by SIGSTOP; heals by SIGCONT";
+    const ABOUT: &'static str = "pauses nodes with SIGSTOP; heals with SIGCONT";
     const COLOUR: &'static str = "#7a9ee0";
     type Options = NoOptions;
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let pid = node.pid();
         node.pause().await?;
-        Ok(json!({ "pid": pid, "kernel_state": kernel_state(pid) }))
+        Ok(json!({ "pid": pid, "kernel_state": read_process_state(pid) }))
     }
 
     async fn heal(node: AffectedNode) -> Result<Json, String> {
         let pid = node.pid();
-        let before = kernel_state(pid);
+        let before = read_process_state(pid);
         // Without `/proc`, use the state that the controller remembers.
         let was_stopped = match before {
             Some(letter) => letter == 'T',
@@ -45,7 +46,7 @@ impl ProcessFault for Pause {
             "pid": pid,
             "was_stopped": was_stopped,
             "kernel_state_before": before,
-            "kernel_state": kernel_state(pid),
+            "kernel_state": read_process_state(pid),
         }))
     }
 
@@ -63,7 +64,7 @@ mod tests {
     use nix::unistd::Pid;
 
     #[test]
-    fn the_kernel_shows_a_stopped_process_as_stopped_and_nothing_of_one_that_is_gone() {
+    fn kernel_state_reports_stopped_and_missing_processes() {
         let mut child = std::process::Command::new("sleep")
             .arg("60")
             .spawn()
@@ -72,11 +73,11 @@ mod tests {
         kill(pid, Signal::SIGSTOP).unwrap();
         let stopped = waitpid(pid, Some(WaitPidFlag::WUNTRACED)).unwrap();
         assert_eq!(stopped, WaitStatus::Stopped(pid, Signal::SIGSTOP));
-        let seen = kernel_state(Some(child.id()));
+        let seen = read_process_state(Some(child.id()));
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(seen, Some('T'));
-        assert_eq!(kernel_state(Some(child.id())), None);
-        assert_eq!(kernel_state(None), None);
+        assert_eq!(read_process_state(Some(child.id())), None);
+        assert_eq!(read_process_state(None), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Ends nodes and starts them again: at once or after a while, together or one after another.
+//! Restarts nodes, immediately or after a downtime, together or one after another.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 use super::{AffectedNode, ProcessFault};
 use crate::fault::Injection;
 
-/// Limit of `down`, so that injecting ends in time.
+/// The maximum value of the option `down` (the downtime). It ensures that the injection finishes
+/// within its time limit.
 const DOWN_MAX: Duration = Duration::from_secs(2);
 /// How long a rolling restart waits for each node to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fault `restart`.
 #[derive(Debug)]
@@ -34,7 +35,7 @@ enum RestartSignal {
 enum RestartOrder {
     #[default]
     Together,
-    /// One after another, each when the one before is ready again.
+    /// One after another, each after the previous one is ready again.
     Rolling,
 }
 
@@ -49,7 +50,8 @@ pub struct Options {
 
 impl ProcessFault for Restart {
     const NAME: &'static str = "restart";
-    const ABOUT: &'static str = "ends nodes by SIGTERM and starts them again, at once or rolling";
+    const ABOUT: &'static str =
+        "stops nodes with SIGTERM and restarts them, all together or one by one";
     const COLOUR: &'static str = "#7f7a55";
     type Options = Options;
 
@@ -58,7 +60,7 @@ impl ProcessFault for Restart {
             Some(down) if down.to.0 > DOWN_MAX => Err(OptionError::new(
                 "down",
                 format!(
-                    "must be at most {}; for longer, use `terminate` and a longer `hold`",
+                    "must be at most {}; for a longer downtime, use `terminate` with a longer `hold`",
                     HumanDuration(DOWN_MAX)
                 ),
             )),
@@ -92,7 +94,7 @@ impl ProcessFault for Restart {
         let new = node.start().await?;
         let mut proof = json!({ "old_pid": old, "status": status, "new_pid": new });
         if node.drawn::<RestartOrder>("order")? == RestartOrder::Rolling {
-            let ready = timeout(READY_WITHIN, node.ready()).await;
+            let ready = timeout(READY_TIMEOUT, node.ready()).await;
             proof["ready"] = json!(matches!(ready, Ok(Ok(()))));
         }
         Ok(proof)

@@ -9,12 +9,13 @@ use tokio::time::{Instant, sleep};
 use tribunal_results::options::{HumanDuration, OptionError};
 
 use super::{AffectedNode, ProcessFault};
+use crate::context::{FaultContext, NodeResults};
 use crate::fault::Injection;
-use crate::field::{FaultContext, NodeResults};
 
-/// The shortest period: stopping a node takes a few milliseconds by itself.
+/// The minimum value of the option `period`. Merely pausing a node takes a few milliseconds.
 const PERIOD_MIN: Duration = Duration::from_millis(20);
-/// The longest period, and the longest stop: healing waits for its end.
+/// The maximum value of the option `period`, and the maximum length of one pause. The limit exists
+/// because healing must wait for the current period to end.
 const PERIOD_MAX: Duration = Duration::from_secs(1);
 
 /// The fault `slow-cpu`.
@@ -25,9 +26,9 @@ pub struct SlowCpu;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// The share of the time in which they run.
+    /// The fraction of time in which the nodes run.
     share: f64,
-    /// Nodes are stopped about once in this time.
+    /// Nodes are stopped about once per period.
     period: HumanDuration,
 }
 
@@ -42,7 +43,7 @@ impl Default for Options {
 
 impl ProcessFault for SlowCpu {
     const NAME: &'static str = "slow-cpu";
-    const ABOUT: &'static str = "limits the CPU time of nodes by SIGSTOP and SIGCONT";
+    const ABOUT: &'static str = "limits the CPU time of nodes by alternating SIGSTOP and SIGCONT";
     const COLOUR: &'static str = "#5566c0";
     type Options = Options;
 
@@ -70,14 +71,15 @@ impl ProcessFault for SlowCpu {
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let (runs, stops): (HumanDuration, HumanDuration) =
             (node.drawn("runs")?, node.drawn("stops")?);
-        let pid = node.pid().ok_or("it does not run")?;
-        let rest = stops.0.as_secs_f64() / runs.0.as_secs_f64();
+        let pid = node.pid().ok_or("the node is not running")?;
+        let stop_ratio = stops.0.as_secs_f64() / runs.0.as_secs_f64();
         node.repeat(move |node| async move {
             let start = Instant::now();
             sleep(runs.0).await;
             node.pause().await?;
-            // The node ran for longer than `runs`: until the kernel had stopped all its processes.
-            let stop = start.elapsed().as_secs_f64() * rest;
+            // Pausing takes time, so the node ran for longer than `runs`. Lengthen the pause in
+            // proportion, so that the node still runs for the configured fraction of the time.
+            let stop = start.elapsed().as_secs_f64() * stop_ratio;
             let stop = Duration::try_from_secs_f64(stop).unwrap_or(PERIOD_MAX);
             sleep(stop.min(PERIOD_MAX)).await;
             node.resume().await
@@ -91,7 +93,7 @@ impl ProcessFault for SlowCpu {
         Ok(json!({ "pid": node.pid(), "times_stopped": stopped }))
     }
 
-    /// The kernel showed a node as stopped at least once.
+    /// Whether the kernel showed a node as stopped at least once.
     fn took_effect(_: &Injection, _: &FaultContext, healed: &NodeResults<Json>) -> bool {
         let was_stopped = |proof: &Json| proof["times_stopped"].as_u64() > Some(0);
         healed.values().flatten().any(was_stopped)
@@ -101,37 +103,37 @@ impl ProcessFault for SlowCpu {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::context::fake::fake_context;
     use crate::faults::heal_all;
-    use crate::faults::tests::{heal, installed, resolved};
-    use crate::field::fake::field;
+    use crate::faults::tests::{expect_installed, heal, resolve_fault};
 
     #[tokio::test(start_paused = true)]
     async fn a_node_is_stopped_again_and_again_until_it_is_healed() {
-        let (field, fake) = field(1).await;
+        let (context, fake) = fake_context(1).await;
         let options = json!({ "nodes": "all", "share": 0.25 });
-        let injection = resolved("slow-cpu", &options, &field);
-        let proof = installed(&injection, &field).await;
+        let injection = resolve_fault("slow-cpu", &options, &context);
+        let proof = expect_installed(&injection, &context).await;
         assert_eq!(
             (&proof["n1"]["runs"], &proof["n1"]["stops"]),
             (&json!("25ms"), &json!("75ms"))
         );
         sleep(Duration::from_millis(950)).await;
-        let healed = heal(&injection, &field).await;
+        let healed = heal(&injection, &context).await;
         assert!(healed.bit);
         assert_eq!(healed.proof["n1"]["times_stopped"], 10);
         assert_eq!(fake.calls().join(","), ["pause n1,resume n1"; 10].join(","));
         sleep(Duration::from_secs(1)).await;
         assert_eq!(fake.calls().len(), 20, "it goes on");
-        assert!(!heal(&injection, &field).await.bit, "healed already");
+        assert!(!heal(&injection, &context).await.bit, "healed already");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_heals_everything_ends_it_too() {
-        let (field, fake) = field(1).await;
-        let injection = resolved("slow-cpu", &Json::Null, &field);
-        installed(&injection, &field).await;
+    async fn heal_all_stops_the_throttling() {
+        let (context, fake) = fake_context(1).await;
+        let injection = resolve_fault("slow-cpu", &Json::Null, &context);
+        expect_installed(&injection, &context).await;
         sleep(Duration::from_millis(50)).await;
-        assert_eq!(heal_all(&field).await, Vec::<String>::new());
+        assert_eq!(heal_all(&context).await, Vec::<String>::new());
         let calls = fake.calls();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(fake.calls(), calls);

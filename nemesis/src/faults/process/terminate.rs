@@ -1,4 +1,4 @@
-//! Ends nodes by SIGTERM; healing starts them.
+//! Stops nodes with SIGTERM. Healing restarts them.
 
 use serde_json::{Value as Json, json};
 
@@ -11,7 +11,7 @@ pub struct Terminate;
 
 impl ProcessFault for Terminate {
     const NAME: &'static str = "terminate";
-    const ABOUT: &'static str = "ends nodes by SIGTERM; heals by starting them again";
+    const ABOUT: &'static str = "stops nodes with SIGTERM; heals by restarting them";
     const COLOUR: &'static str = "#c98a6b";
     type Options = NoOptions;
 

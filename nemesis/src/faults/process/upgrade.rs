@@ -1,8 +1,7 @@
-//! Changes the version of nodes: each ends, and starts again with another one on the same data.
+//! Restarts nodes with another version on the same data.
 //!
-//! While some nodes have the old version, one after the other gets the new one, or all at once with
-//! `nodes: all`. Once all have it but those that are left behind, they go back. Now and then a node
-//! goes back before.
+//! Nodes are upgraded one at a time, or all at once with `nodes: all`. Once all but `left_behind`
+//! of them are upgraded, they are downgraded again. Occasionally a node is downgraded earlier.
 
 use std::time::Duration;
 
@@ -14,15 +13,16 @@ use serde_json::{Map, Value as Json, json};
 use tokio::time::timeout;
 use tribunal_results::NodeId;
 
-use super::{AffectedNode, ProcessFault, choose};
+use super::{AffectedNode, ProcessFault, choose_running_nodes};
+use crate::context::FaultContext;
 use crate::fault::{Injection, Requirement};
 use crate::faults::aim::{NodeSelector, running};
-use crate::field::FaultContext;
 
 /// How long a node may take to become ready while the fault is injected.
-const READY_WITHIN: Duration = Duration::from_secs(3);
-/// In a mixed cluster, one of so many changes goes back.
-const BACK_ONE_IN: u32 = 4;
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// While the cluster runs both versions, a version change is a downgrade with probability 1 /
+/// `DOWNGRADE_ONE_IN`.
+const DOWNGRADE_ONE_IN: u32 = 4;
 
 /// The fault `upgrade`.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct Upgrade;
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Whether nodes go back to the old version, too.
+    /// Whether nodes are also downgraded.
     downgrade: bool,
     /// How many nodes keep the old version.
     left_behind: usize,
@@ -49,7 +49,7 @@ impl Default for Options {
 
 impl ProcessFault for Upgrade {
     const NAME: &'static str = "upgrade";
-    const ABOUT: &'static str = "ends a node, and starts it with another version on the same data";
+    const ABOUT: &'static str = "restarts a node with another version, keeping its data";
     const COLOUR: &'static str = "#4f8f6b";
     const REQUIRES: Option<Requirement> = Some(Requirement::Versions);
     const NODES: NodeSelector = NodeSelector::One;
@@ -58,39 +58,44 @@ impl ProcessFault for Upgrade {
     fn choose(
         options: &Options,
         nodes: &NodeSelector,
-        field: &FaultContext,
+        context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
-        let mut changeable = nodes.among(&running(field));
-        changeable.retain(|node| field.processes.has_new_version(node).is_some());
+        let mut changeable = nodes.retain_candidates(&running(context));
+        changeable.retain(|node| context.processes.has_new_version(node).is_some());
         if changeable.is_empty() {
-            return Err("none of the nodes that run has two versions".into());
+            return Err("no running node has both an old and a new version configured".into());
         }
-        let is_new = |node: &NodeId| field.processes.has_new_version(node) == Some(true);
+        let is_new = |node: &NodeId| context.processes.has_new_version(node) == Some(true);
         let (new, mut old): (Vec<NodeId>, Vec<NodeId>) = changeable.into_iter().partition(is_new);
         let upgradable = old.len().saturating_sub(options.left_behind);
+        // Downgrade when nothing is left to upgrade, and occasionally in a mixed cluster.
         let upgrades = match (upgradable, options.downgrade) {
-            (0, false) => return Err("every node that may has the new version".into()),
-            (0, true) if new.is_empty() => return Err("every node is left behind".into()),
+            (0, false) => return Err("all eligible nodes are already upgraded".into()),
+            (0, true) if new.is_empty() => return Err("`left_behind` excludes every node".into()),
             (0, true) => false,
-            (_, downgrade) => !downgrade || new.is_empty() || !rng.random_ratio(1, BACK_ONE_IN),
+            (_, downgrade) => {
+                !downgrade || new.is_empty() || !rng.random_ratio(1, DOWNGRADE_ONE_IN)
+            }
         };
-        let mut among = field.clone();
-        among.nodes = new;
+        // Offer the selector only the nodes that can be upgraded, or only those that can be
+        // downgraded.
+        let mut eligible = context.clone();
+        eligible.nodes = new;
         if upgrades {
             if upgradable < old.len() {
                 old.shuffle(rng);
                 old.truncate(upgradable);
             }
-            among.nodes = field
+            eligible.nodes = context
                 .nodes
                 .iter()
-                .filter(|it| old.contains(it))
+                .filter(|node| old.contains(node))
                 .cloned()
                 .collect();
         }
         let drawn = Map::from_iter([("upgrades".to_owned(), json!(upgrades))]);
-        let mut injection = choose(Self::NAME, nodes, drawn, &among, rng)?;
+        let mut injection = choose_running_nodes(Self::NAME, nodes, drawn, &eligible, rng)?;
         if !upgrades {
             injection.what = format!("downgrade {}", injection.nodes.join(","));
         }
@@ -99,30 +104,33 @@ impl ProcessFault for Upgrade {
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let upgrades: bool = node.drawn("upgrades")?;
-        let told_before = told(&node).await;
+        let reported_before = query_version(&node).await;
+        // `choose_version` returns the description of the selected version. Select the node's
+        // current version first, to get its description for the comparison below.
         let before = node.choose_version(!upgrades)?;
         let version = node.choose_version(upgrades)?;
         let (old, status) = (node.pid(), node.terminate().await?);
         let new = node.start().await?;
-        let ready = timeout(READY_WITHIN, node.ready()).await;
-        let told = told(&node).await;
-        if let Some(told) = told
+        let ready = timeout(READY_TIMEOUT, node.ready()).await;
+        let reported = query_version(&node).await;
+        // A node that still reports its old version was not really changed.
+        if let Some(reported) = reported
             .as_ref()
-            .filter(|_| before != version && told == told_before)
+            .filter(|_| before != version && reported == reported_before)
         {
             let name = &node.name;
             return Err(format!(
-                "{name} was started with {version}, but still says that its version is {told}"
+                "{name} was started with {version}, but still reports version {reported}"
             ));
         }
         Ok(json!({
             "old_pid": old, "status": status, "new_pid": new, "version": version,
-            "ready": matches!(ready, Ok(Ok(()))), "told": told,
+            "ready": matches!(ready, Ok(Ok(()))), "told": reported,
         }))
     }
 }
 
-async fn told(node: &AffectedNode) -> Option<String> {
-    let told = timeout(READY_WITHIN, node.told_version()).await;
-    told.ok().flatten()
+async fn query_version(node: &AffectedNode) -> Option<String> {
+    let version = timeout(READY_TIMEOUT, node.reported_version()).await;
+    version.ok().flatten()
 }

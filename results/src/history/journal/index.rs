@@ -1,7 +1,7 @@
 //! An index of the operations in a history file, for tools that show only parts of a long history.
 //!
-//! An entry takes 72 bytes. It has the positions of the operation's events in the file, from which
-//! arguments and answers are read when they are shown.
+//! Each operation takes 72 bytes in the index. Its argument and answer are not stored. Instead, the
+//! index has the file offsets of the operation's events, so that they can be read on demand.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -10,72 +10,78 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde::Serialize;
 
-use super::plain::FastLineReader;
-use super::{BoundedLineReader, LINE_BYTES_MAX, LineTermination, ReadError, parse};
+use super::fast_path::FastLineReader;
+pub use super::fast_path::SkimmedClientEvent;
+use super::{BoundedLineReader, LINE_BYTES_MAX, LineTermination, ReadError, parse_json_line};
 use crate::history::event::{EventBody, EventLine, EventType, HistoryEvent, Process, process_of};
 use crate::history::{EventStamp, History, HistoryBuilder};
 use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 
 earlier_names!(history::journal::index);
 
-/// The highest number of operations in an index.
+/// The maximum number of operations in an index.
 pub const OPERATIONS_MAX: usize = 4_000_000;
-/// Stands for the position of a missing completion.
-const NOWHERE: u64 = u64::MAX;
+/// The sentinel file offset for the completion of an operation that never completed.
+const NO_OFFSET: u64 = u64::MAX;
 
-/// The entry of one operation.
+/// The index entry of one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct IndexedOperation {
     pub index: u64,
-    /// Index of the completion; 0 if there is none.
+    /// The index of the completion event in the history; 0 if the operation never completed.
     pub returned: u64,
     pub from: Nanos,
-    /// The time of the completion, or of the end of the record.
+    /// The time at which the operation completed. If it never did, this is the time at which the
+    /// history ends.
     pub until: Nanos,
-    /// The position of the invocation in the file, in bytes.
-    asked_at: u64,
-    /// The position of the completion in the file, or [`NOWHERE`].
-    ended_at: u64,
+    /// The byte offset of the invocation in the file.
+    invocation_offset: u64,
+    /// The byte offset of the completion in the file, or [`NO_OFFSET`].
+    completion_offset: u64,
     pub process: u64,
-    /// The number of the key in [`JournalIndex::keys`].
+    /// The operation's key, as its number in [`JournalIndex::keys`].
     pub key: u32,
-    /// The number of the node in [`JournalIndex::nodes`].
+    /// The node that the operation was sent to, as its number in [`JournalIndex::nodes`].
     pub node: u32,
     pub kind: OperationKind,
-    /// 0 ok, 1 fail, 2 info.
+    /// The outcome of the operation: 0 for ok, 1 for fail, 2 for info.
     pub outcome: u8,
 }
 
 impl IndexedOperation {
-    /// Reads the operation and its outcome from the file; `None` if that has changed.
+    /// Reads the operation and its outcome from the file; `None` if the file has changed.
     pub fn read(&self, mut file: impl Read + Seek) -> Option<(Operation, Option<Outcome>)> {
-        let asked = HistoryEvent::from_line(line_at(&mut file, self.asked_at)?, None).ok()?;
-        let EventBody::Invoke(operation) = asked.body else {
+        let invocation =
+            HistoryEvent::from_line(read_line_at(&mut file, self.invocation_offset)?, None).ok()?;
+        let EventBody::Invoke(operation) = invocation.body else {
             return None;
         };
-        let ended = match self.ended_at {
-            NOWHERE => None,
-            at => line_at(&mut file, at)
+        let completion = match self.completion_offset {
+            NO_OFFSET => None,
+            offset => read_line_at(&mut file, offset)
                 .and_then(|line| HistoryEvent::from_line(line, Some(&operation)).ok()),
         };
-        match ended.map(|event| event.body) {
+        match completion.map(|event| event.body) {
             Some(EventBody::Complete(_, outcome)) => Some((operation, Some(outcome))),
             _ => Some((operation, None)),
         }
     }
 }
 
-fn line_at(file: &mut (impl Read + Seek), at: u64) -> Option<EventLine> {
-    file.seek(SeekFrom::Start(at)).ok()?;
+fn read_line_at(file: &mut (impl Read + Seek), offset: u64) -> Option<EventLine> {
+    file.seek(SeekFrom::Start(offset)).ok()?;
     let file = file.take(LINE_BYTES_MAX as u64);
     let mut line = Vec::new();
     let mut file = BufReader::with_capacity(1 << 10, file);
     file.read_until(b'\n', &mut line).ok()?;
-    parse(&line).ok()
+    parse_json_line(&line).ok()
 }
 
-/// Numbers distinct names; 0 is the empty name.
+/// Assigns a number to each distinct name. The empty name is 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameInterner {
     list: Vec<Arc<str>>,
@@ -93,7 +99,7 @@ impl Default for NameInterner {
     }
 }
 
-/// As the list of all names.
+/// Serializes as the list of all names.
 impl Serialize for NameInterner {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.list.serialize(serializer)
@@ -101,7 +107,7 @@ impl Serialize for NameInterner {
 }
 
 impl NameInterner {
-    /// The number of a name, which is added if it is new.
+    /// Interns a name and returns its number.
     pub fn number(&mut self, name: &str) -> u32 {
         if let Some(&number) = self.numbers.get(name) {
             return number;
@@ -117,7 +123,7 @@ impl NameInterner {
         self.list.len()
     }
 
-    /// The name with this number.
+    /// Returns the name with this number, or an empty string if there is none.
     pub fn name(&self, number: u32) -> &str {
         self.list.get(number as usize).map_or("", |name| name)
     }
@@ -130,7 +136,10 @@ impl NameInterner {
 
 /// The index of a history file.
 #[derive(Debug, Default)]
-#[expect(missing_docs, reason = "the names say what they are")]
+#[expect(
+    missing_docs,
+    reason = "fields with self-explanatory names need no docs"
+)]
 pub struct JournalIndex {
     /// The operations in the order of invocation.
     pub entries: Vec<IndexedOperation>,
@@ -139,63 +148,66 @@ pub struct JournalIndex {
     /// A history with the events of the nemesis only.
     pub nemesis: History,
     pub end: Nanos,
-    /// Whether operations beyond [`OPERATIONS_MAX`] are missing.
+    /// Whether the index was truncated at [`OPERATIONS_MAX`] operations.
     pub cut: bool,
 }
 
 impl JournalIndex {
-    /// Indexes a history file. Calls `told` with the position of each event.
-    pub fn read(input: impl BufRead, mut told: impl FnMut(u64)) -> io::Result<Self> {
-        let mut building = JournalIndexBuilder::default();
-        skim(input, 0, |at, line| {
-            told(at);
-            building.take(at, line);
+    /// Indexes a history file. Calls `on_progress` with the byte offset of each event.
+    pub fn read(input: impl BufRead, mut on_progress: impl FnMut(u64)) -> io::Result<Self> {
+        let mut builder = JournalIndexBuilder::default();
+        skim(input, 0, |offset, line| {
+            on_progress(offset);
+            builder.add_line(offset, line);
         })?;
-        let mut index = building.index;
-        index.nemesis = building.nemesis.finish();
+        let mut index = builder.index;
+        index.nemesis = builder.nemesis.finish();
+        // Operations that never completed last until the end of the record.
         for entry in &mut index.entries {
             entry.until = entry.until.min(index.end);
         }
         Ok(index)
     }
 
-    /// Finds an operation by the index of its invocation, and returns its place in `entries`.
+    /// Finds an operation by the index of its invocation, and returns its position in `entries`.
     pub fn place(&self, index: u64) -> Option<u32> {
-        let at = self
+        let position = self
             .entries
             .binary_search_by_key(&index, |e| e.index)
             .ok()?;
-        u32::try_from(at).ok()
+        u32::try_from(position).ok()
     }
 
-    /// The operation at a place in `entries`.
-    pub fn entry(&self, place: u32) -> Option<&IndexedOperation> {
-        self.entries.get(place as usize)
+    /// Returns the operation at `position` in `entries`; `None` if that is out of range.
+    pub fn entry(&self, position: u32) -> Option<&IndexedOperation> {
+        self.entries.get(position as usize)
     }
 }
 
 #[derive(Default)]
 struct JournalIndexBuilder {
     index: JournalIndex,
-    /// The place of each client's outstanding operation.
+    /// The position in `entries` of each client's outstanding operation.
     outstanding: FxHashMap<u64, usize>,
     nemesis: HistoryBuilder,
 }
 
 impl JournalIndexBuilder {
-    fn take(&mut self, at: u64, line: SkimmedLine<'_>) {
+    fn add_line(&mut self, offset: u64, line: SkimmedLine<'_>) {
         let time = match line {
             SkimmedLine::Nemesis(event) => {
                 let time = event.time;
-                self.nemesis.skip_to(event.index);
-                // Events that break a rule are not shown.
+                // The builder `nemesis` expects consecutive event indexes, but receives no client
+                // events. Tell it to skip their indexes.
+                self.nemesis.skip_to_index(event.index);
+                // A nemesis event that would make the history malformed is left out of the index.
                 let _refused = self.nemesis.push(event);
                 time
             }
             SkimmedLine::Client(event) => {
                 match event.kind {
-                    EventType::Invoke => self.invoke(at, &event),
-                    _ => self.complete(at, &event),
+                    EventType::Invoke => self.add_invocation(offset, &event),
+                    _ => self.add_completion(offset, &event),
                 }
                 event.stamp.time
             }
@@ -203,9 +215,11 @@ impl JournalIndexBuilder {
         self.index.end = self.index.end.max(time);
     }
 
-    fn invoke(&mut self, at: u64, event: &SkimmedClientEvent<'_>) {
+    fn add_invocation(&mut self, offset: u64, event: &SkimmedClientEvent<'_>) {
         let index = &mut self.index;
         if index.entries.len() >= OPERATIONS_MAX {
+            // The index is full, so drop this operation. Its completion will find no outstanding
+            // entry, and will be ignored too.
             index.cut = true;
             return;
         }
@@ -220,8 +234,8 @@ impl JournalIndexBuilder {
             returned: 0,
             from: event.stamp.time,
             until: Nanos::MAX,
-            asked_at: at,
-            ended_at: NOWHERE,
+            invocation_offset: offset,
+            completion_offset: NO_OFFSET,
             process: event.process,
             key,
             node: index.nodes.number(event.node.as_deref().unwrap_or("")),
@@ -230,13 +244,13 @@ impl JournalIndexBuilder {
         });
     }
 
-    fn complete(&mut self, at: u64, event: &SkimmedClientEvent<'_>) {
-        let place = self.outstanding.remove(&event.process);
-        let Some(entry) = place.and_then(|place| self.index.entries.get_mut(place)) else {
+    fn add_completion(&mut self, offset: u64, event: &SkimmedClientEvent<'_>) {
+        let position = self.outstanding.remove(&event.process);
+        let Some(entry) = position.and_then(|position| self.index.entries.get_mut(position)) else {
             return;
         };
         (entry.returned, entry.until) = (event.stamp.index, event.stamp.time);
-        entry.ended_at = at;
+        entry.completion_offset = offset;
         entry.outcome = event.kind.outcome_number();
     }
 }
@@ -250,49 +264,35 @@ pub enum SkimmedLine<'a> {
     Nemesis(HistoryEvent),
 }
 
-/// The event of a client, without its value.
-#[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "the names say what they are")]
-pub struct SkimmedClientEvent<'a> {
-    pub stamp: EventStamp,
-    pub process: u64,
-    /// The node to which the client is bound, if any.
-    pub node: Option<Cow<'a, str>>,
-    /// An invocation, or the kind of completion.
-    pub kind: EventType,
-    pub f: OperationKind,
-    /// The key of the object, if the operation has one.
-    pub key: Option<Scalar>,
-}
-
-/// Calls `take` with each event and its position in the file. `input` begins at the position `at`.
-/// Lines that are not events are ignored. Stops at a line that is too long or has no end yet, and
-/// returns its position, from which a later call can continue.
+/// Calls `visit` with each event and its byte offset in the file. `input` starts at `offset`. Lines
+/// that are not events are ignored. Stops at a line that is too long or still incomplete, and
+/// returns its offset, from which a later call can resume.
 pub fn skim(
     mut input: impl BufRead,
-    mut at: u64,
-    mut take: impl FnMut(u64, SkimmedLine<'_>),
+    mut offset: u64,
+    mut visit: impl FnMut(u64, SkimmedLine<'_>),
 ) -> io::Result<u64> {
-    let (mut plain, mut line) = (FastLineReader::default(), Vec::new());
+    let (mut fast_reader, mut line) = (FastLineReader::default(), Vec::new());
     let mut lines = BoundedLineReader::new(&mut input);
     loop {
-        match lines.next(&mut line) {
+        match lines.read_line(&mut line) {
             Ok(LineTermination::Newline) => {}
-            Ok(LineTermination::Cut | LineTermination::Nothing) | Err(ReadError::Line { .. }) => {
-                return Ok(at);
+            Ok(LineTermination::Truncated | LineTermination::EndOfFile)
+            | Err(ReadError::Line { .. }) => {
+                return Ok(offset);
             }
             Err(ReadError::Io(e)) => return Err(e),
         }
-        let quick = plain.skim(&line).map(SkimmedLine::Client);
-        if let Some(skimmed) = quick.or_else(|| parse_any_line(&line)) {
-            take(at, skimmed);
+        let fast = fast_reader.skim_line(&line).map(SkimmedLine::Client);
+        if let Some(skimmed) = fast.or_else(|| skim_with_general_parser(&line)) {
+            visit(offset, skimmed);
         }
-        at += line.len() as u64 + 1;
+        offset += line.len() as u64 + 1;
     }
 }
 
-fn parse_any_line(line: &[u8]) -> Option<SkimmedLine<'_>> {
-    let line: EventLine = parse(line).ok()?;
+fn skim_with_general_parser(line: &[u8]) -> Option<SkimmedLine<'_>> {
+    let line: EventLine = parse_json_line(line).ok()?;
     match process_of(&line.process).ok()? {
         Process::Nemesis => Some(SkimmedLine::Nemesis(
             HistoryEvent::from_line(line, None).ok()?,
@@ -332,11 +332,11 @@ mod tests {
     #[test]
     fn operations_are_paired_and_read_again_from_the_file() {
         let mut bytes = 0;
-        let index = JournalIndex::read(HISTORY.as_bytes(), |at| bytes = at).unwrap();
+        let index = JournalIndex::read(HISTORY.as_bytes(), |offset| bytes = offset).unwrap();
         assert!(HISTORY[bytes as usize..].starts_with("{\"index\":5,"));
-        let of =
+        let summary =
             |entry: &IndexedOperation| (entry.from, entry.until, entry.returned, entry.outcome);
-        let entries: Vec<_> = index.entries.iter().map(of).collect();
+        let entries: Vec<_> = index.entries.iter().map(summary).collect();
         assert_eq!(entries, [(10, 12, 3, 1), (11, 14, 0, 2), (14, 14, 0, 2)]);
         let (first, second) = (index.entries[0], index.entries[1]);
         let names = [index.keys.name(first.key), index.keys.name(second.key)];
@@ -345,39 +345,45 @@ mod tests {
         assert_eq!((index.place(2), index.place(3)), (Some(1), None));
         assert_eq!(index.nemesis.node_events().len(), 2);
 
-        let (asked, ended) = first.read(io::Cursor::new(HISTORY)).unwrap();
-        assert_eq!(asked.to_string(), "write k = 1");
-        assert!(matches!(ended, Some(Outcome::Fail(reason)) if reason.code == "refused"));
-        let (asked, ended) = second.read(io::Cursor::new(HISTORY)).unwrap();
-        assert_eq!((asked.to_string().as_str(), ended), ("read 4", None));
+        let (invocation, completion) = first.read(io::Cursor::new(HISTORY)).unwrap();
+        assert_eq!(invocation.to_string(), "write k = 1");
+        assert!(matches!(completion, Some(Outcome::Fail(reason)) if reason.code == "refused"));
+        let (invocation, completion) = second.read(io::Cursor::new(HISTORY)).unwrap();
+        assert_eq!(
+            (invocation.to_string().as_str(), completion),
+            ("read 4", None)
+        );
         assert_eq!(first.read(io::Cursor::new("another file")), None);
     }
 
     /// The events with their positions, and the position at which `skim` stopped.
-    fn lines(text: &str) -> (Vec<(u64, String)>, u64) {
-        let mut seen = Vec::new();
-        let end = skim(text.as_bytes(), 10, |at, line| {
-            seen.push((at, format!("{line:?}")));
+    fn skim_text(text: &str) -> (Vec<(u64, String)>, u64) {
+        let mut events = Vec::new();
+        let end = skim(text.as_bytes(), 10, |offset, line| {
+            events.push((offset, format!("{line:?}")));
         });
-        (seen, end.unwrap())
+        (events, end.unwrap())
     }
 
     #[test]
-    fn a_line_that_was_cut_off_waits_for_its_end() {
+    fn skim_stops_before_a_truncated_line() {
         let header = "{\"format\":\"tribunal-history\",\"version\":2}\n\n";
         let event = r#"{"index":0,"time":9,"process":2,"type":"invoke","f":"read","key":"k"}"#;
-        let (seen, end) = lines(&format!("{header}{event}\n{event}"));
+        let (events, end) = skim_text(&format!("{header}{event}\n{event}"));
         let begin = 10 + header.len() as u64;
-        assert_eq!(seen.iter().map(|it| it.0).collect::<Vec<_>>(), [begin]);
+        assert_eq!(
+            events.iter().map(|entry| entry.0).collect::<Vec<_>>(),
+            [begin]
+        );
         assert_eq!(end, begin + event.len() as u64 + 1);
     }
 
     #[test]
-    fn a_line_says_the_same_in_any_order_of_its_fields() {
+    fn field_order_does_not_matter() {
         let usual = r#"{"index":3,"time":9,"process":2,"node":"n1","type":"ok","f":"read","key":"k","value":[{"x":1}]}"#;
         let other = r#"{"time":9,"index":3,"process":2,"node":"n\u0031","type":"ok","f":"read","key":"k","value":[{"x":1}]}"#;
-        let (seen, _) = lines(&format!("{usual}\n{other}\n"));
-        assert_eq!(seen[0].1, seen[1].1);
-        assert!(seen[0].1.contains("\"n1\""), "{seen:?}");
+        let (events, _) = skim_text(&format!("{usual}\n{other}\n"));
+        assert_eq!(events[0].1, events[1].1);
+        assert!(events[0].1.contains("\"n1\""), "{events:?}");
     }
 }

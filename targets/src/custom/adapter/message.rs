@@ -1,4 +1,4 @@
-//! Messages to and from an adapter: one JSON object a line.
+//! Messages to and from an adapter: one JSON object per line.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -6,10 +6,10 @@ use tribunal_results::{Operation, Outcome, Reason, Scalar};
 
 use crate::target::{ClientSpec, unknown};
 
-/// How much of a line errors quote, in characters.
+/// The maximum number of characters of an invalid response line that an error message quotes.
 const QUOTED_MAX: usize = 200;
 
-/// A request to an adapter, without its number.
+/// A request to an adapter, without its id.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum AdapterRequest {
@@ -25,14 +25,15 @@ pub enum AdapterRequest {
         host: String,
         /// The port of that address.
         port: u16,
-        /// How long an operation may take, in milliseconds. After that, its answer must be `info`.
+        /// The timeout of an operation, in milliseconds. An operation that times out must return
+        /// `info`.
         timeout_ms: u64,
     },
     /// Perform an operation.
     Invoke {
-        /// Its kind.
+        /// The kind of operation.
         f: String,
-        /// The object of the operation; null if it has none.
+        /// The key that the operation acts on; null if the operation has no key.
         key: Option<Scalar>,
         /// The argument of the operation; null if it has none.
         value: Json,
@@ -42,17 +43,18 @@ pub enum AdapterRequest {
 }
 
 impl AdapterRequest {
-    /// The request to connect as this client.
+    /// Builds the `open` request that tells the adapter to connect as the client described by `spec`.
     pub fn open(spec: &ClientSpec) -> Self {
-        // The adapter gets a shorter timeout, so that it answers by itself and need not be killed.
-        let patience = spec.timeout.mul_f64(0.8).as_millis();
+        // Give the adapter a shorter timeout than the harness uses. The adapter then reports a
+        // timeout itself, before the harness would have to kill it.
+        let timeout_ms = spec.timeout.mul_f64(0.8).as_millis();
         Self::Open {
             process: spec.process,
             node: spec.node.to_string(),
             addr: spec.address.to_string(),
             host: spec.address.ip().to_string(),
             port: spec.address.port(),
-            timeout_ms: u64::try_from(patience).unwrap_or(u64::MAX),
+            timeout_ms: u64::try_from(timeout_ms).unwrap_or(u64::MAX),
         }
     }
 
@@ -65,10 +67,10 @@ impl AdapterRequest {
         }
     }
 
-    /// Encodes the request as a line with this number.
+    /// Encodes the request as a line with this id.
     ///
     /// # Errors
-    /// It cannot be written as JSON.
+    /// The request cannot be serialized.
     pub fn line(&self, id: u64) -> serde_json::Result<Vec<u8>> {
         #[derive(Serialize)]
         struct NumberedRequest<'a> {
@@ -82,7 +84,7 @@ impl AdapterRequest {
     }
 }
 
-/// How a request ended, in the protocol of adapters.
+/// The outcome of a request in the adapter protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AdapterOutcome {
@@ -94,17 +96,17 @@ pub enum AdapterOutcome {
     Info,
 }
 
-/// An answer of an adapter.
+/// A response of an adapter.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdapterResponse {
-    /// The number of the request.
+    /// The id of the request.
     pub id: u64,
-    /// How it ended.
+    /// The outcome of the request.
     #[serde(rename = "type")]
     pub ending: AdapterOutcome,
-    /// The result, if there is one. `null` is a result, too.
-    #[serde(default, deserialize_with = "tribunal_results::event::given")]
+    /// The operation's result; `None` if the field is absent. An explicit JSON `null` is `Some`.
+    #[serde(default, deserialize_with = "tribunal_results::history::event::given")]
     pub value: Option<Json>,
     /// Why the outcome is not `ok`: a text, or an object with `code` and `text`.
     #[serde(default)]
@@ -115,64 +117,71 @@ impl AdapterResponse {
     /// Parses a line.
     ///
     /// # Errors
-    /// What is wrong with it, and what would be right.
+    /// The line is not a valid response. The message describes the expected format.
     pub fn read(line: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(line).map_err(|e| {
             let text = String::from_utf8_lossy(line);
             let quoted: String = text.chars().take(QUOTED_MAX).collect();
             format!(
-                "the adapter wrote {quoted:?}, which is no answer ({e}); an answer is one line \
-                 like {{\"id\":1,\"type\":\"ok\"}}, and all else belongs on standard error"
+                "the adapter wrote {quoted:?}, which is not a valid response ({e}); a response is one line \
+                 like {{\"id\":1,\"type\":\"ok\"}}, and all other output belongs on standard error"
             )
         })
     }
 
-    /// Why the answer is not `ok`.
+    /// The error code and text of a response that is not `ok`.
     pub fn reason(&self) -> Reason {
-        let word = match self.ending {
+        let default_code = match self.ending {
             AdapterOutcome::Info => "unknown",
             _ => "failed",
         };
         match &self.error {
-            Json::String(text) => Reason::new(code_in(text).unwrap_or(word), text),
+            Json::String(text) => Reason::new(as_error_code(text).unwrap_or(default_code), text),
             Json::Object(fields) => {
                 let text = |name| fields.get(name).and_then(Json::as_str);
                 Reason::new(
-                    text("code").unwrap_or(word),
+                    text("code").unwrap_or(default_code),
                     text("text").unwrap_or_default(),
                 )
             }
-            _ => Reason::new(word, ""),
+            _ => Reason::new(default_code, ""),
         }
     }
 
-    /// The outcome of the operation that this answers.
+    /// Converts this response to the outcome of `operation`.
     pub fn outcome(&self, operation: &Operation) -> Outcome {
         match self.ending {
+            // The protocol lets an adapter answer `fail` only if the operation had no effect;
+            // `tribunal adapter test` checks this.
             AdapterOutcome::Fail => Outcome::Fail(self.reason()),
             AdapterOutcome::Info => unknown(operation, self.reason()),
             AdapterOutcome::Ok => match operation.parse_answer(self.value.clone()) {
                 Ok(answer) => Outcome::Ok(answer),
-                Err(why) => unknown(operation, Reason::new("bad-answer", why)),
+                // The adapter reported success, so a mutation took effect. If its result cannot be
+                // parsed, it is indeterminate, never `fail`.
+                Err(error) => unknown(operation, Reason::new("bad-answer", error)),
             },
         }
     }
 }
 
-/// A text that is one short word is used as the code.
-fn code_in(text: &str) -> Option<&str> {
-    let tame = |c: char| c.is_ascii_alphanumeric() || c == '-';
-    (!text.is_empty() && text.len() <= 40 && text.chars().all(tame)).then_some(text)
+/// Returns the text if it is one short word, which can serve as an error code.
+fn as_error_code(text: &str) -> Option<&str> {
+    let is_code_char = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    (!text.is_empty() && text.len() <= 40 && text.chars().all(is_code_char)).then_some(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::{ended, example, rows};
+    use crate::target::{example_operation, outcome_matches, table_rows};
 
     #[test]
     fn requests_are_lines_with_their_number() {
-        let (read, write) = (example("read k1"), example("write k1 5"));
+        let (read, write) = (
+            example_operation("read k1"),
+            example_operation("write k1 5"),
+        );
         let line = |request: AdapterRequest| String::from_utf8(request.line(7).unwrap()).unwrap();
         assert_eq!(
             line(AdapterRequest::invoke(&write)),
@@ -213,16 +222,16 @@ mod tests {
             write k1 5 | "fail","error":"it was 4" | fail failed: it was 4
             members s1 | "ok","value":null | ok []
             members s1 | "ok" | fail bad-answer"#;
-        for [operation, response, expected] in rows(table) {
+        for [operation, response, expected] in table_rows(table) {
             let line = format!(r#"{{"id":1,"type":{response}}}"#);
             let answer = AdapterResponse::read(line.as_bytes()).unwrap();
-            let outcome = answer.outcome(&example(operation));
-            assert!(ended(&outcome, expected), "{line}: {outcome:?}");
+            let outcome = answer.outcome(&example_operation(operation));
+            assert!(outcome_matches(&outcome, expected), "{line}: {outcome:?}");
         }
     }
 
     #[test]
-    fn a_line_that_is_no_answer_is_told_with_what_would_be_right() {
+    fn an_invalid_response_is_reported_with_advice() {
         for line in [
             "connected!",
             "{}",

@@ -1,4 +1,4 @@
-//! Running adapters, and the clients that use them.
+//! Adapter processes, and the clients that use them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,14 +18,15 @@ use tribunal_results::{Operation, Outcome, Reason};
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 use crate::node::wire::{LineReader, NextLine};
 use crate::target::assertion_files;
-use crate::target::{Client, ClientSpec, Pending, locked, unknown};
+use crate::target::{Client, ClientSpec, Pending, lock_mutex, unknown};
 
-/// How much of the standard error is kept, in bytes.
-const SAID_MAX: usize = 1024;
+/// How many bytes at the end of an adapter's standard error are kept for error messages.
+const STDERR_TAIL_MAX: usize = 1024;
 /// How long to wait for the rest of the standard error after the adapter has ended.
-const LAST_WORDS_WITHIN: Duration = Duration::from_millis(200);
+const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The process of an adapter. It is killed with its group when this is dropped.
+/// The operating-system process of an adapter. Dropping this value kills the process and its
+/// process group.
 #[derive(Debug)]
 pub struct AdapterProcess {
     child: Mutex<Child>,
@@ -36,16 +37,16 @@ impl AdapterProcess {
     /// Kills the process and its group.
     pub fn kill(&self) {
         let has_ended = self.has_ended();
-        // The number of the group is valid until its leader has been waited for.
+        // The group id may be reused once its leader has been reaped.
         if let Some(group) = self.group.filter(|_| !has_ended) {
             // The group may be gone already.
             let _ = killpg(group, Signal::SIGKILL);
         }
     }
 
-    /// Whether the process has ended. It is then removed from the process table.
+    /// Whether the process has exited. If so, this reaps it.
     pub fn has_ended(&self) -> bool {
-        let mut child = locked(&self.child);
+        let mut child = lock_mutex(&self.child);
         !matches!(child.try_wait(), Ok(None))
     }
 }
@@ -60,13 +61,14 @@ impl Drop for AdapterProcess {
 #[derive(Debug)]
 pub struct Adapter {
     life: Arc<AdapterProcess>,
-    /// `None` after the adapter was told to end.
+    /// `None` once closed, which asks the adapter to exit.
     stdin: Option<ChildStdin>,
     lines: LineReader<ChildStdout>,
-    said: Arc<Mutex<Vec<u8>>>,
-    listening: JoinHandle<()>,
-    asked: u64,
-    /// An answer is missing, or cannot be assigned to a request.
+    stderr_tail: Arc<Mutex<Vec<u8>>>,
+    stderr_reader: JoinHandle<()>,
+    last_id: u64,
+    /// Whether the adapter must not be reused, because a response is still outstanding or did not
+    /// match its request.
     is_broken: bool,
 }
 
@@ -74,27 +76,29 @@ impl Adapter {
     /// Starts an adapter.
     ///
     /// # Errors
-    /// It cannot be started.
-    pub fn start(words: &[String], env: &[(String, String)]) -> io::Result<Self> {
-        let (program, args) = words
+    /// The program cannot be started.
+    pub fn start(argv: &[String], env: &[(String, String)]) -> io::Result<Self> {
+        let (program, args) = argv
             .split_first()
-            .ok_or_else(|| io::Error::other("an adapter needs a program"))?;
+            .ok_or_else(|| io::Error::other("the adapter's command is empty"))?;
         let mut child = Command::new(program)
             .args(args)
             .envs(env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
+            // Start the adapter in its own process group, so that killing the group also kills the
+            // adapter's child processes.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
             .map_err(|e| io::Error::new(e.kind(), format!("cannot start {program}: {e}")))?;
-        let missing = || io::Error::other("a pipe to the adapter is missing");
+        let missing = || io::Error::other("cannot open the adapter's standard streams");
         let stdin = child.stdin.take().ok_or_else(missing)?;
         let stdout = child.stdout.take().ok_or_else(missing)?;
         let stderr = child.stderr.take().ok_or_else(missing)?;
-        let said = Arc::new(Mutex::new(Vec::new()));
-        let listening = tokio::spawn(listen(stderr, Arc::clone(&said)));
+        let stderr_tail = Arc::new(Mutex::new(Vec::new()));
+        let stderr_reader = tokio::spawn(collect_stderr_tail(stderr, Arc::clone(&stderr_tail)));
         let group = child.id().and_then(|id| i32::try_from(id).ok());
         let life = AdapterProcess {
             group: group.map(Pid::from_raw),
@@ -104,156 +108,168 @@ impl Adapter {
             life: Arc::new(life),
             stdin: Some(stdin),
             lines: LineReader::new(stdout),
-            said,
-            listening,
-            asked: 0,
+            stderr_tail,
+            stderr_reader,
+            last_id: 0,
             is_broken: false,
         })
     }
 
-    /// The process.
+    /// Returns a handle to the adapter's operating-system process, which can kill the process or
+    /// check whether it has exited.
     pub fn life(&self) -> &Arc<AdapterProcess> {
         &self.life
     }
 
-    /// Whether the adapter has answered everything, and still runs.
+    /// Whether the adapter is still running and has no outstanding request.
     pub fn is_usable(&self) -> bool {
         !self.is_broken && !self.life.has_ended()
     }
 
-    /// Sends a request, and waits. An adapter whose answer is not awaited is useless.
+    /// Sends a request and waits for the response. Cancelling this makes the adapter unusable.
     ///
     /// # Errors
-    /// The adapter has ended, or what it wrote does not answer this request.
-    pub async fn ask(&mut self, request: &AdapterRequest) -> Result<AdapterResponse, Reason> {
-        let id = self.send(request).await?;
-        let answer = self.answer_to(id).await?;
+    /// The adapter has exited, or its output is not a response to this request.
+    pub async fn call(&mut self, request: &AdapterRequest) -> Result<AdapterResponse, Reason> {
+        let id = self.write_request(request).await?;
+        let response = self.read_response_to(id).await?;
         self.is_broken = false;
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Sends all requests at once, and reads the answers in order.
+    /// Pipelines the requests, and checks that the responses arrive in order.
     ///
     /// # Errors
-    /// As for [`ask`](Self::ask).
-    pub async fn ask_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
+    /// As for [`call`](Self::call).
+    pub async fn call_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
         let mut ids = Vec::new();
         for request in requests {
-            ids.push(self.send(request).await?);
+            ids.push(self.write_request(request).await?);
         }
         for id in ids {
-            self.answer_to(id).await?;
+            self.read_response_to(id).await?;
         }
         self.is_broken = false;
         Ok(())
     }
 
-    /// Writes a request, and returns its number. From then on, an answer is missing.
-    async fn send(&mut self, request: &AdapterRequest) -> Result<u64, Reason> {
-        self.asked += 1;
+    /// Writes a request and returns its id.
+    async fn write_request(&mut self, request: &AdapterRequest) -> Result<u64, Reason> {
+        self.last_id += 1;
         let line = request
-            .line(self.asked)
+            .line(self.last_id)
             .map_err(|e| Reason::new("not-sent", e.to_string()))?;
+        // Set before the first await, so that a cancelled call leaves the adapter unusable: its
+        // late response would be mistaken for that of the next request.
         self.is_broken = true;
         let is_sent = match &mut self.stdin {
             Some(stdin) => stdin.write_all(&line).await.is_ok(),
             None => false,
         };
         match is_sent {
-            true => Ok(self.asked),
-            false => Err(self.ended().await),
+            true => Ok(self.last_id),
+            false => Err(self.collect_exit_reason().await),
         }
     }
 
-    /// Reads the next answer, which must be to the request `id`.
-    async fn answer_to(&mut self, id: u64) -> Result<AdapterResponse, Reason> {
-        let answer = self.next().await?;
-        if answer.id == id {
-            return Ok(answer);
+    /// Reads the next response. Fails unless it belongs to the request `id`.
+    async fn read_response_to(&mut self, id: u64) -> Result<AdapterResponse, Reason> {
+        let response = self.read_response().await?;
+        if response.id == id {
+            return Ok(response);
         }
-        let text = format!("the adapter answered request {} instead of {id}", answer.id);
+        let text = format!(
+            "the adapter answered request {} instead of {id}",
+            response.id
+        );
         Err(Reason::new("adapter-protocol", text))
     }
 
-    async fn next(&mut self) -> Result<AdapterResponse, Reason> {
+    async fn read_response(&mut self) -> Result<AdapterResponse, Reason> {
         let protocol = |text: String| Reason::new("adapter-protocol", text);
         loop {
             match self.lines.next().await {
-                Ok(NextLine::Whole(line)) if is_of_sdk(line) => {}
+                Ok(NextLine::Whole(line)) if is_sdk_greeting(line) => {}
                 Ok(NextLine::Whole(line)) => return AdapterResponse::read(line).map_err(protocol),
                 Ok(NextLine::TooLong) => {
                     return Err(protocol("the adapter wrote a line that is too long".into()));
                 }
-                Ok(NextLine::End) | Err(_) => return Err(self.ended().await),
+                Ok(NextLine::End) | Err(_) => return Err(self.collect_exit_reason().await),
             }
         }
     }
 
-    /// Closes the adapter's standard input, which tells it to end.
+    /// Closes the adapter's standard input, which asks it to exit.
     pub fn hang_up(&mut self) {
         self.stdin = None;
     }
 
-    async fn ended(&mut self) -> Reason {
-        // Children of the adapter may keep the pipe open.
-        if !self.listening.is_finished() {
-            let _all = timeout(LAST_WORDS_WITHIN, &mut self.listening).await;
+    async fn collect_exit_reason(&mut self) -> Reason {
+        // Wait only briefly for the rest of standard error: child processes of the adapter may keep
+        // the pipe open.
+        if !self.stderr_reader.is_finished() {
+            let _all = timeout(STDERR_DRAIN_TIMEOUT, &mut self.stderr_reader).await;
         }
-        let said = locked(&self.said);
-        let said = String::from_utf8_lossy(&said);
-        let text = match said.trim() {
-            "" => "the adapter has ended, without a word on standard error".to_owned(),
-            said => format!("the adapter has ended; its last words: {said}"),
+        let stderr_tail = lock_mutex(&self.stderr_tail);
+        let stderr_tail = String::from_utf8_lossy(&stderr_tail);
+        let text = match stderr_tail.trim() {
+            "" => "the adapter exited without output on standard error".to_owned(),
+            stderr_tail => {
+                format!("the adapter exited; its standard error ends with: {stderr_tail}")
+            }
         };
         Reason::new("adapter-ended", text)
     }
 }
 
-/// Whether the Python SDK for assertions has written this line: it greets on standard output.
-fn is_of_sdk(line: &[u8]) -> bool {
+/// Whether the line is blank, or is the greeting that the Python assertion SDK prints on standard
+/// output.
+fn is_sdk_greeting(line: &[u8]) -> bool {
     let line = line.trim_ascii();
     line.is_empty() || line.starts_with(b"Assertion output will be sent to: ")
 }
 
-/// The pool may still know the process, but no client can use it any more.
+/// Kills the process explicitly, since the pool may still hold a reference to it.
 impl Drop for Adapter {
     fn drop(&mut self) {
         self.life.kill();
     }
 }
 
-/// Keeps the last part of the standard error.
-async fn listen(mut stderr: impl AsyncRead + Unpin, said: Arc<Mutex<Vec<u8>>>) {
+/// Reads standard error until end-of-file, and keeps its last [`STDERR_TAIL_MAX`] bytes.
+async fn collect_stderr_tail(mut stderr: impl AsyncRead + Unpin, stderr_tail: Arc<Mutex<Vec<u8>>>) {
     let mut chunk = [0; 512];
     while let Ok(count @ 1..) = stderr.read(&mut chunk).await {
-        let mut said = locked(&said);
-        said.extend(chunk.iter().take(count));
-        let over = said.len().saturating_sub(SAID_MAX);
-        said.drain(..over);
+        let mut stderr_tail = lock_mutex(&stderr_tail);
+        stderr_tail.extend(chunk.iter().take(count));
+        let excess = stderr_tail.len().saturating_sub(STDERR_TAIL_MAX);
+        stderr_tail.drain(..excess);
     }
 }
 
-/// How often, and at which interval, to check whether killed adapters have ended.
-const LOOKS: usize = 1000;
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// How many times to check whether killed adapters have exited, at intervals of
+/// [`EXIT_POLL_INTERVAL`].
+const EXIT_POLLS: usize = 1000;
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// How long a new process may take to start, beyond the timeout: a JVM needs a while.
+/// The extra time that a newly started adapter gets to respond to `open`, in addition to the
+/// operation timeout. Some runtimes, such as a JVM, take seconds to start.
 pub const START_WITHIN: Duration = Duration::from_secs(10);
 
-/// The adapters of one run: started on demand, reused, and all ended with the run.
+/// The adapters of one run. They are started on demand, reused, and killed when the run ends.
 #[derive(Debug)]
 pub struct AdapterPool {
     command: Vec<String>,
     env: Vec<(String, String)>,
-    inner: Mutex<AdapterPoolState>,
+    state: Mutex<AdapterPoolState>,
 }
 
 #[derive(Debug, Default)]
 struct AdapterPoolState {
     mark: Vec<(String, String)>,
-    /// Where assertions inside the adapters write, if they do.
+    /// The directory for the adapters' assertion files, if they are collected.
     assertions: Option<PathBuf>,
-    /// Adapters that have answered everything, and whose clients are gone.
+    /// Adapters without a client and without an outstanding request.
     idle: Vec<Adapter>,
     alive: Vec<Arc<AdapterProcess>>,
     is_closed: bool,
@@ -265,106 +281,114 @@ impl AdapterPool {
         Self {
             command,
             env,
-            inner: Mutex::default(),
+            state: Mutex::default(),
         }
     }
 
-    /// Sets variables for the environment of every adapter.
-    pub fn mark(&self, mark: &[(String, String)]) {
-        locked(&self.inner).mark = mark.to_vec();
+    /// Sets environment variables for every adapter started from now on. They mark the adapter
+    /// processes as belonging to this run.
+    pub fn mark(&self, marker_env: &[(String, String)]) {
+        lock_mutex(&self.state).mark = marker_env.to_vec();
     }
 
     /// Gives each adapter that starts from now on a file for its assertions in this directory.
     pub fn collect_assertions(&self, directory: &Path) {
-        locked(&self.inner).assertions = Some(directory.to_owned());
+        lock_mutex(&self.state).assertions = Some(directory.to_owned());
     }
 
     /// Opens a connection through an idle adapter or a new one.
     ///
     /// # Errors
-    /// Why there is no connection. No operation has been sent.
+    /// No connection could be opened. No operation has been sent.
     pub async fn open(self: &Arc<Self>, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        let idle = locked(&self.inner).idle.pop();
-        let closed = match idle {
-            Some(idle) => closed(idle, spec.timeout).await,
+        let idle = lock_mutex(&self.state).idle.pop();
+        // An idle adapter still has the previous client's connection open. If the adapter fails to
+        // close that connection, the adapter is killed and a new one is started.
+        let reused = match idle {
+            Some(idle) => close_connection(idle, spec.timeout).await,
             None => None,
         };
-        let (mut adapter, within) = match closed {
+        let (mut adapter, limit) = match reused {
             Some(adapter) => (adapter, spec.timeout),
-            None => (self.start()?, spec.timeout + START_WITHIN),
+            None => (self.start_adapter()?, spec.timeout + START_WITHIN),
         };
-        let answer = timeout(within, adapter.ask(&AdapterRequest::open(spec))).await;
-        let answer = answer.unwrap_or_else(|_| {
-            let text = format!("the adapter did not open within {within:?}");
+        let response = timeout(limit, adapter.call(&AdapterRequest::open(spec))).await;
+        let response = response.unwrap_or_else(|_| {
+            let text = format!("the adapter did not respond to `open` within {limit:?}");
             Err(Reason::new("no-connection", text))
         })?;
-        if answer.ending != AdapterOutcome::Ok {
-            let Reason { code, text } = answer.reason();
-            self.give_back(adapter);
+        if response.ending != AdapterOutcome::Ok {
+            let Reason { code, text } = response.reason();
+            self.return_to_pool(adapter);
             let text = format!("{}: {code} {text}", spec.node);
             return Err(Reason::new("no-connection", text.trim_end()));
         }
         Ok(Box::new(AdapterClient::new(adapter, Arc::clone(self))))
     }
 
-    fn start(&self) -> Result<Adapter, Reason> {
+    fn start_adapter(&self) -> Result<Adapter, Reason> {
         let failed = |text: String| Reason::new("no-adapter", text);
-        let mut inner = locked(&self.inner);
-        if inner.is_closed {
-            return Err(failed("the run is over".into()));
+        let mut state = lock_mutex(&self.state);
+        if state.is_closed {
+            return Err(failed(
+                "cannot start an adapter after the run has ended".into(),
+            ));
         }
-        inner.alive.retain(|life| !life.has_ended());
-        let mut env = [self.env.as_slice(), inner.mark.as_slice()].concat();
+        state.alive.retain(|process| !process.has_ended());
+        let mut env = [self.env.as_slice(), state.mark.as_slice()].concat();
+        // If the user's environment already names an assertion file, keep it instead of creating one.
         let has_file = env.iter().any(|(name, _)| name == OUTPUT_VARIABLE);
-        if let Some(directory) = inner.assertions.as_deref().filter(|_| !has_file) {
+        if let Some(directory) = state.assertions.as_deref().filter(|_| !has_file) {
             let file = assertion_files::next(directory)
                 .map_err(|e| failed(format!("cannot write to {}: {e}", directory.display())))?;
             env.push((OUTPUT_VARIABLE.into(), file.display().to_string()));
         }
         let adapter =
             Adapter::start(&self.command, &env).map_err(|error| failed(error.to_string()))?;
-        inner.alive.push(Arc::clone(adapter.life()));
+        state.alive.push(Arc::clone(adapter.life()));
         Ok(adapter)
     }
 
-    /// Takes back the adapter of a client that is gone, or kills it if an answer is missing.
-    pub(super) fn give_back(&self, adapter: Adapter) {
-        let mut inner = locked(&self.inner);
-        if adapter.is_usable() && !inner.is_closed {
-            inner.idle.push(adapter);
+    /// Returns the adapter of a dropped client to the pool, or kills it if a response is outstanding.
+    pub(super) fn return_to_pool(&self, adapter: Adapter) {
+        let mut state = lock_mutex(&self.state);
+        if adapter.is_usable() && !state.is_closed {
+            state.idle.push(adapter);
         }
     }
 
-    /// Ends all adapters, and waits until they have ended. None is started after this.
+    /// Kills all adapters and waits until they have exited. No adapter is started after this.
     pub async fn close(&self) {
         let alive = {
-            let mut inner = locked(&self.inner);
-            inner.is_closed = true;
-            inner.idle.clear();
-            std::mem::take(&mut inner.alive)
+            let mut state = lock_mutex(&self.state);
+            state.is_closed = true;
+            state.idle.clear();
+            std::mem::take(&mut state.alive)
         };
-        alive.iter().for_each(|life| life.kill());
-        for _ in 0..LOOKS {
-            if alive.iter().all(|life| life.has_ended()) {
+        alive.iter().for_each(|process| process.kill());
+        for _ in 0..EXIT_POLLS {
+            if alive.iter().all(|process| process.has_ended()) {
                 return;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 }
 
-/// Closes the connection of the last client; `None` if that fails or takes too long.
-async fn closed(mut adapter: Adapter, within: Duration) -> Option<Adapter> {
-    let answer = timeout(within, adapter.ask(&AdapterRequest::Close))
+/// Closes the previous client's connection, and returns the adapter for reuse; `None` if that fails
+/// or times out.
+async fn close_connection(mut adapter: Adapter, limit: Duration) -> Option<Adapter> {
+    let response = timeout(limit, adapter.call(&AdapterRequest::Close))
         .await
         .ok()?;
-    let is_closed = answer.is_ok_and(|answer| answer.ending == AdapterOutcome::Ok);
+    let is_closed = response.is_ok_and(|response| response.ending == AdapterOutcome::Ok);
     is_closed.then_some(adapter)
 }
 
-/// A client that uses an adapter. Without an answer in time, the outcome is unknown.
+/// A client that uses an adapter. If no response arrives in time, the outcome is indeterminate.
 pub(super) struct AdapterClient {
-    /// `None` only while this is dropped.
+    /// The adapter that serves this client. It is `None` only during `drop`, which returns it to
+    /// the pool.
     adapter: Option<Adapter>,
     pool: Arc<AdapterPool>,
     /// The adapter answered `info`, so its connection must not be used again.
@@ -380,15 +404,19 @@ impl AdapterClient {
         }
     }
 
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
         let Some(adapter) = &mut self.adapter else {
-            return Outcome::Fail(Reason::new("not-sent", "no adapter"));
+            return Outcome::Fail(Reason::new(
+                "not-sent",
+                "the client has already released its adapter",
+            ));
         };
-        match adapter.ask(&AdapterRequest::invoke(operation)).await {
-            Ok(answer) => {
-                self.is_lost = answer.ending == AdapterOutcome::Info;
-                answer.outcome(operation)
+        match adapter.call(&AdapterRequest::invoke(operation)).await {
+            Ok(response) => {
+                self.is_lost = response.ending == AdapterOutcome::Info;
+                response.outcome(operation)
             }
+            // The adapter may have sent the operation before it died or broke the protocol.
             Err(reason) => unknown(operation, reason),
         }
     }
@@ -396,7 +424,7 @@ impl AdapterClient {
 
 impl Client for AdapterClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn is_usable(&mut self) -> bool {
@@ -407,7 +435,7 @@ impl Client for AdapterClient {
 impl Drop for AdapterClient {
     fn drop(&mut self) {
         if let Some(adapter) = self.adapter.take() {
-            self.pool.give_back(adapter);
+            self.pool.return_to_pool(adapter);
         }
     }
 }

@@ -1,19 +1,21 @@
 //! Groups of nodes that run different commands, such as a front end, a store and a cache.
 //!
-//! A node of the group `store` is called `store.n1`. So the names alone tell who belongs together.
+//! A node of the group `store` is called `store.n1`, so a node's name identifies its group.
 
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 
+pub use super::node_name::group_of;
 use super::options::Options;
-use super::template::{FIRST_WORDS, specimen_of};
+use super::template::{VARIABLE_PREFIXES, dummy_node_spec};
 
 /// Options that all groups share.
 const COMMON: [&str; 5] = ["advertises", "client", "groups", "install", "version"];
-/// Words that faults understand otherwise.
-const OF_FAULTS: [&str; 9] = [
+/// Keywords that select nodes in a fault's configuration. They are reserved, so no group may have
+/// one of these names.
+const FAULT_KEYWORDS: [&str; 9] = [
     "all",
     "clients",
     "followers",
@@ -24,25 +26,27 @@ const OF_FAULTS: [&str; 9] = [
     "one",
     "random",
 ];
-/// The most nodes of a run.
+/// The maximum number of nodes in a run.
 const NODES_MAX: usize = 50;
 
 /// Nodes that run the same command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeGroup {
-    /// Its name; `None` if the system has only one kind of node.
+    /// The group's name; `None` if the system has only one kind of node.
     pub name: Option<String>,
-    /// How many nodes it has; 0 if the run decides.
+    /// The number of nodes in the group; 0 means that the group has as many nodes as the run
+    /// specifies.
     pub count: usize,
-    /// The groups that must be ready before it starts.
+    /// The names of the groups whose nodes must be ready before this group's nodes start.
     pub needs: Vec<String>,
-    /// The options of its nodes: its own, and those of the target for what it does not say.
+    /// The options of the group's nodes. Options that the group does not set are inherited from the
+    /// target.
     pub options: Options,
-    /// The names of its own options.
+    /// The names of the options that the group sets itself.
     own: Vec<String>,
 }
 
-/// What a group says besides the options of its nodes.
+/// The options that describe a group itself, not its individual nodes.
 #[derive(Deserialize)]
 #[serde(default)]
 struct GroupSize {
@@ -60,16 +64,11 @@ impl Default for GroupSize {
     }
 }
 
-/// The group of a node, by its name.
-pub fn group_of(node: &str) -> Option<&str> {
-    node.rsplit_once('.').map(|(group, _)| group)
-}
-
 impl NodeGroup {
-    /// Reads the groups of a target, each after those that it needs.
+    /// Parses the groups of a target, and sorts them so that each follows its dependencies.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read_all(options: &Json) -> Result<Vec<Self>, OptionError> {
         let Some(groups) = options.get("groups") else {
             return Ok(vec![Self {
@@ -82,65 +81,71 @@ impl NodeGroup {
         };
         let groups = groups.as_object().filter(|groups| !groups.is_empty());
         let groups = groups.ok_or_else(|| {
-            let example = "a mapping such as {store: {command: [./store], count: 3}}";
+            let example = "expected a mapping such as {store: {command: [./store], count: 3}}";
             OptionError::new("groups", example)
         })?;
         let mut common = options.as_object().cloned().unwrap_or_default();
         common.remove("groups");
         let groups = groups.iter().map(|(name, own)| {
             let path = format!("groups.{name}");
-            check_name(name).map_err(|why| OptionError::new(&path, why))?;
+            check_group_name(name).map_err(|message| OptionError::new(&path, message))?;
             let own = own.as_object();
-            let own = own.ok_or_else(|| OptionError::new(&path, "a mapping with `command`"))?;
-            Self::read(name, own, &common)
+            let own =
+                own.ok_or_else(|| OptionError::new(&path, "expected a mapping with `command`"))?;
+            Self::parse_group(name, own, &common)
         });
-        let groups = in_order(groups.collect::<Result<_, _>>()?)?;
+        let groups = sort_by_dependencies(groups.collect::<Result<_, _>>()?)?;
         match groups.iter().map(|group| group.count).sum::<usize>() {
             ..=NODES_MAX => Ok(groups),
             count => {
-                let why = format!("{count} nodes are too many: a run has at most {NODES_MAX}");
-                Err(OptionError::new("groups", why))
+                let message = format!("{count} nodes are too many: a run has at most {NODES_MAX}");
+                Err(OptionError::new("groups", message))
             }
         }
     }
 
-    fn read(
+    fn parse_group(
         name: &str,
-        own: &Map<String, Json>,
+        group_options: &Map<String, Json>,
         common: &Map<String, Json>,
     ) -> Result<Self, OptionError> {
         let path = format!("groups.{name}");
-        if let Some(wrong) = own.keys().find(|key| COMMON.contains(&key.as_str())) {
-            let why = "all groups share this: write it beside `groups`";
-            return Err(OptionError::new(format!("{path}.{wrong}"), why));
+        if let Some(shared) = group_options
+            .keys()
+            .find(|key| COMMON.contains(&key.as_str()))
+        {
+            let message = "this option applies to all groups and cannot be set for one: put it \
+                next to `groups`";
+            return Err(OptionError::new(format!("{path}.{shared}"), message));
         }
-        if own.contains_key("members") || common.contains_key("members") {
-            let why = "members of groups cannot be changed while they run";
-            return Err(OptionError::new(path, why));
+        if group_options.contains_key("members") || common.contains_key("members") {
+            let message = "`members` cannot be used together with `groups`";
+            return Err(OptionError::new(path, message));
         }
         let is_size = |key: &str| matches!(key, "count" | "nodes" | "needs");
-        let (size, mut all) = (own.clone(), common.clone());
+        let (size, mut merged) = (group_options.clone(), common.clone());
         let size = size.into_iter().filter(|(key, _)| is_size(key)).collect();
         let size: GroupSize = decode(&Json::Object(size))
             .map_err(|error| OptionError::new(format!("{path}.{}", error.path), error.message))?;
         if size.count == 0 {
-            let why = "a group has at least one node";
-            return Err(OptionError::new(format!("{path}.count"), why));
+            let message = "a group must have at least one node";
+            return Err(OptionError::new(format!("{path}.count"), message));
         }
-        let own = own.iter().filter(|(key, _)| !is_size(key));
-        let own: Vec<String> = own
+        // A group's option replaces the shared one entirely; mappings are not merged.
+        let group_options = group_options.iter().filter(|(key, _)| !is_size(key));
+        let group_options: Vec<String> = group_options
             .map(|(key, value)| {
-                all.insert(key.clone(), value.clone());
+                merged.insert(key.clone(), value.clone());
                 key.clone()
             })
             .collect();
-        let within = |error| named(name, &own, error);
+        let locate = |error| prefix_group_path(name, &group_options, error);
         Ok(Self {
             name: Some(name.to_owned()),
             count: size.count,
             needs: size.needs,
-            options: Options::read(&Json::Object(all)).map_err(within)?,
-            own,
+            options: Options::read(&Json::Object(merged)).map_err(locate)?,
+            own: group_options,
         })
     }
 
@@ -150,30 +155,31 @@ impl NodeGroup {
         (1..=self.count).map(move |n| format!("{group}.n{n}"))
     }
 
-    /// Whether a node belongs to it.
+    /// Whether the node belongs to this group.
     pub fn has(&self, node: &str) -> bool {
         self.name.as_deref() == group_of(node) || self.name.is_none()
     }
 
-    /// Checks its options in a cluster of these nodes.
+    /// Validates the group's options for a cluster of these nodes.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
         let Some(node) = nodes.iter().find(|node| self.has(node)) else {
             return self.options.check(nodes);
         };
-        let checked = self.options.check_for(&specimen_of(node, nodes));
+        let checked = self.options.check_for_node(&dummy_node_spec(node, nodes));
         let name = self.name.as_deref();
         checked.map_err(|error| match name {
-            Some(name) => named(name, &self.own, error),
+            Some(name) => prefix_group_path(name, &self.own, error),
             None => error,
         })
     }
 }
 
-/// An error in the options of a group, where the suite has them: in the group, or beside all.
-fn named(group: &str, own: &[String], error: OptionError) -> OptionError {
+/// Rewrites the option path in `error` so that it points to where the suite sets the option: inside
+/// the group if the option is one of the group's `own`, and otherwise at the top level.
+fn prefix_group_path(group: &str, own: &[String], error: OptionError) -> OptionError {
     let key = error.path.split(['.', '[']).next().unwrap_or_default();
     let path = match error.path.as_str() {
         "" => format!("groups.{group}"),
@@ -183,47 +189,57 @@ fn named(group: &str, own: &[String], error: OptionError) -> OptionError {
     OptionError::new(path, error.message)
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+fn check_group_name(name: &str) -> Result<(), String> {
     let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
     if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.chars().all(is_word) {
-        return Err("a name has lower-case letters, digits, `-` and `_`".into());
+        return Err("a group name must start with a lower-case letter, and contain only a-z, 0-9, `-` and `_`".into());
     }
-    match OF_FAULTS.contains(&name) || FIRST_WORDS.contains(&name) {
+    match FAULT_KEYWORDS.contains(&name) || VARIABLE_PREFIXES.contains(&name) {
         true => Err(format!(
-            "`{name}` means something else in suites; choose another name"
+            "`{name}` is reserved in suites; choose another name"
         )),
         false => Ok(()),
     }
 }
 
-/// Each group after those that it needs.
-fn in_order(mut left: Vec<NodeGroup>) -> Result<Vec<NodeGroup>, OptionError> {
-    let names: Vec<String> = left.iter().filter_map(|group| group.name.clone()).collect();
-    let at =
+/// Sorts the groups topologically, so that each follows the groups that it needs.
+fn sort_by_dependencies(mut remaining: Vec<NodeGroup>) -> Result<Vec<NodeGroup>, OptionError> {
+    let names: Vec<String> = remaining
+        .iter()
+        .filter_map(|group| group.name.clone())
+        .collect();
+    let needs_path =
         |group: &NodeGroup| format!("groups.{}.needs", group.name.as_deref().unwrap_or_default());
-    let mut placed: Vec<NodeGroup> = Vec::new();
-    while !left.is_empty() {
-        let is_placed =
-            |name: &String| placed.iter().any(|group| group.name.as_ref() == Some(name));
-        let next = left
+    let mut sorted: Vec<NodeGroup> = Vec::new();
+    while !remaining.is_empty() {
+        let is_sorted =
+            |name: &String| sorted.iter().any(|group| group.name.as_ref() == Some(name));
+        let next = remaining
             .iter()
-            .position(|group| group.needs.iter().all(is_placed));
+            .position(|group| group.needs.iter().all(is_sorted));
         let Some(next) = next else {
-            let unknown = left.iter().find_map(|group| {
+            // No group can start: a dependency is either unknown or part of a cycle.
+            let unknown = remaining.iter().find_map(|group| {
                 let unknown = group.needs.iter().find(|name| !names.contains(name))?;
                 Some((group, unknown))
             });
             return Err(match unknown {
                 Some((group, name)) => {
                     let known = names.join(", ");
-                    OptionError::new(at(group), format!("no group `{name}`; there are {known}"))
+                    OptionError::new(
+                        needs_path(group),
+                        format!("no group `{name}`; the groups are {known}"),
+                    )
                 }
-                None => OptionError::new(at(&left[0]), "groups that need each other cannot start"),
+                None => OptionError::new(
+                    needs_path(&remaining[0]),
+                    "dependency cycle: the groups need each other",
+                ),
             });
         };
-        placed.push(left.remove(next));
+        sorted.push(remaining.remove(next));
     }
-    Ok(placed)
+    Ok(sorted)
 }
 
 #[cfg(test)]
@@ -231,7 +247,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::rows;
+    use crate::target::table_rows;
 
     fn read(groups: &Json) -> Result<Vec<NodeGroup>, OptionError> {
         let groups = NodeGroup::read_all(&json!({
@@ -246,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_start_after_those_that_they_need_and_share_what_they_do_not_say() {
+    fn groups_start_after_their_dependencies_and_inherit_options() {
         let groups = read(&json!({
             "api": { "command": ["sh", "{{store}}", "{{cache.addr}}"], "count": 2, "needs": ["store"] },
             "cache": { "command": ["sh"], "env": {} },
@@ -261,19 +277,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_a_group_is_told_with_its_place() {
+    fn errors_in_a_group_have_their_path() {
         let table = r#"
             {} | groups | a mapping
             { "api": {} } | groups.api | command
             { "api": { "command": ["sh"], "count": 0 } } | groups.api.count | one node
             { "api": { "command": ["sh"], "count": 51 } } | groups | at most 50
             { "api": { "command": ["sh", "{{stor}}"] } } | groups.api.command[1] | unknown
-            { "api": { "command": ["sh"], "client": {} } } | groups.api.client | share
+            { "api": { "command": ["sh"], "client": {} } } | groups.api.client | all groups
             { "api": { "command": ["sh"], "needs": ["b"] } } | groups.api.needs | no group `b`
             { "api": { "command": ["sh"], "needs": ["api"] } } | groups.api.needs | each other
             { "node": { "command": ["sh"] } } | groups.node | another name
             { "A b": { "command": ["sh"] } } | groups.A b | lower-case"#;
-        for [groups, path, words] in rows(table) {
+        for [groups, path, words] in table_rows(table) {
             let error = read(&serde_json::from_str(groups).unwrap()).unwrap_err();
             assert_eq!(error.path, path, "{error:?}");
             assert!(error.message.contains(words), "{error:?}");

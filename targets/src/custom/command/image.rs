@@ -1,4 +1,5 @@
-//! Images of a container engine (Docker or Podman), or directories in their place.
+//! Container images, which come from a container engine (Docker or Podman) or from a directory with
+//! an unpacked image.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
@@ -8,31 +9,35 @@ use std::sync::{Arc, Mutex};
 
 use serde::Deserialize;
 
-use crate::target::{locked, program};
+use crate::target::{lock_mutex, program};
 
-/// Programs of engines, which understand the same commands.
+/// The supported engines. They accept the same commands.
 const ENGINES: [&str; 2] = ["docker", "podman"];
-/// Writes an image's files as an archive. It takes a container to do so, which is removed even if
-/// this program is killed meanwhile.
-const EXPORT: &str = r#"made=$("$0" create "$1" /) || exit
+/// A shell script that writes an image's files as a tar archive. The export needs a temporary
+/// container, which the script removes even if Tribunal is killed meanwhile.
+const EXPORT_SCRIPT: &str = r#"made=$("$0" create "$1" /) || exit
 "$0" export "$made"; ended=$?
 "$0" rm --force --volumes "$made" >/dev/null; exit "$ended""#;
 
-/// What an image says of itself.
+/// A container image and its metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
-    /// The digest of its content, or the directory with its files.
+    /// The digest of the image's content, or the path of the directory if the image is an unpacked
+    /// directory.
     pub id: String,
-    /// The engine that has it; `None` if it is a directory.
+    /// The container engine that stores the image; `None` if the image is an unpacked directory.
     pub engine: Option<&'static str>,
-    /// How it is started.
+    /// How containers of the image start.
     pub config: ImageConfig,
 }
 
-/// How an image is started, as the engine's `inspect` names it.
+/// How containers of an image start. The fields are those of `docker image inspect`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[allow(missing_docs, reason = "the engines document these fields")]
+#[allow(
+    missing_docs,
+    reason = "the fields need no docs: they are those of `docker image inspect`"
+)]
 pub struct ImageConfig {
     pub env: Option<Vec<String>>,
     pub entrypoint: Option<Vec<String>>,
@@ -48,7 +53,7 @@ pub struct ImageConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageHealthcheck {
-    /// Begins with `CMD`, `CMD-SHELL` or `NONE`.
+    /// The health check's command line, whose first element is `CMD`, `CMD-SHELL` or `NONE`.
     pub test: Vec<String>,
 }
 
@@ -61,29 +66,32 @@ struct InspectedImage {
 }
 
 impl Image {
-    /// Finds an image that an engine on this machine has. Remembers the answer.
+    /// Finds an image in an engine on this machine. The result is cached.
     ///
     /// # Errors
-    /// Why there is none, and how to get it.
+    /// No engine has the image. The message says how to get it.
     pub fn find(name: &str) -> Result<Arc<Self>, String> {
         type Answer = Result<Arc<Image>, String>;
-        static KNOWN: Mutex<BTreeMap<String, Answer>> = Mutex::new(BTreeMap::new());
-        if let Some(known) = locked(&KNOWN).get(name) {
-            return known.clone();
+        static CACHE: Mutex<BTreeMap<String, Answer>> = Mutex::new(BTreeMap::new());
+        if let Some(cached) = lock_mutex(&CACHE).get(name) {
+            return cached.clone();
         }
-        let found = Self::look_for(name).map(Arc::new);
-        locked(&KNOWN).insert(name.to_owned(), found.clone());
-        found
+        let image = Self::inspect_image(name).map(Arc::new);
+        lock_mutex(&CACHE).insert(name.to_owned(), image.clone());
+        image
     }
 
-    fn look_for(name: &str) -> Result<Self, String> {
+    fn inspect_image(name: &str) -> Result<Self, String> {
+        // A path names a directory with an unpacked image, which needs no engine.
         if name.starts_with(['/', '.']) {
             return match Path::new(name).is_dir() {
                 true => Ok(Self {
                     id: name.to_owned(),
                     ..Self::default()
                 }),
-                false => Err(format!("{name} is no directory with the files of an image")),
+                false => Err(format!(
+                    "{name} is not a directory; give an image name, or the path of an unpacked image"
+                )),
             };
         }
         let mut reasons = Vec::new();
@@ -93,41 +101,47 @@ impl Image {
             };
             let mut inspect = Command::new(path);
             inspect.args(["image", "inspect", "--", name]);
-            let said = program::output_of(inspect)?;
-            if !said.succeeded {
-                let line = said.text.lines().rev().find(|line| !line.trim().is_empty());
-                reasons.push(format!("{engine}: {}", line.unwrap_or("it says nothing")));
+            let output = program::run_with_timeout(inspect)?;
+            if !output.succeeded {
+                let line = output
+                    .text
+                    .lines()
+                    .rev()
+                    .find(|line| !line.trim().is_empty());
+                reasons.push(format!("{engine}: {}", line.unwrap_or("no output")));
                 continue;
             }
-            let start = said.text.find('[').unwrap_or(0);
-            let mut all = serde_json::Deserializer::from_str(&said.text[start..])
+            // The output includes standard error, so warnings may surround the JSON array.
+            let start = output.text.find('[').unwrap_or(0);
+            let mut images = serde_json::Deserializer::from_str(&output.text[start..])
                 .into_iter::<Vec<InspectedImage>>();
-            let first = all
+            let first = images
                 .next()
                 .and_then(Result::ok)
-                .and_then(|all| all.into_iter().next());
-            let InspectedImage { id, config } =
-                first.ok_or_else(|| format!("{engine} does not describe the image {name}"))?;
+                .and_then(|images| images.into_iter().next());
+            let InspectedImage { id, config } = first.ok_or_else(|| {
+                format!("cannot parse the output of `{engine} image inspect {name}`")
+            })?;
             return Ok(Self {
                 id: id.trim_start_matches("sha256:").to_owned(),
                 engine: Some(engine),
                 config,
             });
         }
-        let why = match reasons.is_empty() {
+        let reason = match reasons.is_empty() {
             true => "neither docker nor podman is installed".to_owned(),
             false => reasons.join("; "),
         };
         Err(format!(
-            "there is no image `{name}` ({why}); get it by `docker pull {name}` or `docker compose \
+            "there is no image `{name}` ({reason}); get it with `docker pull {name}` or `docker compose \
              build`"
         ))
     }
 
-    /// The engine that answers on this machine, with its version.
+    /// The name and version of the first engine that responds on this machine.
     ///
     /// # Errors
-    /// Why none does.
+    /// No engine is installed, or none responds.
     pub fn engine() -> Result<String, String> {
         let mut reasons = Vec::new();
         for engine in ENGINES {
@@ -136,10 +150,14 @@ impl Image {
                 Err(_) => continue,
             };
             version.args(["version", "--format", "{{.Server.Version}}"]);
-            let said = program::output_of(version)?;
-            let line = said.text.lines().rev().find(|line| !line.trim().is_empty());
-            let line = line.unwrap_or("it says nothing");
-            match said.succeeded {
+            let output = program::run_with_timeout(version)?;
+            let line = output
+                .text
+                .lines()
+                .rev()
+                .find(|line| !line.trim().is_empty());
+            let line = line.unwrap_or("no output");
+            match output.succeeded {
                 true => return Ok(format!("{engine} {line}")),
                 false => reasons.push(format!("{engine}: {line}")),
             }
@@ -150,22 +168,28 @@ impl Image {
         })
     }
 
-    /// Writes its files to an empty directory.
+    /// Extracts the image's files into an empty directory.
     ///
     /// # Errors
-    /// What the engine or `tar` says.
+    /// The engine or `tar` failed.
     pub fn unpack(&self, into: &Path) -> Result<(), String> {
-        let engine = self.engine.ok_or("a directory needs no unpacking")?;
-        let failed = |e: std::io::Error| format!("the image {}: {e}", self.id);
+        let engine = self
+            .engine
+            .ok_or("the image is a directory, and is already unpacked")?;
+        let failed = |e: std::io::Error| format!("cannot unpack the image {}: {e}", self.id);
         let mut export = Command::new("sh")
-            .args(["-c", EXPORT, engine, &self.id])
+            .args(["-c", EXPORT_SCRIPT, engine, &self.id])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .process_group(0)
             .spawn()
             .map_err(failed)?;
-        let archive = export.stdout.take().ok_or("the engine has no output")?;
-        // Devices are made for each container, and only root could make them here.
+        let archive = export
+            .stdout
+            .take()
+            .ok_or("cannot read the container engine's output")?;
+        // Do not extract device files: each container gets its own `/dev`, and only root could
+        // create them here.
         let tar = Command::new("tar")
             .args(["--extract", "--preserve-permissions", "--numeric-owner"])
             .args(["--exclude=dev/*", "--directory"])
@@ -184,16 +208,16 @@ impl Image {
         }
     }
 
-    /// Its name with a part of its digest, for reports.
-    pub(super) fn told(&self, name: &str) -> String {
+    /// Returns `name` followed by the image's abbreviated digest, for display in reports.
+    pub(super) fn display_name(&self, name: &str) -> String {
         match self.engine {
             Some(_) => format!("{name} ({})", self.id.get(..12).unwrap_or(&self.id)),
             None => name.to_owned(),
         }
     }
 
-    /// The only TCP port at which it says that it listens.
-    pub(super) fn port(&self) -> Option<u16> {
+    /// The exposed TCP port, if there is exactly one.
+    pub(super) fn single_exposed_port(&self) -> Option<u16> {
         let ports = self.config.exposed_ports.as_ref()?;
         let mut ports = ports
             .keys()
@@ -202,13 +226,14 @@ impl Image {
         first.filter(|_| ports.next().is_none())
     }
 
-    /// The command that shows whether it is ready.
-    pub(super) fn health(&self) -> Option<Vec<String>> {
+    /// The command of the image's health check.
+    pub(super) fn health_command(&self) -> Option<Vec<String>> {
         healthcheck(&self.config.healthcheck.as_ref()?.test)
     }
 }
 
-/// The command of a health check; `None` if there is none.
+/// Converts a health check (`CMD …` or `CMD-SHELL …`) to a command line; `None` if it is disabled
+/// or empty.
 pub fn healthcheck(test: &[String]) -> Option<Vec<String>> {
     let (first, rest) = test.split_first()?;
     match (first.as_str(), rest) {
@@ -218,7 +243,7 @@ pub fn healthcheck(test: &[String]) -> Option<Vec<String>> {
     }
 }
 
-/// A command line, as engines run it.
+/// Wraps a command line in `/bin/sh -c`, as engines do.
 pub fn shell(line: &str) -> Vec<String> {
     ["/bin/sh", "-c", line].map(str::to_owned).to_vec()
 }
@@ -228,27 +253,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_engine_says_is_read_and_the_only_port_is_known() {
-        let said = r#"{"Id": "sha256:0a1b", "Config": {"Env": ["PATH=/bin"], "Cmd": null, "User": "",
+    fn inspect_output_is_parsed_and_a_single_port_is_found() {
+        let output = r#"{"Id": "sha256:0a1b", "Config": {"Env": ["PATH=/bin"], "Cmd": null, "User": "",
             "ExposedPorts": {"6379/tcp": {}, "6379/udp": {}}, "WorkingDir": "/data",
             "Healthcheck": {"Test": ["CMD-SHELL", "ping || exit 1"]}}}"#;
-        let InspectedImage { id, config } = serde_json::from_str(said).unwrap();
+        let InspectedImage { id, config } = serde_json::from_str(output).unwrap();
         let image = Image {
             id,
             config,
             ..Image::default()
         };
-        assert_eq!(image.port(), Some(6379));
-        assert_eq!(image.health(), Some(shell("ping || exit 1")));
+        assert_eq!(image.single_exposed_port(), Some(6379));
+        assert_eq!(image.health_command(), Some(shell("ping || exit 1")));
         assert_eq!(healthcheck(&["NONE".into()]), None);
     }
 
     #[test]
-    fn a_missing_image_is_told_with_how_to_get_it() {
-        let why = Image::find("no-such-image-anywhere:1").unwrap_err();
+    fn a_missing_image_is_reported_with_advice() {
+        let reason = Image::find("no-such-image-anywhere:1").unwrap_err();
         assert!(
-            why.contains("docker pull no-such-image-anywhere:1"),
-            "{why}"
+            reason.contains("docker pull no-such-image-anywhere:1"),
+            "{reason}"
         );
         assert!(Image::find("/no/such").unwrap_err().contains("directory"));
     }

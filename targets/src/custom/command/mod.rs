@@ -3,30 +3,26 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`options`] | what suites may say |
-//! | [`groups`] | nodes of several kinds |
+//! | [`options`] | the options in suites |
+//! | [`groups`], `node_name` | nodes of several kinds, and their names |
 //! | [`template`] | texts with variables |
-//! | [`image`], `container` | nodes in containers |
-//! | [`errand`] | commands that are run to ask or tell a node something |
-//! | `test_template` | clients that run the commands of a project's own tests |
-//! | `probe` | when a node is ready |
-//! | `status` | what status commands print |
-//! | `system` | the target that the options make |
+//! | [`image`] | container images |
+//! | [`short_command`] | runs commands that query or change a node |
+//! | `system` | the target: launches nodes, probes them, and opens clients |
 
-mod container;
-pub mod errand;
 pub mod groups;
 pub mod image;
+mod node_name;
 pub mod options;
-mod probe;
-mod status;
+pub mod short_command;
 mod system;
 pub mod template;
-mod test_template;
+
+earlier_names!(custom::command);
 
 pub use system::{CommandSystem, PID_FILE};
 
 use crate::target::Typed;
 
-/// The target.
+/// The target `command`.
 pub static TARGET: Typed<CommandSystem> = Typed::unconfigured();

@@ -9,7 +9,7 @@ use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{NodeId, OperationKind};
 
 use super::template::{TemplateVariables, specimen, stray_variable, with_version};
-use crate::custom::http::{HttpApi, HttpTls, NO_HTTP, check_pointer};
+use crate::custom::http::{HttpApi, HttpTls, NO_HTTP, check_json_pointer};
 use crate::node::NodeSpec;
 use crate::target::program;
 
@@ -17,7 +17,7 @@ use crate::target::program;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub enum StopOption {
-    /// By SIGTERM, and by SIGKILL if it does not end within three seconds.
+    /// By SIGTERM, followed by SIGKILL if the node has not exited within three seconds.
     #[default]
     Terminate,
     /// By another signal, such as `INT`.
@@ -26,10 +26,13 @@ pub enum StopOption {
     Command(Vec<String>),
 }
 
-/// The signals that systems understand as a request to end.
+/// The signals that can request a node to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-#[allow(missing_docs, reason = "each is the signal of its name")]
+#[allow(
+    missing_docs,
+    reason = "the variants need no docs: they are named after Unix signals"
+)]
 pub enum StopSignal {
     Hup = 1,
     Int = 2,
@@ -40,21 +43,22 @@ pub enum StopSignal {
     Term = 15,
 }
 
-/// When a node is ready.
+/// How to detect that a node is ready.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReadinessProbe {
-    /// When it accepts a connection at this address.
+    /// The node is ready when it accepts a TCP connection at this address.
     Tcp(String),
-    /// When it answers a GET of this URL with a status from 200 to 299.
+    /// The node is ready when it answers a GET of this URL with a status from 200 to 299.
     Http(String),
-    /// When a line that it has printed since its start contains this text.
+    /// The node is ready when a line that it has printed since its start contains this text.
     Log(String),
-    /// When this command ends with exit code 0.
+    /// The node is ready when this command exits with code 0.
     Command(Vec<String>),
-    /// As soon as it runs: for nodes that do not listen.
+    /// The node is ready as soon as its process runs. Meant for nodes that listen on no port.
     Started,
-    /// When it says so by `antithesis_setup`, as the SDKs of Antithesis do.
+    /// The node is ready when it writes `antithesis_setup` to its assertion file, as the Antithesis
+    /// SDKs do.
     Assertions,
 }
 
@@ -68,9 +72,10 @@ impl Default for ReadinessProbe {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CrashPatterns {
-    /// Lines with one of these texts are crashes, in addition to the usual patterns.
+    /// A log line that contains one of these strings is reported as a crash, in addition to lines
+    /// that match the built-in crash patterns.
     pub patterns: Vec<String>,
-    /// Lines with one of these texts are not crashes.
+    /// A log line that contains one of these strings is never reported as a crash.
     pub harmless: Vec<String>,
 }
 
@@ -80,7 +85,7 @@ pub struct CrashPatterns {
 pub struct HttpQuery {
     /// The `http://` or `https://` URL.
     pub url: String,
-    /// The place of the value in the answer's body, as a JSON pointer; the whole body if absent.
+    /// A JSON pointer to the value in the response body; the whole body if absent.
     #[serde(default)]
     pub value: String,
 }
@@ -91,13 +96,15 @@ impl HttpQuery {
             return Err(OptionError::new(path, NO_HTTP));
         }
         check_url(&format!("{path}.url"), &self.url, variables)?;
-        filled(&format!("{path}.value"), &self.value, variables)?;
-        check_pointer(&self.value).map_err(|why| OptionError::new(format!("{path}.value"), why))
+        check_template(&format!("{path}.value"), &self.value, variables)?;
+        check_json_pointer(&self.value)
+            .map_err(|message| OptionError::new(format!("{path}.value"), message))
     }
 }
 
-/// Commands that add and remove members. In them, `{{member.id}}` and `{{member.addr}}` stand for
-/// the member, and `node` for the node that is asked.
+/// Commands that add and remove cluster members. In these commands, `{{member.id}}` and
+/// `{{member.addr}}` refer to the member that is added or removed, and the `node` variables refer
+/// to the node that receives the request.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberCommands {
@@ -107,7 +114,8 @@ pub struct MemberCommands {
     pub remove: Vec<String>,
 }
 
-/// How clients access the system: by an adapter, by HTTP, or by the commands of its own tests.
+/// How clients access the system: through an adapter, over HTTP, or by running commands from the
+/// tested project's own test suite.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientOptions {
@@ -119,8 +127,8 @@ pub struct ClientOptions {
     pub operations: Option<Vec<OperationKind>>,
     /// Requests over HTTP.
     pub http: Option<HttpApi>,
-    /// The directory with the commands of the project's own tests, in the container of the node if it
-    /// has one.
+    /// The directory that contains the tested project's own test commands. If the node runs in a
+    /// container, this is a path inside the container.
     pub test_template: Option<String>,
     /// The group of nodes that clients access, if there are several.
     pub group: Option<String>,
@@ -130,29 +138,30 @@ pub struct ClientOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
-    /// The program of a node, and its arguments; in a container, instead of the image's.
+    /// The program of a node, and its arguments. In a container, this overrides the image's default
+    /// command.
     #[serde(default)]
     pub command: Vec<String>,
     /// The container image in which nodes run, or a directory with its files.
     pub image: Option<String>,
-    /// What the image starts with the command, instead of its own program for that.
+    /// Overrides the image's entry point.
     pub entrypoint: Option<Vec<String>>,
     /// The user in the container, instead of the image's.
     pub user: Option<String>,
     /// The working directory in the container, instead of the image's.
     pub working_dir: Option<String>,
-    /// What the container has of this machine: `PATH`, `NAME:PATH` or `DIRECTORY:PATH`, perhaps with
-    /// `:ro`.
+    /// Mounts of the container: `PATH`, `NAME:PATH` or `DIRECTORY:PATH`, optionally with `:ro`.
     #[serde(default)]
     pub volumes: Vec<String>,
-    /// Other names under which nodes in containers find these.
+    /// Additional host names by which other containers reach these nodes.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// Where a node listens if it is not told its address. It then has an address of its own.
+    /// The port of a node that always listens on a fixed port, instead of being told its address.
+    /// If this is set, each node gets its own IP address.
     pub port: Option<u16>,
     /// A command that prints the system's name and version, and fails if it is not installed.
     pub version: Option<Vec<String>>,
-    /// How to install the system, for the error if it is missing.
+    /// Installation instructions, which the error message shows if the system is not installed.
     pub install: Option<String>,
     /// Variables to add to the environment of the nodes.
     #[serde(default)]
@@ -160,7 +169,8 @@ pub struct Options {
     /// Files to write before each start, by their paths within the data directory.
     #[serde(default)]
     pub files: BTreeMap<String, String>,
-    /// Removes the data of earlier runs; run for each node before any is started.
+    /// A command that removes the data of earlier runs. It is run once for each node, before any
+    /// node is started.
     pub reset: Option<Vec<String>>,
     /// When a node is ready.
     #[serde(default)]
@@ -182,10 +192,11 @@ pub struct Options {
     pub leader_http: Option<HttpQuery>,
     /// How members are added and removed.
     pub members: Option<MemberCommands>,
-    /// Whether each node tells the others one address, at which all of them dial it.
+    /// Whether each node advertises a single address, which all other nodes dial.
     #[serde(default)]
     pub advertises: bool,
-    /// The addresses of nodes that are running already, of which the command only stands for one.
+    /// The addresses of nodes that are already running. If any are given, `command` only starts a
+    /// placeholder process for each node.
     #[serde(default)]
     pub running: Vec<String>,
     /// How clients access the system.
@@ -196,7 +207,7 @@ impl Options {
     /// Parses the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read(options: &Json) -> Result<Self, OptionError> {
         let read: Self = decode(options)?;
         if options.get("command").is_none() && read.image.is_none() {
@@ -205,25 +216,28 @@ impl Options {
         Ok(read)
     }
 
-    /// Checks what only containers have.
-    fn check_container(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
+    /// Validates the container options, and rejects them if there is no `image`.
+    fn check_container_options(
+        &self,
+        variables: &TemplateVariables<'_>,
+    ) -> Result<(), OptionError> {
         if let Some(image) = &self.image {
-            filled("image", image, variables)?;
+            check_template("image", image, variables)?;
             let outside = [
                 ("reset", self.reset.is_some()),
                 ("stop.command", matches!(self.stop, StopOption::Command(_))),
             ];
             if let Some((path, _)) = outside.iter().find(|(_, is_given)| *is_given) {
-                let why = "a container has no such command: its volumes are new in each run, and it \
-                           ends by a signal";
-                return Err(OptionError::new(*path, why));
+                let message = "not supported with `image`: volumes are new in each run, and a container \
+                           is stopped by a signal";
+                return Err(OptionError::new(*path, message));
             }
-            for (at, volume) in self.volumes.iter().enumerate() {
-                filled(&format!("volumes[{at}]"), volume, variables)?;
+            for (index, volume) in self.volumes.iter().enumerate() {
+                check_template(&format!("volumes[{index}]"), volume, variables)?;
             }
             let entrypoint = self.entrypoint.iter().flatten().enumerate();
-            for (at, word) in entrypoint {
-                filled(&format!("entrypoint[{at}]"), word, variables)?;
+            for (index, word) in entrypoint {
+                check_template(&format!("entrypoint[{index}]"), word, variables)?;
             }
             return Ok(());
         }
@@ -235,7 +249,7 @@ impl Options {
             ("aliases", !self.aliases.is_empty()),
         ];
         match given.iter().find(|(_, is_given)| *is_given) {
-            Some((path, _)) => Err(OptionError::new(*path, "only with `image`")),
+            Some((path, _)) => Err(OptionError::new(*path, "this option requires `image`")),
             None => Ok(()),
         }
     }
@@ -243,23 +257,24 @@ impl Options {
     /// Checks that the options fit these nodes, and that every program can be started.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
-        self.check_for(&specimen(nodes))
+        self.check_for_node(&specimen(nodes))
     }
 
-    /// Whether the command for the version asks the program of one of several versions.
-    pub(super) fn tells_version_of_program(&self) -> bool {
+    /// Whether the `version` command contains `{{version}}`, and so differs between versions.
+    pub(super) fn has_version_variable(&self) -> bool {
         let mut words = self.version.iter().flatten();
         words.any(|word| with_version(word, "").is_some())
     }
 
-    /// The error for a system that is not installed, with the remedy.
-    pub(super) fn not_installed(&self, reason: &str) -> String {
+    /// Builds the error message for a system that is not installed, including the `install`
+    /// instructions if there are any.
+    pub(super) fn not_installed_error(&self, reason: &str) -> String {
         let install = self.install.as_deref();
         let install = install.map(|how| format!("; install it: `{how}`"));
         format!(
-            "it is not installed: {reason}{}",
+            "the system is not installed: {reason}{}",
             install.unwrap_or_default()
         )
     }
@@ -267,26 +282,33 @@ impl Options {
     /// Runs the command of `version`, and returns the first line that it prints.
     pub(super) fn installed_version(&self) -> Result<Option<String>, String> {
         let version = self.version.as_deref();
-        let version = version.filter(|_| !self.tells_version_of_program());
+        let version = version.filter(|_| !self.has_version_variable());
         let Some([name, arguments @ ..]) = version else {
             return Ok(None);
         };
         let output = program::find(name).and_then(|path| {
             let mut command = std::process::Command::new(path);
             command.args(arguments);
-            program::output_of(command)
+            program::run_with_timeout(command)
         });
-        let output = output.map_err(|reason| self.not_installed(&reason))?;
+        let output = output.map_err(|reason| self.not_installed_error(&reason))?;
         let mut lines = output.text.lines().filter(|line| !line.trim().is_empty());
         if output.succeeded {
             Ok(lines.next().map(str::to_owned))
         } else {
-            Err(self.not_installed(lines.next_back().unwrap_or("no version")))
+            // Prefer the last line that contains "Error: " to the very last line, since Node.js
+            // ends a stack trace with its own version number.
+            let error = lines.clone().rfind(|line| line.contains("Error: "));
+            let reason = error.or_else(|| lines.next_back());
+            Err(self.not_installed_error(
+                reason.unwrap_or("the `version` command failed without output"),
+            ))
         }
     }
 
-    /// Looks in `PATH` for the programs that `install` provides: those of the node and the adapter.
-    pub(super) fn find_installed_programs(&self) -> Result<(), String> {
+    /// Checks that the node's and the adapter's programs are in `PATH`. Skipped if `install` is not
+    /// set, or if the nodes run in containers.
+    pub(super) fn check_programs_installed(&self) -> Result<(), String> {
         if self.install.is_none() || self.image.is_some() {
             return Ok(());
         }
@@ -298,90 +320,99 @@ impl Options {
     }
 
     /// Checks that the options make sense for a node, and that every program can be started.
-    pub(super) fn check_for(&self, spec: &NodeSpec) -> Result<(), OptionError> {
-        let plain = TemplateVariables {
-            // The suite's reader knows whether the run has versions.
+    pub(super) fn check_for_node(&self, spec: &NodeSpec) -> Result<(), OptionError> {
+        let variables = TemplateVariables {
+            // A dummy value, so that `{{version}}` is always accepted here. The suite parser
+            // separately checks that the run defines versions.
             version: Some("version"),
             ..TemplateVariables::of(spec)
         };
         let with_member = TemplateVariables {
             member: Some((&spec.id, spec.listen)),
-            ..plain
+            ..variables
         };
         let version = self.version.iter().flatten();
         let version = version.map(|word| with_version(word, "").unwrap_or_else(|| word.clone()));
-        none_with_variables("version", &version.collect::<Vec<_>>())?;
-        without_variables("install", self.install.as_deref().unwrap_or_default())?;
+        reject_variables_in_all("version", &version.collect::<Vec<_>>())?;
+        reject_variables("install", self.install.as_deref().unwrap_or_default())?;
         let version = self.version.iter().flatten().next();
         if version.is_some_and(|name| program::find(name).is_err())
-            || self.find_installed_programs().is_err()
+            || self.check_programs_installed().is_err()
         {
-            // If the system is not installed, the suite is not wrong.
+            // A missing installation does not make the suite invalid.
             return Ok(());
         }
-        self.check_container(&plain)?;
-        // In a container, programs are those of the image.
-        let words = match self.image.is_some() {
-            true => words_of_image,
-            false => words,
+        self.check_container_options(&variables)?;
+        // The programs of a container are in its image, so they are not looked up in `PATH`.
+        let check_command = match self.image.is_some() {
+            true => check_image_command,
+            false => check_host_command,
         };
-        words("command", &self.command, &plain)?;
-        self.check_texts(&plain)?;
-        (self.reset.iter()).try_for_each(|command| words("reset", command, &plain))?;
+        check_command("command", &self.command, &variables)?;
+        self.check_text_options(&variables)?;
+        (self.reset.iter()).try_for_each(|command| check_command("reset", command, &variables))?;
         match &self.ready {
-            ReadinessProbe::Tcp(address) => filled("ready.tcp", address, &plain)?,
-            ReadinessProbe::Http(url) => check_url("ready.http", url, &plain)?,
-            ReadinessProbe::Log(text) => filled("ready.log", text, &plain)?,
-            ReadinessProbe::Command(command) => words("ready.command", command, &plain)?,
+            ReadinessProbe::Tcp(address) => check_template("ready.tcp", address, &variables)?,
+            ReadinessProbe::Http(url) => check_url("ready.http", url, &variables)?,
+            ReadinessProbe::Log(text) => check_template("ready.log", text, &variables)?,
+            ReadinessProbe::Command(command) => {
+                check_command("ready.command", command, &variables)?
+            }
             ReadinessProbe::Started | ReadinessProbe::Assertions => {}
         }
         if let StopOption::Command(command) = &self.stop {
-            words("stop.command", command, &plain)?;
+            check_command("stop.command", command, &variables)?;
         }
-        let asked = [
+        let queries = [
             ("status", &self.status, &self.status_http),
             ("leader", &self.leader, &self.leader_http),
         ];
-        for (path, command, get) in asked {
+        for (path, command, query) in queries {
             let by_http = format!("{path}_http");
-            if command.is_some() && get.is_some() {
-                let why = format!("only one of `{path}` and `{by_http}`");
-                return Err(OptionError::new(by_http, why));
+            if command.is_some() && query.is_some() {
+                let message = format!("set either `{path}` or `{by_http}`, not both");
+                return Err(OptionError::new(by_http, message));
             }
-            command.iter().try_for_each(|c| words(path, c, &plain))?;
-            get.iter().try_for_each(|get| get.check(&by_http, &plain))?;
+            command
+                .iter()
+                .try_for_each(|c| check_command(path, c, &variables))?;
+            query
+                .iter()
+                .try_for_each(|query| query.check(&by_http, &variables))?;
         }
         if let Some(members) = &self.members {
-            words("members.add", &members.add, &with_member)?;
-            words("members.remove", &members.remove, &with_member)?;
+            check_command("members.add", &members.add, &with_member)?;
+            check_command("members.remove", &members.remove, &with_member)?;
         }
-        self.client.check(&plain)
+        self.client.check(&variables)
     }
 
-    /// Checks the variables in `env`, `files` and `crash`.
-    fn check_texts(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
+    /// Checks the template variables in `env`, `files` and `crash`.
+    fn check_text_options(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         for (name, value) in &self.env {
-            without_variables("env", name)?;
-            filled(&format!("env.{name}"), value, variables)?;
+            reject_variables("env", name)?;
+            check_template(&format!("env.{name}"), value, variables)?;
         }
         for (path, content) in &self.files {
-            // The name of a file may contain dots, which separate the parts of an option's path.
-            filled("files", path, variables)?;
-            check_path(path)?;
-            filled("files", content, variables)?;
+            // Report errors under `files` alone: a file name may contain dots, which would be
+            // mistaken for separators in the option's path.
+            check_template("files", path, variables)?;
+            check_relative_path(path)?;
+            check_template("files", content, variables)?;
         }
         for (path, lines) in [
             ("crash.patterns", &self.crash.patterns),
             ("crash.harmless", &self.crash.harmless),
         ] {
-            none_with_variables(path, lines)?;
+            reject_variables_in_all(path, lines)?;
         }
         Ok(())
     }
 }
 
 impl ClientOptions {
-    /// The settings for HTTPS, which probes use, too.
+    /// Returns the TLS settings of the HTTP client. Readiness and status probes use the same
+    /// settings.
     pub(super) fn tls(&self) -> Option<&HttpTls> {
         self.http.as_ref()?.tls.as_ref()
     }
@@ -396,28 +427,35 @@ impl ClientOptions {
     fn check(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         let adapter = match (&self.adapter, &self.http, &self.test_template) {
             (Some(adapter), None, None) => adapter,
-            (None, Some(api), None) => return api.check().map_err(|e| under("client.http", &e)),
+            (None, Some(api), None) => {
+                return api
+                    .check()
+                    .map_err(|e| prefix_error_path("client.http", &e));
+            }
             (None, None, Some(_)) => return Ok(()),
             (None, None, None) => {
-                let message = "a client needs an `adapter`, a program that speaks JSON lines such \
-                               as [python3, \"{{suite.dir}}/client.py\"], or `http`";
+                let message = "set `http`, or set `adapter` to a program that speaks JSON lines, such \
+                               as [python3, \"{{suite.dir}}/client.py\"]";
                 return Err(OptionError::new("client", message));
             }
             _ => {
-                let message = "a client is one of `adapter`, `http` and `test_template`";
+                let message = "set only one of `adapter`, `http` and `test_template`";
                 return Err(OptionError::new("client", message));
             }
         };
         for (name, value) in &self.env {
-            without_variables("client.env", name)?;
-            without_variables(&format!("client.env.{name}"), value)?;
+            reject_variables("client.env", name)?;
+            reject_variables(&format!("client.env.{name}"), value)?;
         }
-        if let Some(at) = adapter.iter().position(|word| word.contains("{{")) {
-            let message = "an adapter is told its node by `open`, so its command has no variables \
-                           but suite.dir (in a suite's file)";
-            return Err(OptionError::new(format!("client.adapter[{at}]"), message));
+        if let Some(index) = adapter.iter().position(|word| word.contains("{{")) {
+            let message = "an adapter's command supports only the variable suite.dir (in a suite's file); \
+                           the adapter gets its node from the `open` request";
+            return Err(OptionError::new(
+                format!("client.adapter[{index}]"),
+                message,
+            ));
         }
-        words("client.adapter", adapter, variables)
+        check_host_command("client.adapter", adapter, variables)
     }
 
     /// The operations that clients support.
@@ -431,16 +469,16 @@ impl ClientOptions {
     }
 }
 
-fn under(above: &str, error: &OptionError) -> OptionError {
+fn prefix_error_path(prefix: &str, error: &OptionError) -> OptionError {
     let path = match error.path.as_str() {
-        "" => above.to_owned(),
-        path => format!("{above}.{path}"),
+        "" => prefix.to_owned(),
+        path => format!("{prefix}.{path}"),
     };
     OptionError::new(path, &error.message)
 }
 
 /// Checks that the variables in a command exist, and that its program can be started.
-fn words(
+fn check_host_command(
     path: &str,
     command: &[String],
     variables: &TemplateVariables<'_>,
@@ -450,60 +488,66 @@ fn words(
         return Err(OptionError::new(path, message));
     };
     for (i, word) in command.iter().enumerate() {
-        filled(&format!("{path}[{i}]"), word, variables)?;
+        check_template(&format!("{path}[{i}]"), word, variables)?;
     }
     if first.contains("{{") {
         return Ok(());
     }
-    let found = program::find(first).map(drop);
-    found.map_err(|why| OptionError::new(format!("{path}[0]"), why))
+    let result = program::find(first).map(drop);
+    result.map_err(|reason| OptionError::new(format!("{path}[0]"), reason))
 }
 
-fn words_of_image(
+fn check_image_command(
     path: &str,
     command: &[String],
     variables: &TemplateVariables<'_>,
 ) -> Result<(), OptionError> {
     let mut words = command.iter().enumerate();
-    words.try_for_each(|(i, word)| filled(&format!("{path}[{i}]"), word, variables))
+    words.try_for_each(|(i, word)| check_template(&format!("{path}[{i}]"), word, variables))
 }
 
-fn filled(path: &str, text: &str, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
-    let filled = variables.fill(text).map(drop);
-    filled.map_err(|why| OptionError::new(path, why))
+fn check_template(
+    path: &str,
+    text: &str,
+    variables: &TemplateVariables<'_>,
+) -> Result<(), OptionError> {
+    let result = variables.fill(text).map(drop);
+    result.map_err(|message| OptionError::new(path, message))
 }
 
-/// Checks that a text has no variables, since none are filled in there.
-fn without_variables(path: &str, text: &str) -> Result<(), OptionError> {
+/// Rejects template variables in an option that does not support them.
+fn reject_variables(path: &str, text: &str) -> Result<(), OptionError> {
     let Some(name) = stray_variable(text) else {
         return Ok(());
     };
     let advice = match path.starts_with("client") {
-        true => "`open` tells the adapter its node",
-        false => "only {{suite.dir}} is filled in, in a suite's file",
+        true => "the adapter gets its node from `open`",
+        false => {
+            "the option supports only {{suite.dir}}, and only if the suite is read from a file"
+        }
     };
-    let message = format!("`{{{{{name}}}}}` has no value here: {advice}");
+    let message = format!("`{{{{{name}}}}}` is not available in this option: {advice}");
     Err(OptionError::new(path, message))
 }
 
-fn none_with_variables(path: &str, texts: &[String]) -> Result<(), OptionError> {
+fn reject_variables_in_all(path: &str, texts: &[String]) -> Result<(), OptionError> {
     let mut texts = texts.iter().enumerate();
-    texts.try_for_each(|(i, text)| without_variables(&format!("{path}[{i}]"), text))
+    texts.try_for_each(|(i, text)| reject_variables(&format!("{path}[{i}]"), text))
 }
 
 fn check_url(path: &str, url: &str, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
-    filled(path, url, variables)?;
+    check_template(path, url, variables)?;
     match url.starts_with("http://") || url.starts_with("https://") {
         true => Ok(()),
         false => Err(OptionError::new(
             path,
-            "a URL that begins with http:// or https://",
+            "expected a URL that begins with http:// or https://",
         )),
     }
 }
 
 /// Checks that a path is within the data directory.
-fn check_path(path: &str) -> Result<(), OptionError> {
+fn check_relative_path(path: &str) -> Result<(), OptionError> {
     let inside = |part| matches!(part, Component::Normal(_));
     match !path.is_empty() && Path::new(path).components().all(inside) {
         true => Ok(()),
@@ -517,15 +561,15 @@ fn check_path(path: &str) -> Result<(), OptionError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::rows;
+    use crate::target::table_rows;
     use serde_json::json;
 
     fn check(options: Json) -> Result<(), OptionError> {
         Options::read(&options)?.check(&["n1".into(), "n2".into()])
     }
 
-    /// The options of a system that can be started, with one field changed.
-    fn with(field: &str, value: Json) -> Json {
+    /// Valid options with one field replaced.
+    fn options_with(field: &str, value: Json) -> Json {
         let mut options = json!({ "command": ["sh", "-c", "{{node.addr}}"],
                                   "client": { "adapter": ["sh"] } });
         options[field] = value;
@@ -533,7 +577,15 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_started_is_accepted() {
+    fn a_failed_version_command_is_reported_by_its_error_line() {
+        let script = "echo 'Error: no module x'; echo '  at main'; echo Node.js v20; exit 1";
+        let options = Options::read(&options_with("version", json!(["sh", "-c", script])));
+        let error = options.unwrap().installed_version().unwrap_err();
+        assert!(error.ends_with("Error: no module x"), "{error}");
+    }
+
+    #[test]
+    fn valid_options_are_accepted() {
         let table = r#"
             env | { "PEERS": "{{peers}}" }
             files | { "etc/node.conf": "port {{node.port}}" }
@@ -547,14 +599,14 @@ mod tests {
             leader_http | { "url": "http://{{node.addr}}/raft", "value": "/leader" }
             members | { "add": ["echo", "{{member.addr}}"], "remove": ["true"] }
             crash | { "patterns": ["BUG"], "harmless": ["FATAL: role"] }"#;
-        for [field, value] in rows(table) {
+        for [field, value] in table_rows(table) {
             let value = serde_json::from_str(value).unwrap();
-            assert_eq!(check(with(field, value)), Ok(()), "{field}");
+            assert_eq!(check(options_with(field, value)), Ok(()), "{field}");
         }
     }
 
     #[test]
-    fn each_mistake_is_told_at_its_place() {
+    fn errors_have_their_path() {
         let table = r#"
             command | [] | command | needs a program
             command | ["no-such-program-x"] | command[0] | PATH
@@ -572,23 +624,24 @@ mod tests {
             client | { "adapter": ["sh", "{{node.addr}}"] } | client.adapter[1] | open
             client | { "adapter": ["sh"], "operations": ["reed"] } | client.operations[0] | reed
             prot | 1 | prot | prot"#;
-        for [field, value, path, words] in rows(table) {
-            let error = check(with(field, serde_json::from_str(value).unwrap())).unwrap_err();
+        for [field, value, path, words] in table_rows(table) {
+            let error =
+                check(options_with(field, serde_json::from_str(value).unwrap())).unwrap_err();
             assert_eq!(error.path, path, "{field}: {value}: {error}");
             assert!(error.message.contains(words), "{error}");
         }
     }
 
     #[test]
-    fn a_node_is_asked_in_one_way() {
-        let mut options = with("leader", json!(["echo", "n1"]));
+    fn a_command_and_an_http_query_exclude_each_other() {
+        let mut options = options_with("leader", json!(["echo", "n1"]));
         options["leader_http"] = json!({ "url": "http://{{node.addr}}/" });
-        let told = Options::read(&options).unwrap().check(&["n1".into()]);
-        assert_eq!(told.unwrap_err().path, "leader_http");
+        let result = Options::read(&options).unwrap().check(&["n1".into()]);
+        assert_eq!(result.unwrap_err().path, "leader_http");
     }
 
-    /// Where a text can stand in an option, and whether it can be checked there.
-    fn places(option: &str, text: &str) -> Vec<Json> {
+    /// Every way to put a text into an option.
+    fn placements(option: &str, text: &str) -> Vec<Json> {
         match option {
             "command" | "reset" | "status" | "leader" | "version" => vec![json!(["echo", text])],
             "install" | "image" | "port" => vec![json!(text)],
@@ -633,7 +686,7 @@ mod tests {
 
     /// The documentation lists the options and the variables, and where these work.
     #[test]
-    fn each_variable_works_in_each_option_where_the_page_says_so_and_is_refused_elsewhere() {
+    fn variables_work_exactly_where_the_docs_say() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/your-system.md");
         let page = std::fs::read_to_string(page).unwrap();
         let quoted = |text: &str| -> Vec<String> {
@@ -661,7 +714,7 @@ mod tests {
         let others = ["advertises", "groups"].map(str::to_owned);
         for option in options.iter().filter(|option| !others.contains(option)) {
             for variable in &variables {
-                // The suite's reader has filled in the first two; the others need a group.
+                // The suite parser substitutes the first two; the others need a group.
                 let is_filled = variable == "{{suite.dir}}" || variable == "{{env.NAME}}";
                 if is_filled || variable.starts_with("{{store") {
                     continue;
@@ -669,8 +722,8 @@ mod tests {
                 let is_member = variable.starts_with("{{member.");
                 let expected = works.contains(option) && (!is_member || option == "members")
                     || option == "version" && variable == "{{version}}";
-                for value in places(option, variable) {
-                    let checked = check(with(option, value.clone()));
+                for value in placements(option, variable) {
+                    let checked = check(options_with(option, value.clone()));
                     assert_eq!(checked.is_ok(), expected, "{variable} in {option}: {value}");
                     let path = checked.err().map(|error| error.path).unwrap_or_default();
                     assert!(

@@ -1,39 +1,39 @@
-//! Texts with variables, such as `--listen={{node.addr}}`, and the values of the variables.
+//! Templates such as `--listen={{node.addr}}`, and the values of their variables.
 
 use std::net::SocketAddr;
 
 use tribunal_results::NodeId;
 use tribunal_results::template::{self, TemplateError};
 
-use super::groups::group_of;
+use super::node_name::group_of;
 use crate::node::NodeSpec;
 
-/// The variables, as errors list them.
+/// The list of template variables that error messages show.
 pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, node.advertised, \
-    data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, cluster, and with a \
-    form of their items peers:FORM and cluster:FORM, in which $id, $index, $addr, $host and $port \
-    stand for the node's, and with something else than a comma between them peers[;] or \
-    peers[;]:FORM; version, in a run with `versions`; of a group GROUP.nN.addr, GROUP.addr (its \
-    first node) and GROUP (all addresses, with separators and forms as for peers); in a suite's \
-    file also suite.dir";
+    data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, cluster; \
+    peers:FORM and cluster:FORM (FORM formats each node with $id, $index, $addr, $host, $port); \
+    peers[;] and peers[;]:FORM (a separator other than a comma); \
+    version (in a run with `versions`); GROUP.nN.addr, GROUP.addr (the group's \
+    first node) and GROUP (all its addresses, formatted like peers); suite.dir (in a suite's \
+    file)";
 
-/// The first words of the variables' names.
-pub(super) const FIRST_WORDS: [&str; 9] = [
+/// The first segment of each variable's name.
+pub(super) const VARIABLE_PREFIXES: [&str; 9] = [
     "cluster", "data_dir", "member", "node", "nodes", "peer", "peers", "suite", "version",
 ];
-/// The parts of a node that a form can contain.
-const PARTS: [&str; 5] = ["id", "index", "addr", "host", "port"];
+/// The fields of a node that a list format can contain.
+const NODE_FIELDS: [&str; 5] = ["id", "index", "addr", "host", "port"];
 
-/// The first variable in a text in which no variable has a value. Other texts in double braces are
-/// ignored, since many programs have templates of their own.
+/// Returns the first Tribunal variable in `text`, for options that support none. Other names in
+/// double braces are ignored, since many programs have their own templates.
 pub fn stray_variable(text: &str) -> Option<&str> {
     template::variables(text).find(|name| {
         let first = name.split(['.', ':', '[']).next();
-        first.is_some_and(|first| FIRST_WORDS.contains(&first))
+        first.is_some_and(|first| VARIABLE_PREFIXES.contains(&first))
     })
 }
 
-/// Puts a version in place of its variable; `None` if the text does not have it.
+/// Substitutes `{{version}}`. Returns `None` if the text does not contain it.
 pub fn with_version(text: &str, version: &str) -> Option<String> {
     let lookup = |name: &str| (name == "version").then(|| version.to_owned());
     let has_version = template::variables(text).any(|name| name == "version");
@@ -45,16 +45,16 @@ pub fn with_version(text: &str, version: &str) -> Option<String> {
 pub struct TemplateVariables<'a> {
     /// The node.
     pub spec: &'a NodeSpec,
-    /// Where the node is reached: for requests of the controller, not where it listens.
+    /// The node's address. In the controller's requests, this may differ from where the node listens.
     pub address: SocketAddr,
     /// Another node with its address, for the variable `member`.
     pub member: Option<(&'a NodeId, SocketAddr)>,
-    /// The version that the node has, if the run has several.
+    /// The version of the system that the node runs; `None` unless the run tests several versions.
     pub version: Option<&'a str>,
 }
 
 impl<'a> TemplateVariables<'a> {
-    /// The variables when a node is started.
+    /// Returns the variables for launching a node.
     pub fn of(spec: &'a NodeSpec) -> Self {
         Self {
             spec,
@@ -69,17 +69,16 @@ impl<'a> TemplateVariables<'a> {
     /// # Errors
     /// The first variable that is unknown or not closed, with a list of those that exist.
     pub fn fill(&self, text: &str) -> Result<String, String> {
-        template::render(text, |name| self.value(name)).map_err(|error| match error {
+        template::render(text, |name| self.lookup_variable(name)).map_err(|error| match error {
             TemplateError::UnknownVariable(_) => {
                 let nodes = self.spec.nodes.join(", ");
-                format!("{error}; there are: {KNOWN}; the nodes are {nodes}")
+                format!("{error}; the variables are: {KNOWN}; the nodes are {nodes}")
             }
             TemplateError::Unclosed(_) => error.to_string(),
         })
     }
 
-    /// The variables for questions to a node that was started with a version, and is reached at an
-    /// address.
+    /// The variables for requests to a running node, which is reached at `address`.
     pub fn of_running(spec: &'a NodeSpec, address: SocketAddr, version: Option<&'a str>) -> Self {
         Self {
             address,
@@ -88,53 +87,58 @@ impl<'a> TemplateVariables<'a> {
         }
     }
 
-    fn value(&self, name: &str) -> Option<String> {
+    fn lookup_variable(&self, name: &str) -> Option<String> {
         let spec = self.spec;
         Some(match name {
             "data_dir" => spec.data.display().to_string(),
             "version" => self.version?.to_owned(),
             "nodes" => {
-                let own = self.in_group(group_of(&spec.id)).map(|(id, _)| &**id);
+                let own = self.group_members(group_of(&spec.id)).map(|(id, _)| &**id);
                 own.collect::<Vec<_>>().join(",")
             }
             "node.advertised" => spec.advertised.unwrap_or(self.address).to_string(),
-            _ if group_of(&spec.id).is_some() && self.group_named(name).is_some() => {
-                let (group, rest) = self.group_named(name)?;
+            _ if group_of(&spec.id).is_some() && self.split_group_prefix(name).is_some() => {
+                let (group, rest) = self.split_group_prefix(name)?;
                 match rest.strip_prefix('.').map(|rest| rest.rsplit_once('.')) {
-                    None => self.list(self.in_group(Some(group)), "$addr", rest)?,
-                    Some(None) => {
-                        let (id, address) = self.in_group(Some(group)).next()?;
-                        self.part_of(id, address, rest.get(1..)?)?
+                    // A group variable has one of three forms. For a group named `store`, `store`
+                    // lists all its nodes, `store.addr` refers to its first node, and
+                    // `store.n2.addr` refers to the node n2.
+                    None => {
+                        self.format_node_list(self.group_members(Some(group)), "$addr", rest)?
                     }
-                    Some(Some((node, part))) => {
-                        let mut all = self.in_group(Some(group));
-                        let named =
+                    Some(None) => {
+                        let (id, address) = self.group_members(Some(group)).next()?;
+                        self.node_field(id, address, rest.get(1..)?)?
+                    }
+                    Some(Some((node, field))) => {
+                        let mut members = self.group_members(Some(group));
+                        let is_wanted =
                             |id: &str| id.rsplit_once('.').is_some_and(|(_, own)| own == node);
-                        let (id, address) = all.find(|(id, _)| named(id))?;
-                        self.part_of(id, address, part)?
+                        let (id, address) = members.find(|(id, _)| is_wanted(id))?;
+                        self.node_field(id, address, field)?
                     }
                 }
             }
             _ if name.starts_with("peers") => {
                 let others = self
-                    .in_group(group_of(&spec.id))
+                    .group_members(group_of(&spec.id))
                     .filter(|(id, _)| **id != spec.id);
-                self.list(others, "$id=$addr", name.strip_prefix("peers")?)?
+                self.format_node_list(others, "$id=$addr", name.strip_prefix("peers")?)?
             }
             _ if name.starts_with("cluster") => {
-                let all = self.in_group(group_of(&spec.id));
-                self.list(all, "$id=$addr", name.strip_prefix("cluster")?)?
+                let members = self.group_members(group_of(&spec.id));
+                self.format_node_list(members, "$id=$addr", name.strip_prefix("cluster")?)?
             }
             _ => match name.split_once('.')? {
-                ("node", part) => self.part_of(&spec.id, self.address, part)?,
-                ("member", part) => {
+                ("node", field) => self.node_field(&spec.id, self.address, field)?,
+                ("member", field) => {
                     let (node, address) = self.member?;
-                    self.part_of(node, address, part)?
+                    self.node_field(node, address, field)?
                 }
                 ("peer", rest) => {
-                    let (node, part) = rest.rsplit_once('.')?;
-                    let (node, address) = self.everyone().find(|(id, _)| &***id == node)?;
-                    self.part_of(node, address, part)?
+                    let (node, field) = rest.rsplit_once('.')?;
+                    let (node, address) = self.all_nodes().find(|(id, _)| &***id == node)?;
+                    self.node_field(node, address, field)?
                 }
                 _ => return None,
             },
@@ -142,7 +146,7 @@ impl<'a> TemplateVariables<'a> {
     }
 
     /// Every node in order, with the address at which this node reaches it.
-    pub(super) fn everyone(&self) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
+    pub(super) fn all_nodes(&self) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
         let (spec, own) = (self.spec, self.address);
         spec.nodes.iter().filter_map(move |id| {
             if *id == spec.id {
@@ -153,16 +157,18 @@ impl<'a> TemplateVariables<'a> {
         })
     }
 
-    /// The nodes of a group; all if there is only one kind.
-    fn in_group(
+    /// Returns the nodes of `group` with their addresses, or all nodes if the system has no groups.
+    fn group_members(
         &self,
         group: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
-        self.everyone().filter(move |(id, _)| group_of(id) == group)
+        self.all_nodes()
+            .filter(move |(id, _)| group_of(id) == group)
     }
 
-    /// The group with which a variable begins, and the rest.
-    fn group_named<'n>(&self, name: &'n str) -> Option<(&'a str, &'n str)> {
+    /// Splits a variable's name into its leading group name and the rest; `None` if it starts with
+    /// no group.
+    fn split_group_prefix<'n>(&self, name: &'n str) -> Option<(&'a str, &'n str)> {
         let end = name.find(['.', ':', '[']).unwrap_or(name.len());
         let (first, rest) = name.split_at(end);
         let mut groups = self.spec.nodes.iter().filter_map(|id| group_of(id));
@@ -171,42 +177,44 @@ impl<'a> TemplateVariables<'a> {
             .map(|group| (group, rest))
     }
 
-    /// Lists nodes in the format `[SEPARATOR]:FORM`, both parts of which are optional.
-    fn list(
+    /// Formats `nodes` as a list. `format` has the syntax `[SEPARATOR]:FORM`, where FORM is the
+    /// template for each node. The separator defaults to a comma, and FORM to `default_form`.
+    /// Returns `None` if `format` is invalid.
+    fn format_node_list(
         &self,
         nodes: impl Iterator<Item = (&'a NodeId, SocketAddr)>,
-        usual: &str,
-        how: &str,
+        default_form: &str,
+        format: &str,
     ) -> Option<String> {
-        let (separator, form) = match how.strip_prefix('[') {
+        let (separator, form) = match format.strip_prefix('[') {
             Some(rest) => rest.split_once(']')?,
-            None => (",", how),
+            None => (",", format),
         };
         let form = match form {
-            "" => usual,
+            "" => default_form,
             form => form.strip_prefix(':')?.trim(),
         };
-        if !is_form(form) {
+        if !is_valid_item_format(form) {
             return None;
         }
         let item = |(id, address): (&'a NodeId, SocketAddr)| {
-            PARTS.iter().try_fold(form.to_owned(), |text, part| {
-                let value = self.part_of(id, address, part)?;
-                Some(text.replace(&format!("${part}"), &value))
+            NODE_FIELDS.iter().try_fold(form.to_owned(), |text, field| {
+                let value = self.node_field(id, address, field)?;
+                Some(text.replace(&format!("${field}"), &value))
             })
         };
         let items: Option<Vec<String>> = nodes.map(item).collect();
         Some(items?.join(separator))
     }
 
-    fn part_of(&self, id: &'a NodeId, address: SocketAddr, part: &str) -> Option<String> {
-        Some(match part {
+    fn node_field(&self, id: &'a NodeId, address: SocketAddr, field: &str) -> Option<String> {
+        Some(match field {
             "id" => id.to_string(),
             "index" => {
-                let at = self
-                    .in_group(group_of(id))
+                let position = self
+                    .group_members(group_of(id))
                     .position(|(node, _)| node == id)?;
-                (at + 1).to_string()
+                (position + 1).to_string()
             }
             "addr" => address.to_string(),
             "host" => address.ip().to_string(),
@@ -216,29 +224,30 @@ impl<'a> TemplateVariables<'a> {
     }
 }
 
-/// Whether each word after a `$` begins a part's name. `${name}` is for a shell.
-fn is_form(form: &str) -> bool {
+/// Whether every `$word` in a per-node template begins with the name of a node field. `${name}` is
+/// always accepted, since it is passed on unchanged for a shell to expand.
+fn is_valid_item_format(form: &str) -> bool {
     let mut words = form.split('$').skip(1);
     words.all(|word| {
         let is_word = word.starts_with(|c: char| c.is_ascii_lowercase());
-        !is_word || PARTS.iter().any(|part| word.starts_with(part))
+        !is_word || NODE_FIELDS.iter().any(|field| word.starts_with(field))
     })
 }
 
-/// A node of this cluster with meaningless addresses, to check whether texts can be filled in.
+/// Returns a specification of the first node with dummy addresses, for validating templates.
 pub fn specimen(nodes: &[NodeId]) -> NodeSpec {
     let first = nodes.first().cloned();
-    specimen_of(&first.unwrap_or_else(|| "n1".into()), nodes)
+    dummy_node_spec(&first.unwrap_or_else(|| "n1".into()), nodes)
 }
 
-/// The same for a certain node.
-pub(super) fn specimen_of(node: &NodeId, nodes: &[NodeId]) -> NodeSpec {
-    let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
+/// Like [`specimen`], for the given node.
+pub(super) fn dummy_node_spec(node: &NodeId, nodes: &[NodeId]) -> NodeSpec {
+    let dummy = SocketAddr::from(([127, 0, 0, 1], 1));
     let peers = nodes.iter().filter(|id| *id != node);
-    let peers = peers.map(|id| (id.clone(), nowhere));
+    let peers = peers.map(|id| (id.clone(), dummy));
     NodeSpec {
         id: node.clone(),
-        listen: nowhere,
+        listen: dummy,
         advertised: None,
         peers: peers.collect(),
         nodes: nodes.to_vec(),
@@ -298,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stray_variable_is_told_from_the_templates_of_others() {
+    fn stray_variables_are_distinguished_from_foreign_templates() {
         for (text, stray) in [
             ("--at={{ node.addr }}", Some("node.addr")),
             ("{{cluster[;]:$id}}", Some("cluster[;]:$id")),
@@ -322,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_or_open_variable_is_told_with_those_that_exist() {
+    fn unknown_and_unclosed_variables_are_reported() {
         let spec = spec();
         for wrong in [
             "{{node.adr}}",

@@ -1,13 +1,13 @@
-//! Makes a group of nodes of a Compose service.
+//! Converts a Compose service to a group of nodes.
 
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 
 use super::project::ComposeProject;
-use super::variables::entries;
+use super::variables::parse_env_file;
 use crate::custom::command::image::{Image, healthcheck, shell};
 
-/// Fields that change nothing here: what a run decides itself, and limits of resources.
+/// Fields that are ignored: settings that a run controls itself, and resource limits.
 const IGNORED: [&str; 32] = [
     "annotations",
     "attach",
@@ -42,7 +42,7 @@ const IGNORED: [&str; 32] = [
     "ulimits",
     "userns_mode",
 ];
-const CARRIED: [&str; 20] = [
+const SUPPORTED: [&str; 20] = [
     "command",
     "container_name",
     "depends_on",
@@ -64,94 +64,91 @@ const CARRIED: [&str; 20] = [
     "working_dir",
     "extra_hosts",
 ];
-/// Fields that cannot be carried, and why.
-const REFUSED: [(&str, &str); 12] = [
+/// Unsupported fields, each with a reason or a workaround.
+const UNSUPPORTED: [(&str, &str); 12] = [
     ("configs", "mount the file as a volume"),
-    (
-        "device_cgroup_rules",
-        "devices of this machine cannot be used",
-    ),
-    ("devices", "devices of this machine cannot be used"),
-    (
-        "extends",
-        "Compose can write it out: `docker compose config`",
-    ),
+    ("device_cgroup_rules", "nodes cannot use host devices"),
+    ("devices", "nodes cannot use host devices"),
+    ("extends", "expand it with `docker compose config`"),
     (
         "external_links",
         "containers of other projects cannot be reached",
     ),
-    ("gpus", "devices of this machine cannot be used"),
-    ("ipc", "each node has its own"),
+    ("gpus", "nodes cannot use host devices"),
+    ("ipc", "each node has its own IPC namespace"),
     (
         "network_mode",
         "each node has a network of its own, so that its links can fail",
     ),
-    ("pid", "each node has processes of its own"),
-    ("privileged", "nodes must not change this machine"),
+    ("pid", "each node has its own PID namespace"),
+    ("privileged", "nodes must not modify the host"),
     ("secrets", "mount the file as a volume"),
-    ("volumes_from", "name the volumes"),
+    ("volumes_from", "list the volumes under `volumes`"),
 ];
 
-/// The options of a group whose nodes run this service.
-pub(super) fn group_of_service(
+/// Converts a Compose service to the options of a node group.
+pub(super) fn service_to_group(
     project: &ComposeProject,
     name: &str,
     service: &Json,
 ) -> Result<Json, OptionError> {
-    let refuse = |field: &str, why: &str| project.error(name, field, why);
+    let refuse = |field: &str, reason: &str| project.field_error(name, field, reason);
     check_fields(project, name, service)?;
     let mut group = Map::new();
     let mut set = |option: &str, value: Json| drop(group.insert(option.to_owned(), value));
     set(
         "image",
         json!(
-            image(project, name, service)
-                .ok_or_else(|| refuse("image", "there is neither an image nor a `build`"))?
+            image_name(project, name, service)
+                .ok_or_else(|| refuse("image", "the service needs `image` or `build`"))?
         ),
     );
     for field in ["command", "entrypoint"] {
         if !service[field].is_null() {
-            let words =
-                words(&service[field]).ok_or_else(|| refuse(field, "a quote is not closed"))?;
+            let words = split_command(&service[field])
+                .ok_or_else(|| refuse(field, "a quote is not closed in the command line"))?;
             set(field, json!(words));
         }
     }
     set(
         "env",
-        environment(project, service).map_err(|why| refuse("env_file", &why))?,
+        service_environment(project, service).map_err(|reason| refuse("env_file", &reason))?,
     );
     for (field, option) in [("user", "user"), ("working_dir", "working_dir")] {
-        if let Some(text) = text(&service[field]) {
+        if let Some(text) = scalar_to_string(&service[field]) {
             set(option, json!(text));
         }
     }
-    if let Some(signal) = text(&service["stop_signal"]) {
+    if let Some(signal) = scalar_to_string(&service["stop_signal"]) {
         set(
             "stop",
             json!({ "signal": signal.trim_start_matches("SIG") }),
         );
     }
-    if let Some(port) = port(service) {
+    if let Some(port) = first_port(service) {
         set("port", json!(port));
     }
     let count = [&service["scale"], &service["deploy"]["replicas"]];
     if let Some(count) = count.into_iter().find(|count| count.is_u64()) {
         set("count", count.clone());
     }
-    let volumes: Option<Vec<String>> = list(&service["volumes"])
-        .map(|volume| self::volume(project, volume))
-        .chain(list(&service["tmpfs"]).map(|path| Some(text(path)?.split(':').next()?.to_owned())))
+    let volumes: Option<Vec<String>> = as_list(&service["volumes"])
+        .map(|volume| convert_volume(project, volume))
+        .chain(
+            as_list(&service["tmpfs"])
+                .map(|path| Some(scalar_to_string(path)?.split(':').next()?.to_owned())),
+        )
         .collect();
     set(
         "volumes",
-        json!(volumes.ok_or_else(|| refuse("volumes", "this form is unknown"))?),
+        json!(volumes.ok_or_else(|| refuse("volumes", "unknown volume syntax"))?),
     );
     set(
         "needs",
-        json!(needs(service).map_err(|why| refuse("depends_on", &why))?),
+        json!(service_dependencies(service).map_err(|reason| refuse("depends_on", &reason))?),
     );
-    set("aliases", json!(aliases(service)));
-    if let Some(ready) = readiness(&service["healthcheck"]) {
+    set("aliases", json!(host_aliases(service)));
+    if let Some(ready) = readiness_probe(&service["healthcheck"]) {
         set("ready", ready);
     }
     Ok(Json::Object(group))
@@ -159,39 +156,44 @@ pub(super) fn group_of_service(
 
 /// Rejects the fields of a service that are unknown or not supported.
 fn check_fields(project: &ComposeProject, name: &str, service: &Json) -> Result<(), OptionError> {
-    let refuse = |field: &str, reason: &str| project.error(name, field, reason);
+    let refuse = |field: &str, reason: &str| project.field_error(name, field, reason);
     let fields = service.as_object();
-    let fields = fields.ok_or_else(|| refuse("image", "a service is a mapping"))?;
+    let fields = fields.ok_or_else(|| refuse("image", "a service must be a mapping"))?;
     for (field, value) in fields {
-        let reason = REFUSED.iter().find(|(refused, _)| refused == field);
+        let reason = UNSUPPORTED.iter().find(|(refused, _)| refused == field);
         let is_off = value.is_null() || *value == json!(false);
         match reason {
             Some(_) if is_off => {}
-            Some((_, why)) => return Err(refuse(field, &format!("it cannot be carried; {why}"))),
+            Some((_, advice)) => {
+                return Err(refuse(
+                    field,
+                    &format!("this field is not supported; {advice}"),
+                ));
+            }
             None if field.starts_with("x-") => {}
-            None if IGNORED.contains(&field.as_str()) || CARRIED.contains(&field.as_str()) => {}
+            None if IGNORED.contains(&field.as_str()) || SUPPORTED.contains(&field.as_str()) => {}
             None => return Err(refuse(field, "there is no such field")),
         }
     }
     Ok(())
 }
 
-/// The name of the image, as Compose calls it if it has built it.
-fn image(project: &ComposeProject, name: &str, service: &Json) -> Option<String> {
+/// The service's image: the given name, or the name under which Compose builds it.
+fn image_name(project: &ComposeProject, name: &str, service: &Json) -> Option<String> {
     let built = || {
-        // The first version of Compose joined names in another way.
-        let [now, before] = ["-", "_"].map(|between| [&project.name, name].join(between));
-        match Image::find(&now).is_err() && Image::find(&before).is_ok() {
-            true => before,
-            false => now,
+        // Compose v1 joined the names with `_`; v2 uses `-`.
+        let [current, legacy] = ["-", "_"].map(|separator| [&project.name, name].join(separator));
+        match Image::find(&current).is_err() && Image::find(&legacy).is_ok() {
+            true => legacy,
+            false => current,
         }
     };
-    let given = text(&service["image"]);
-    given.or_else(|| (!service["build"].is_null()).then(built))
+    let explicit = scalar_to_string(&service["image"]);
+    explicit.or_else(|| (!service["build"].is_null()).then(built))
 }
 
-/// A text or a number as text.
-fn text(value: &Json) -> Option<String> {
+/// Converts a string, number or boolean to a string; `None` for any other value.
+fn scalar_to_string(value: &Json) -> Option<String> {
     match value {
         Json::String(text) => Some(text.clone()),
         Json::Number(_) | Json::Bool(_) => Some(value.to_string()),
@@ -199,48 +201,50 @@ fn text(value: &Json) -> Option<String> {
     }
 }
 
-/// A list, or a single item in its place.
-fn list(value: &Json) -> impl Iterator<Item = &Json> {
+/// The items of a list. A single value counts as a list of one.
+fn as_list(value: &Json) -> impl Iterator<Item = &Json> {
     let items = value
         .as_array()
         .map_or(std::slice::from_ref(value), Vec::as_slice);
     items.iter().filter(|item| !item.is_null())
 }
 
-/// The words of a command: a list, or a line in which quotes keep words together.
-fn words(value: &Json) -> Option<Vec<String>> {
+/// The arguments of a command: a list, or a line that is split as a shell would.
+fn split_command(value: &Json) -> Option<Vec<String>> {
     match value {
         Json::String(line) => shlex::split(line),
-        other => list(other).map(text).collect(),
+        other => as_list(other).map(scalar_to_string).collect(),
     }
 }
 
-fn environment(project: &ComposeProject, service: &Json) -> Result<Json, String> {
-    let mut all = Map::new();
-    for file in list(&service["env_file"]) {
+fn service_environment(project: &ComposeProject, service: &Json) -> Result<Json, String> {
+    let mut env = Map::new();
+    for file in as_list(&service["env_file"]) {
         let path = file["path"]
             .as_str()
             .or_else(|| file.as_str())
             .unwrap_or_default();
         let read = std::fs::read_to_string(project.folder.join(path));
         match read {
-            Ok(file) => all.extend(entries(&file).map(|(name, value)| (name, json!(value)))),
+            Ok(file) => env.extend(parse_env_file(&file).map(|(name, value)| (name, json!(value)))),
             Err(_) if file["required"] == false => {}
             Err(e) => return Err(format!("{path}: {e}")),
         }
     }
-    let of_project = |name: &str| project.variables.get(name).map(str::to_owned);
+    let from_project = |name: &str| project.variables.get(name).map(str::to_owned);
     let mut add = |name: &str, value: Option<String>| {
-        if let Some(value) = value.or_else(|| of_project(name)) {
-            all.insert(name.to_owned(), json!(value));
+        // A variable without a value is taken from the project's environment, as in Compose.
+        if let Some(value) = value.or_else(|| from_project(name)) {
+            env.insert(name.to_owned(), json!(value));
         }
     };
+    // `environment` is applied last, so it overrides `env_file`.
     match &service["environment"] {
         Json::Object(fields) => fields
             .iter()
-            .for_each(|(name, value)| add(name, text(value))),
+            .for_each(|(name, value)| add(name, scalar_to_string(value))),
         lines => {
-            for line in list(lines).filter_map(Json::as_str) {
+            for line in as_list(lines).filter_map(Json::as_str) {
                 let (name, value) = line
                     .split_once('=')
                     .map_or((line, None), |(n, v)| (n, Some(v)));
@@ -248,25 +252,25 @@ fn environment(project: &ComposeProject, service: &Json) -> Result<Json, String>
             }
         }
     }
-    Ok(Json::Object(all))
+    Ok(Json::Object(env))
 }
 
-/// The first TCP port at which the service listens, as it is published or exposed.
-fn port(service: &Json) -> Option<u16> {
-    let port = |given: &Json| {
-        let given = match given {
-            Json::Object(long) => text(long.get("target")?)?,
-            short => text(short)?,
+/// The container port of the service's first TCP entry in `ports` or `expose`.
+fn first_port(service: &Json) -> Option<u16> {
+    let port = |mapping: &Json| {
+        let mapping = match mapping {
+            Json::Object(long) => scalar_to_string(long.get("target")?)?,
+            short => scalar_to_string(short)?,
         };
-        let given = given.strip_suffix("/tcp").unwrap_or(&given);
-        given.rsplit(':').next()?.parse().ok()
+        let mapping = mapping.strip_suffix("/tcp").unwrap_or(&mapping);
+        mapping.rsplit(':').next()?.parse().ok()
     };
-    let mut all = list(&service["ports"]).chain(list(&service["expose"]));
-    all.find_map(port)
+    let mut ports = as_list(&service["ports"]).chain(as_list(&service["expose"]));
+    ports.find_map(port)
 }
 
-/// A volume as groups have it.
-fn volume(project: &ComposeProject, volume: &Json) -> Option<String> {
+/// Converts a volume to the syntax of the option `volumes`.
+fn convert_volume(project: &ComposeProject, volume: &Json) -> Option<String> {
     let (source, path, is_read_only) = match volume {
         Json::String(short) => {
             let (volume, mode) = match short.rsplit_once(':') {
@@ -291,7 +295,8 @@ fn volume(project: &ComposeProject, volume: &Json) -> Option<String> {
         source if source.starts_with(['/', '.']) => {
             project.folder.join(source).display().to_string()
         }
-        // Several services find the same files there.
+        // A volume that several services share is stored in the run's directory, not in the data
+        // directory of one node.
         name if project.volumes.get(name).is_some_and(|users| *users > 1) => {
             format!("{{{{data_dir}}}}/../../../volumes/{name}")
         }
@@ -302,39 +307,49 @@ fn volume(project: &ComposeProject, volume: &Json) -> Option<String> {
 }
 
 /// The services that must be ready before this one.
-fn needs(service: &Json) -> Result<Vec<&str>, String> {
+fn service_dependencies(service: &Json) -> Result<Vec<&str>, String> {
     let Json::Object(conditions) = &service["depends_on"] else {
-        return Ok(list(&service["depends_on"])
+        return Ok(as_list(&service["depends_on"])
             .filter_map(Json::as_str)
             .collect());
     };
-    let ends = |condition: &Json| condition["condition"] == "service_completed_successfully";
-    match conditions.iter().find(|(_, condition)| ends(condition)) {
+    let is_one_shot = |condition: &Json| condition["condition"] == "service_completed_successfully";
+    match conditions
+        .iter()
+        .find(|(_, condition)| is_one_shot(condition))
+    {
         Some((name, _)) => Err(format!(
-            "it cannot be carried that `{name}` runs once and ends; run it at the start of another \
+            "waiting for `{name}` to run once and exit is not supported; instead, run its \
+             command at the start of another \
              service"
         )),
         None => Ok(conditions.keys().map(String::as_str).collect()),
     }
 }
 
-/// Other names of the service's containers.
-fn aliases(service: &Json) -> Vec<String> {
-    let names = ["container_name", "hostname"].map(|field| text(&service[field]));
+/// The additional host names of the service: its `container_name`, `hostname` and network aliases.
+fn host_aliases(service: &Json) -> Vec<String> {
+    let names = ["container_name", "hostname"].map(|field| scalar_to_string(&service[field]));
     let networks = service["networks"].as_object().into_iter().flatten();
-    let of_networks = networks.flat_map(|(_, network)| list(&network["aliases"]).filter_map(text));
-    names.into_iter().flatten().chain(of_networks).collect()
+    let network_aliases =
+        networks.flat_map(|(_, network)| as_list(&network["aliases"]).filter_map(scalar_to_string));
+    names.into_iter().flatten().chain(network_aliases).collect()
 }
 
-/// How the health check shows that a node is ready; `None` leaves it to the image.
-fn readiness(check: &Json) -> Option<Json> {
+/// Converts a service's health check to a readiness probe. Returns `None` if the image's own health
+/// check should be used.
+fn readiness_probe(check: &Json) -> Option<Json> {
     if check["disable"] == true {
         return Some(json!("started"));
     }
     let command = match &check["test"] {
         Json::String(line) => Some(shell(line)),
         Json::Null => return None,
-        words => healthcheck(&list(words).filter_map(text).collect::<Vec<_>>()),
+        words => healthcheck(
+            &as_list(words)
+                .filter_map(scalar_to_string)
+                .collect::<Vec<_>>(),
+        ),
     };
     Some(command.map_or(json!("started"), |command| json!({ "command": command })))
 }

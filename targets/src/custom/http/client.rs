@@ -25,66 +25,69 @@ struct HttpClient {
     process: u64,
 }
 
-/// Connects to a node. Sends nothing: a dead node behind a proxy shows with the first request.
+/// Connects to a node. Sends nothing, so a dead node behind a proxy is noticed only by the first
+/// request.
 ///
 /// # Errors
-/// Why there is no connection.
+/// The connection or the TLS handshake failed.
 pub async fn open(api: Arc<HttpApi>, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-    open_as(api, spec, None).await
+    open_with_authority(api, spec, None).await
 }
 
-/// Connects to a node that may have a `HOST:PORT` of its own, which HTTPS verifies.
-pub(crate) async fn open_as(
+/// Like [`open`]. HTTPS verifies the host of `authority` (`HOST:PORT`) if given, and otherwise the
+/// node's IP address.
+pub(crate) async fn open_with_authority(
     api: Arc<HttpApi>,
     spec: &ClientSpec,
     authority: Option<String>,
 ) -> Result<Box<dyn Client>, Reason> {
     let address = spec.address;
-    let lost = |e| Reason::new("no-connection", format!("{} at {address}: {e}", spec.node));
+    let no_connection =
+        |e| Reason::new("no-connection", format!("{} at {address}: {e}", spec.node));
     let authority = authority.unwrap_or_else(|| address.to_string());
     let connection = match &api.tls {
-        Some(tls) => HttpConnection::open_secure(address, &authority, tls).await,
+        Some(tls) => HttpConnection::open_tls(address, &authority, tls).await,
         None => HttpConnection::open(address).await,
     };
     Ok(Box::new(HttpClient {
         api,
-        connection: connection.map_err(lost)?,
+        connection: connection.map_err(no_connection)?,
         process: spec.process,
     }))
 }
 
 impl HttpClient {
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
         let api = Arc::clone(&self.api);
         let Some(call) = api.operations.get(operation.kind().name()) else {
-            let text = format!("the suite does not say how to {operation}");
+            let text = format!("the suite defines no request for {operation}");
             return Outcome::Fail(Reason::new("not-supported", text));
         };
-        let sent = match self.request(call, operation) {
-            Ok(request) => self.connection.send(request).await,
-            Err(why) => Err(Failure::not_sent(why)),
+        let result = match self.build_request(call, operation) {
+            Ok(request) => self.connection.send_request(request).await,
+            Err(error) => Err(Failure::not_sent(error)),
         };
-        match sent {
-            Ok(reply) => call.outcome(operation, reply.status, &reply.body),
+        match result {
+            Ok(reply) => call.response_to_outcome(operation, reply.status, &reply.body),
             Err(failure) => failure.outcome(operation),
         }
     }
 
-    fn request(
+    fn build_request(
         &self,
         call: &HttpOperation,
         operation: &Operation,
     ) -> Result<Request<Full<Bytes>>, String> {
-        let asked = OperationVariables {
+        let variables = OperationVariables {
             operation,
             process: self.process,
         };
-        let body = call.body.as_deref().map(|body| asked.body(body));
+        let body = call.body.as_deref().map(|body| variables.body(body));
         let body = body.transpose()?;
-        let request = self.connection.request().method(call.method.name());
-        let mut request = request.uri(asked.path(&call.path)?);
+        let request = self.connection.request_builder().method(call.method.name());
+        let mut request = request.uri(variables.path(&call.path)?);
         for (name, value) in &self.api.headers {
-            request = request.header(name, asked.body(value)?);
+            request = request.header(name, variables.body(value)?);
         }
         let body = Full::new(Bytes::from(body.unwrap_or_default()));
         request.body(body).map_err(|e| e.to_string())
@@ -93,7 +96,7 @@ impl HttpClient {
 
 impl Client for HttpClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn is_usable(&mut self) -> bool {
@@ -102,11 +105,18 @@ impl Client for HttpClient {
 }
 
 impl HttpOperation {
-    /// The outcome of an operation that got this answer.
-    pub(super) fn outcome(&self, operation: &Operation, status: u16, body: &[u8]) -> Outcome {
+    /// Converts the HTTP status and body of a response to the outcome of `operation`.
+    pub(super) fn response_to_outcome(
+        &self,
+        operation: &Operation,
+        status: u16,
+        body: &[u8],
+    ) -> Outcome {
         let text = || String::from_utf8_lossy(body).trim().to_owned();
-        let said = || text().chars().take(200).collect::<String>();
-        let reason = || Reason::new(format!("status-{status}"), said());
+        let excerpt = || text().chars().take(200).collect::<String>();
+        let reason = || Reason::new(format!("status-{status}"), excerpt());
+        // Only the suite knows which statuses are definite. Any status that it does not list is
+        // indeterminate: a 500 or a redirect may follow a write that took effect.
         if self.fail.contains(&status) {
             return Outcome::Fail(reason());
         }
@@ -119,11 +129,13 @@ impl HttpOperation {
             _ if !self.ok.contains(&status) => return unknown(operation, reason()),
             None => self.answer.clone(),
             Some(pointer) => {
-                let whole = serde_json::from_slice(body).unwrap_or_else(|_| Json::String(text()));
-                match whole.pointer(pointer) {
-                    Some(found) => Some(found.clone()),
+                let document =
+                    serde_json::from_slice(body).unwrap_or_else(|_| Json::String(text()));
+                match document.pointer(pointer) {
+                    Some(field) => Some(field.clone()),
                     None => {
-                        let text = format!("the answer has nothing at {pointer}: {}", said());
+                        let text =
+                            format!("the response body has no value at {pointer}: {}", excerpt());
                         return unknown(operation, Reason::new("bad-answer", text));
                     }
                 }
@@ -131,7 +143,8 @@ impl HttpOperation {
         };
         match operation.parse_answer(value) {
             Ok(answer) => Outcome::Ok(answer),
-            Err(why) => unknown(operation, Reason::new("bad-answer", why)),
+            // The status reported success, so an unreadable result cannot make a mutation `fail`.
+            Err(error) => unknown(operation, Reason::new("bad-answer", error)),
         }
     }
 }
@@ -142,8 +155,8 @@ const BODY_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct HttpConnection {
     sender: SendRequest<Full<Bytes>>,
-    /// The task that transfers the bytes until the connection is closed.
-    carrier: JoinHandle<()>,
+    /// The background task that performs the connection's I/O until the connection is closed.
+    driver: JoinHandle<()>,
     host: String,
 }
 
@@ -153,71 +166,75 @@ pub(crate) struct HttpResponse {
     pub(crate) body: Bytes,
 }
 
-async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
 impl HttpConnection {
-    /// Connects. Sends nothing: a dead node behind a proxy shows with the first request.
+    /// Connects without sending anything.
     pub(crate) async fn open(address: SocketAddr) -> io::Result<Self> {
-        Self::over(connect(address).await?, address.to_string()).await
+        Self::from_stream(connect_tcp(address).await?, address.to_string()).await
     }
 
-    /// Connects by TLS to the server that is known as `HOST:PORT`.
-    pub(crate) async fn open_secure(
+    /// Connects with TLS to the server whose name is in `authority` (`HOST:PORT`).
+    pub(crate) async fn open_tls(
         address: SocketAddr,
         authority: &str,
         tls: &HttpTls,
     ) -> io::Result<Self> {
         let (host, port) = authority.rsplit_once(':').unwrap_or((authority, "443"));
         let host = tls.server_name.as_deref().unwrap_or(host);
-        let stream = tls.secure(connect(address).await?, host).await?;
+        let stream = tls.handshake_tls(connect_tcp(address).await?, host).await?;
         let header = if port == "443" {
             host.to_owned()
         } else {
             format!("{host}:{port}")
         };
-        Self::over(stream, header).await
+        Self::from_stream(stream, header).await
     }
 
-    async fn over(
+    async fn from_stream(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         host: String,
     ) -> io::Result<Self> {
-        let shaken = http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = shaken.map_err(io::Error::other)?;
-        let carrier = tokio::spawn(async move {
-            // Errors reach the caller that waits for an answer.
+        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = handshake.map_err(io::Error::other)?;
+        let driver = tokio::spawn(async move {
+            // The error can be ignored here, since the caller that waits for a response receives
+            // it, too.
             let _ = connection.await;
         });
         Ok(Self {
             sender,
-            carrier,
+            driver,
             host,
         })
     }
 
-    /// Begins a request. The caller adds method, path and further headers.
-    pub(crate) fn request(&self) -> hyper::http::request::Builder {
+    /// Returns a request builder with the `Host` header. The caller adds the method, path and other
+    /// headers.
+    pub(crate) fn request_builder(&self) -> hyper::http::request::Builder {
         Request::builder().header(header::HOST, &self.host)
     }
 
-    /// Sends a request, and waits for the whole answer.
-    pub(crate) async fn send(
+    /// Sends a request, and waits for the complete response.
+    pub(crate) async fn send_request(
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<HttpResponse, Failure> {
         self.sender.ready().await.map_err(Failure::not_sent)?;
-        let answer = self.sender.send_request(request).await;
-        let answer = answer.map_err(|e| match e.is_canceled() {
-            // The connection was closed before any part of it was written.
+        let response = self.sender.send_request(request).await;
+        let response = response.map_err(|e| match e.is_canceled() {
+            // hyper cancels a request only if it has not started to write it.
             true => Failure::not_sent(e),
+            // Any other error may come after the server received the request.
             false => Failure::lost(e),
         })?;
-        let status = answer.status().as_u16();
-        let body = Limited::new(answer.into_body(), BODY_MAX).collect().await;
+        let status = response.status().as_u16();
+        // The server has received the request by now, so every later error is indeterminate.
+        let body = Limited::new(response.into_body(), BODY_MAX).collect().await;
         let body = body.map_err(|e| {
             if e.is::<LengthLimitError>() {
                 Failure::bad_answer(format!("the body is longer than {BODY_MAX} bytes"))
@@ -229,10 +246,12 @@ impl HttpConnection {
         Ok(HttpResponse { status, body })
     }
 
-    /// Sends a GET, and waits for the whole answer.
-    pub(crate) async fn get(&mut self, path: &str) -> io::Result<HttpResponse> {
-        let request = self.request().uri(path).body(Full::default());
-        Ok(self.send(request.map_err(io::Error::other)?).await?)
+    /// Sends a GET, and waits for the complete response.
+    pub(crate) async fn send_get(&mut self, path: &str) -> io::Result<HttpResponse> {
+        let request = self.request_builder().uri(path).body(Full::default());
+        Ok(self
+            .send_request(request.map_err(io::Error::other)?)
+            .await?)
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -242,6 +261,6 @@ impl HttpConnection {
 
 impl Drop for HttpConnection {
     fn drop(&mut self) {
-        self.carrier.abort();
+        self.driver.abort();
     }
 }

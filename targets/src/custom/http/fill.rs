@@ -1,4 +1,4 @@
-//! Requests with variables of the operation: `/kv/{{key}}`, `{"v":{{json:value}}}`.
+//! Request templates with the variables of an operation: `/kv/{{key}}`, `{"v":{{json:value}}}`.
 
 use std::fmt::Write as _;
 
@@ -6,9 +6,9 @@ use serde_json::Value as Json;
 use tribunal_results::Operation;
 use tribunal_results::template::{self, TemplateError};
 
-/// The variables, as errors list them.
+/// The list of template variables that error messages show.
 const KNOWN: &str = "key, value, from and to (of a cas), value.FIELD (of a value with fields), \
-    process; and json: before each, for the value as JSON";
+    process; prefix a name with json: to get its value as JSON";
 
 /// The values of the variables for an operation.
 #[derive(Clone, Copy, Debug)]
@@ -25,36 +25,40 @@ impl OperationVariables<'_> {
     /// # Errors
     /// A variable that the operation does not have.
     pub fn body(&self, text: &str) -> Result<String, String> {
-        render(text, |name| self.value(name))
+        render_template(text, |name| self.lookup_variable(name))
     }
 
-    /// Fills in the variables of a path. Values are escaped, so that they cannot change its parts.
+    /// Fills in the variables of a path. Values are percent-encoded, so that they cannot change its
+    /// structure.
     ///
     /// # Errors
     /// A variable that the operation does not have.
     pub fn path(&self, text: &str) -> Result<String, String> {
-        let value = |name: &str| self.value(name).map(|value| escaped(&value));
-        render(text, value)
+        let value = |name: &str| {
+            self.lookup_variable(name)
+                .map(|value| percent_encode(&value))
+        };
+        render_template(text, value)
     }
 
-    fn value(&self, name: &str) -> Option<String> {
+    fn lookup_variable(&self, name: &str) -> Option<String> {
         let (is_json, name) = match name.strip_prefix("json:") {
             Some(name) => (true, name.trim()),
             None => (false, name),
         };
         let argument = self.operation.value();
-        let found = match name {
+        let value = match name {
             "key" => serde_json::to_value(self.operation.key()?).ok()?,
             "process" => self.process.into(),
             "value" => argument?,
             "from" | "to" => {
                 let argument = argument?;
-                let place = usize::from(name == "to");
-                argument.get(name).or_else(|| argument.get(place))?.clone()
+                let index = usize::from(name == "to");
+                argument.get(name).or_else(|| argument.get(index))?.clone()
             }
             _ => argument?.get(name.strip_prefix("value.")?)?.clone(),
         };
-        Some(match found {
+        Some(match value {
             Json::String(text) if !is_json => text,
             other => other.to_string(),
         })
@@ -64,27 +68,27 @@ impl OperationVariables<'_> {
 /// Checks that all variables of a text exist.
 ///
 /// # Errors
-/// The first unknown one, with a list of those that exist.
+/// The first unknown variable, with a list of the valid ones.
 pub fn check(text: &str) -> Result<(), String> {
     let known = |name: &str| {
         let name = name.strip_prefix("json:").unwrap_or(name).trim();
         let is_known = ["key", "value", "from", "to", "process"].contains(&name);
         (is_known || name.starts_with("value.")).then(String::new)
     };
-    render(text, known).map(drop)
+    render_template(text, known).map(drop)
 }
 
-fn render(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+fn render_template(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     template::render(text, lookup).map_err(|error| match error {
         TemplateError::UnknownVariable(name) => {
-            format!("there is no `{{{{{name}}}}}` here; there are: {KNOWN}")
+            format!("the variable `{{{{{name}}}}}` is not available; the variables are: {KNOWN}")
         }
         TemplateError::Unclosed(_) => error.to_string(),
     })
 }
 
 /// Percent-encoding of all but unreserved characters (RFC 3986, 2.3).
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
         match byte {
@@ -103,31 +107,36 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::example;
+    use crate::target::example_operation;
 
     #[test]
     fn variables_are_those_of_the_operation() {
-        let operation = example(r#"cas a/b ["x",2]"#);
-        let asked = OperationVariables {
+        let operation = example_operation(r#"cas a/b ["x",2]"#);
+        let variables = OperationVariables {
             operation: &operation,
             process: 7,
         };
         assert_eq!(
-            asked.path("/kv/{{key}}?p={{process}}").unwrap(),
+            variables.path("/kv/{{key}}?p={{process}}").unwrap(),
             "/kv/a%2Fb?p=7"
         );
-        assert_eq!(asked.body("{{from}} {{ to }}").unwrap(), "x 2");
+        assert_eq!(variables.body("{{from}} {{ to }}").unwrap(), "x 2");
         assert_eq!(
-            asked.body(r#"{"from":{{json:from}}}"#).unwrap(),
+            variables.body(r#"{"from":{{json:from}}}"#).unwrap(),
             r#"{"from":"x"}"#
         );
-        assert_eq!(asked.body("{{json:value}}").unwrap(), r#"["x",2]"#);
-        let renew = example(r#"renew a {"token":9}"#);
-        let asked = OperationVariables {
+        assert_eq!(variables.body("{{json:value}}").unwrap(), r#"["x",2]"#);
+        let renew = example_operation(r#"renew a {"token":9}"#);
+        let variables = OperationVariables {
             operation: &renew,
             process: 7,
         };
-        assert_eq!(asked.body("{{value.token}}").unwrap(), "9");
-        assert!(asked.body("{{from}}").unwrap_err().contains("value.FIELD"));
+        assert_eq!(variables.body("{{value.token}}").unwrap(), "9");
+        assert!(
+            variables
+                .body("{{from}}")
+                .unwrap_err()
+                .contains("value.FIELD")
+        );
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`fill`] | requests with variables |
-//! | `client` | one connection, and the client that asks what the suite says (feature `http`) |
+//! | [`fill`] | substitutes variables in requests |
+//! | `client` | one connection, and the client that sends the suite's requests (feature `http`) |
 //! | `tls` | HTTPS |
 
 #[cfg(feature = "http")]
@@ -25,17 +25,20 @@ pub use tls::HttpTls;
 /// The error if this build has no HTTP client.
 pub(crate) const NO_HTTP: &str = "this build has no HTTP client; build with the feature `http`";
 
-pub(crate) fn check_pointer(pointer: &str) -> Result<(), String> {
+pub(crate) fn check_json_pointer(pointer: &str) -> Result<(), String> {
     match pointer.is_empty() || pointer.starts_with('/') {
         true => Ok(()),
-        false => Err("a JSON pointer begins with /, such as /kv/value, or is \"\"".into()),
+        false => Err("a JSON pointer must be empty or start with /, such as /kv/value".into()),
     }
 }
 
-/// The HTTP methods that suites can name.
+/// The HTTP methods that suites can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-#[expect(missing_docs, reason = "each is the method of its name")]
+#[expect(
+    missing_docs,
+    reason = "the variants need no docs: they are named after HTTP methods"
+)]
 pub enum HttpMethod {
     Get,
     Put,
@@ -70,21 +73,22 @@ pub struct HttpOperation {
     /// The body, with variables; none if absent.
     pub body: Option<String>,
     /// Statuses that mean success.
-    #[serde(default = "done")]
+    #[serde(default = "default_ok_statuses")]
     pub ok: Vec<u16>,
     /// Statuses that mean success without a value: the result is null.
     #[serde(default)]
     pub absent: Vec<u16>,
-    /// Statuses after which the operation had no effect. After any other, nobody knows.
+    /// Statuses that guarantee that the operation had no effect. Unlisted ones are indeterminate.
     #[serde(default)]
     pub fail: Vec<u16>,
     /// A JSON pointer to the value in the answer's body; `""` is the whole body.
     pub value: Option<String>,
-    /// The operation's result, if the body does not contain it, such as the lease of a lock.
+    /// A fixed result to report when the operation succeeds, for results that the response body
+    /// does not contain, such as the lease duration of a lock.
     pub answer: Option<Json>,
 }
 
-fn done() -> Vec<u16> {
+fn default_ok_statuses() -> Vec<u16> {
     vec![200, 201, 204]
 }
 
@@ -98,17 +102,20 @@ pub struct HttpApi {
     /// The request for each operation, by the name of its kind.
     pub operations: BTreeMap<String, HttpOperation>,
     /// If present, requests use HTTPS.
-    #[serde(default, deserialize_with = "present")]
+    #[serde(default, deserialize_with = "deserialize_tls")]
     pub tls: Option<HttpTls>,
 }
 
-/// Reads an empty `tls:` as `tls: {}`, so that it never means plain HTTP.
-fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<HttpTls>, D::Error> {
+/// Deserializes a `tls:` key without a value as `tls: {}`, so that it enables HTTPS instead of
+/// silently selecting plain HTTP.
+fn deserialize_tls<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<HttpTls>, D::Error> {
     Ok(Some(Option::deserialize(deserializer)?.unwrap_or_default()))
 }
 
 impl HttpApi {
-    /// The operations that it describes.
+    /// The kinds of operations for which a request is defined.
     pub fn kinds(&self) -> Vec<OperationKind> {
         let names = self.operations.keys();
         names
@@ -116,48 +123,56 @@ impl HttpApi {
             .collect()
     }
 
-    /// Checks the description, and that this build has an HTTP client.
+    /// Validates this HTTP interface description, and checks that this build includes an HTTP client.
     ///
     /// # Errors
-    /// The path and nature of the first mistake.
+    /// The first invalid option, with its path.
     pub fn check(&self) -> Result<(), OptionError> {
         if !cfg!(feature = "http") {
             return Err(OptionError::new("", NO_HTTP));
         }
         if self.operations.is_empty() {
-            return Err(OptionError::new("operations", "no operation is described"));
+            return Err(OptionError::new(
+                "operations",
+                "define at least one operation",
+            ));
         }
         for (name, value) in &self.headers {
-            fill::check(value).map_err(|why| OptionError::new(format!("headers.{name}"), why))?;
+            fill::check(value)
+                .map_err(|reason| OptionError::new(format!("headers.{name}"), reason))?;
         }
         for (kind, call) in &self.operations {
             if OperationKind::from_name(kind).is_none() {
                 let known = OperationKind::ALL.map(OperationKind::name).join(", ");
-                let message = format!("there is no operation `{kind}`; there are: {known}");
+                let message =
+                    format!("there is no operation `{kind}`; the operations are: {known}");
                 return Err(OptionError::new(format!("operations.{kind}"), message));
             }
-            let at = |field: &str| format!("operations.{kind}.{field}");
-            let refuse = |field: &str, why: String| OptionError::new(at(field), why);
-            fill::check(&call.path).map_err(|why| refuse("path", why))?;
+            let path_of = |field: &str| format!("operations.{kind}.{field}");
+            let refuse = |field: &str, reason: String| OptionError::new(path_of(field), reason);
+            fill::check(&call.path).map_err(|reason| refuse("path", reason))?;
             if !call.path.starts_with('/') {
-                return Err(refuse("path", "a path begins with /".into()));
+                return Err(refuse("path", "the path must start with /".into()));
             }
             fill::check(call.body.as_deref().unwrap_or_default())
-                .map_err(|why| refuse("body", why))?;
+                .map_err(|reason| refuse("body", reason))?;
             let pointer = call.value.as_deref().unwrap_or_default();
-            check_pointer(pointer).map_err(|why| refuse("value", why))?;
+            check_json_pointer(pointer).map_err(|reason| refuse("value", reason))?;
             let answer = call.answer.as_ref().map(Json::to_string);
             for (field, text) in [("value", pointer), ("answer", &answer.unwrap_or_default())] {
                 if text.contains("{{") {
-                    return Err(refuse(field, "no variable is filled in here".into()));
+                    return Err(refuse(
+                        field,
+                        "this option does not support variables".into(),
+                    ));
                 }
             }
             call.check_answer(kind)
-                .map_err(|why| refuse("answer", why))?;
+                .map_err(|reason| refuse("answer", reason))?;
             if let Some(status) = call.fail.iter().find(|s| call.ok.contains(s)) {
                 return Err(refuse(
                     "fail",
-                    format!("{status} can't mean both ok and fail"),
+                    format!("status {status} is listed in both `ok` and `fail`"),
                 ));
             }
         }
@@ -166,13 +181,13 @@ impl HttpApi {
 }
 
 impl HttpOperation {
-    /// Checks that the answer in the suite is valid for operations of this kind.
+    /// Checks that the fixed result in the option `answer` is valid for operations of this kind.
     fn check_answer(&self, kind: &str) -> Result<(), String> {
         let Some(answer) = &self.answer else {
             return Ok(());
         };
         if self.value.is_some() {
-            return Err("an answer is either here, or in the body at `value`".into());
+            return Err("give either `answer` or `value`, not both".into());
         }
         // For some operations, the form of the answer depends on the argument.
         let operation = OperationKind::from_name(kind)
@@ -187,7 +202,7 @@ impl HttpOperation {
 #[cfg(feature = "http")]
 mod tests {
     use super::*;
-    use crate::target::{ended, example, rows};
+    use crate::target::{example_operation, outcome_matches, table_rows};
     use serde_json::json;
     use tribunal_results::options::decode;
 
@@ -216,14 +231,14 @@ mod tests {
             {"answer":{"lease_ms":500},"fail":[409]} | try-acquire a | 409 | fail status-409
             {} | try-acquire a | 201 | ok
             {} | release a | 204 | ok"#;
-        for [options, operation, answer, expected] in rows(table) {
+        for [options, operation, answer, expected] in table_rows(table) {
             let (status, body) = answer.split_once(' ').unwrap_or((answer, ""));
-            let outcome = call(serde_json::from_str(options).unwrap()).outcome(
-                &example(operation),
+            let outcome = call(serde_json::from_str(options).unwrap()).response_to_outcome(
+                &example_operation(operation),
                 status.parse().unwrap(),
                 format!("{body}\n").as_bytes(),
             );
-            assert!(ended(&outcome, expected), "{answer}: {outcome:?}");
+            assert!(outcome_matches(&outcome, expected), "{answer}: {outcome:?}");
         }
     }
 
@@ -238,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_at_their_place() {
+    fn errors_have_their_path() {
         let check = |call: Json| {
             let api: HttpApi = decode(&json!({ "operations": { "read": call } }))?;
             api.check()

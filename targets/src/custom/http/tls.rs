@@ -33,7 +33,7 @@ mod handshake {
     use crate::target::tls::{ClientCertificate, ServerVerification, TlsSettings, TrustRoots};
 
     impl HttpTls {
-        /// Reads the files that the options name.
+        /// Builds the TLS configuration from the certificate files in the options.
         pub(crate) fn client_config(&self) -> Result<ClientConfig, String> {
             let roots = self.ca.clone().map_or(TrustRoots::System, TrustRoots::File);
             let settings = TlsSettings {
@@ -44,7 +44,7 @@ mod handshake {
         }
 
         /// Performs the handshake with a server that must have this name or IP address.
-        pub(crate) async fn secure(
+        pub(crate) async fn handshake_tls(
             &self,
             stream: TcpStream,
             name: &str,

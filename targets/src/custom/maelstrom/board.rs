@@ -1,8 +1,9 @@
-//! The switchboard: carries each message from its sender to its receiver, as the network decides.
+//! The switchboard: routes each message to its receiver, with the delay, loss or duplication that
+//! the network decides.
 //!
 //! All state is in one [`Switchboard`] behind one lock. A reader takes the lock once for all lines
 //! that arrived together, so that under load one lock, system call and wake-up serve many messages.
-//! Nothing here waits.
+//! Nothing here blocks.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,14 +17,15 @@ use super::envelope::{self, Envelope, ProtocolError, ProtocolErrorLog, WireLog};
 use super::service::Service;
 use crate::target::network::{CLIENTS, Fate, Network, Way};
 
-/// How many bytes may wait for a node that does not read. Further messages are lost.
-const WAITING_MAX: usize = 32 << 20;
-/// The most delayed messages. Further ones are lost.
-const DUE_MAX: usize = 1 << 20;
-/// The most unread answers of one client.
+/// The maximum number of bytes buffered for a node that is not reading its input. Further messages
+/// to that node are dropped.
+const INPUT_BYTES_MAX: usize = 32 << 20;
+/// The maximum number of delayed messages. Further ones are lost.
+const DELAYED_MAX: usize = 1 << 20;
+/// The maximum number of unread answers per client.
 const ANSWERS_MAX: usize = 64;
 
-/// The index of an endpoint in the board.
+/// The index of an endpoint in the switchboard. Index 0 stands for all clients.
 pub(super) type EndpointIndex = usize;
 
 /// The input that a node's process has not read yet.
@@ -32,13 +34,14 @@ pub(super) struct NodeInput {
     pub(super) bytes: Vec<u8>,
     /// Wakes the task that writes it to the process.
     pub(super) wake: Arc<Notify>,
-    /// The number of the node's current process; 0 while there is none.
-    pub(super) life: u64,
+    /// The incarnation number of the node's current process, starting at 1; 0 while no process is
+    /// running.
+    pub(super) incarnation: u64,
 }
 
 enum Endpoint {
     Node {
-        inlet: NodeInput,
+        input: NodeInput,
         violations: ProtocolErrorLog,
     },
     Service(Option<Box<dyn Service>>),
@@ -47,18 +50,19 @@ enum Endpoint {
 
 struct BoardClient {
     answers: mpsc::Sender<Box<str>>,
-    /// Whether its messages are not part of the test, so that no fault affects them.
-    is_ours: bool,
+    /// Whether the client belongs to the harness, not to the test. Faults do not affect it.
+    is_internal: bool,
 }
 
-/// The receiver of a message. `client` only counts if that is a client.
+/// The receiver of a message. `client` is meaningful only if `index` is 0.
 #[derive(Clone, Copy)]
 struct Destination {
-    at: EndpointIndex,
+    index: EndpointIndex,
     client: u64,
 }
 
-/// The sender, the receiver, and the number of the line among those of its sender.
+/// The sender of a message, its receiver, and the message's line number in the sender's output (0
+/// if the sender is not a node).
 type MessageRoute = (EndpointIndex, Destination, u64);
 
 struct DelayedMessage {
@@ -68,27 +72,29 @@ struct DelayedMessage {
     body: std::ops::Range<usize>,
 }
 
-/// All endpoints, and all messages under way.
+/// All endpoints, and all messages in flight.
 pub(super) struct Switchboard {
     names: HashMap<Box<str>, EndpointIndex>,
-    ends: Vec<Endpoint>,
-    /// The links from each endpoint to each.
-    ways: Vec<Option<Arc<dyn Way>>>,
-    /// When the last message of each link arrives, if links keep the order of messages.
-    last: Vec<Option<Instant>>,
+    endpoints: Vec<Endpoint>,
+    /// The link for each pair of endpoints, at `from * endpoints.len() + to`.
+    links: Vec<Option<Arc<dyn Way>>>,
+    /// The latest arrival time on each link, if links are FIFO.
+    last_arrival: Vec<Option<Instant>>,
     is_fifo: bool,
     clients: HashMap<u64, BoardClient>,
     next_client: u64,
     next_id: u64,
-    orders: u64,
-    /// Delayed messages, by the time at which they are due and the order in which they were sent.
+    next_sequence: u64,
+    /// Delayed messages, keyed by their delivery time and then by a sequence number that reflects
+    /// the sending order.
     due: BTreeMap<(Instant, u64), DelayedMessage>,
     scratch: Vec<u8>,
     log: WireLog,
 }
 
 impl Switchboard {
-    /// Creates a board of nodes, each with the log for its protocol errors, and services.
+    /// Creates a switchboard that connects `nodes` and `services`. Each node comes with the log for
+    /// its protocol errors.
     pub(super) fn new(
         nodes: Vec<(NodeId, ProtocolErrorLog)>,
         services: Vec<(NodeId, Box<dyn Service>)>,
@@ -96,171 +102,208 @@ impl Switchboard {
         is_fifo: bool,
         log: WireLog,
     ) -> Self {
-        let mut named: Vec<(NodeId, Endpoint)> = vec![(CLIENTS.into(), Endpoint::Clients)];
-        named.extend(nodes.into_iter().map(|(id, violations)| {
-            let inlet = NodeInput::default();
-            (id, Endpoint::Node { inlet, violations })
+        let mut entries: Vec<(NodeId, Endpoint)> = vec![(CLIENTS.into(), Endpoint::Clients)];
+        entries.extend(nodes.into_iter().map(|(id, violations)| {
+            let input = NodeInput::default();
+            (id, Endpoint::Node { input, violations })
         }));
         let serving = |(id, service)| (id, Endpoint::Service(Some(service)));
-        named.extend(services.into_iter().map(serving));
-        let ids: Vec<NodeId> = named.iter().map(|(id, _)| id.clone()).collect();
+        entries.extend(services.into_iter().map(serving));
+        let ids: Vec<NodeId> = entries.iter().map(|(id, _)| id.clone()).collect();
         let pairs = || {
             ids.iter()
                 .flat_map(|from| ids.iter().map(move |to| (from, to)))
         };
         Self {
-            // No message can be sent to `clients`: each client has a name of its own.
+            // Skip endpoint 0, `clients`, which is not a valid destination: messages address each
+            // client by its own name, such as `c3`.
             names: (ids.iter().enumerate().skip(1))
-                .map(|(at, id)| (Box::from(&**id), at))
+                .map(|(index, id)| (Box::from(&**id), index))
                 .collect(),
-            ways: pairs().map(|(from, to)| network.way(from, to)).collect(),
-            last: pairs().map(|_| None).collect(),
-            ends: named.into_iter().map(|(_, end)| end).collect(),
+            links: pairs().map(|(from, to)| network.way(from, to)).collect(),
+            last_arrival: pairs().map(|_| None).collect(),
+            endpoints: entries.into_iter().map(|(_, endpoint)| endpoint).collect(),
             is_fifo,
             clients: HashMap::new(),
             next_client: 0,
             next_id: 0,
-            orders: 0,
+            next_sequence: 0,
             due: BTreeMap::new(),
             scratch: Vec::new(),
             log,
         }
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<EndpointIndex> {
+    pub(super) fn find_endpoint(&self, name: &str) -> Option<EndpointIndex> {
         self.names.get(name).copied()
     }
 
     /// The input of a node; `None` if the endpoint is not a node.
-    pub(super) fn inlet(&mut self, node: EndpointIndex) -> Option<&mut NodeInput> {
-        match self.ends.get_mut(node)? {
-            Endpoint::Node { inlet, .. } => Some(inlet),
+    pub(super) fn node_input_mut(&mut self, node: EndpointIndex) -> Option<&mut NodeInput> {
+        match self.endpoints.get_mut(node)? {
+            Endpoint::Node { input, .. } => Some(input),
             _ => None,
         }
     }
 
-    /// Adds a client, and returns its number and its answers, until it [leaves](Self::leave).
-    pub(super) fn join(&mut self, is_ours: bool) -> (u64, mpsc::Receiver<Box<str>>) {
-        let (answers, heard) = mpsc::channel(ANSWERS_MAX);
+    /// Adds a client. Returns its number, and the channel that receives its answers until it is
+    /// [removed](Self::remove_client).
+    pub(super) fn add_client(&mut self, is_internal: bool) -> (u64, mpsc::Receiver<Box<str>>) {
+        let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
         let number = self.next_client;
         self.next_client += 1;
-        self.clients
-            .insert(number, BoardClient { answers, is_ours });
-        (number, heard)
+        self.clients.insert(
+            number,
+            BoardClient {
+                answers,
+                is_internal,
+            },
+        );
+        (number, receiver)
     }
 
-    pub(super) fn leave(&mut self, client: u64) {
+    pub(super) fn remove_client(&mut self, client: u64) {
         self.clients.remove(&client);
     }
 
     /// Sends a client's message to a node.
-    pub(super) fn ask(&mut self, client: u64, node: EndpointIndex, name: &str, body: &str) {
+    pub(super) fn send_request(
+        &mut self,
+        client: u64,
+        node: EndpointIndex,
+        node_name: &str,
+        body: &str,
+    ) {
         let to = Destination {
-            at: node,
+            index: node,
             client: 0,
         };
         let src = format!("c{client}");
-        let is_ours = self.clients.get(&client).is_some_and(|c| c.is_ours);
-        self.route((0, to, 0), [&src, name], body, is_ours);
+        let is_internal = self.clients.get(&client).is_some_and(|c| c.is_internal);
+        self.route_message((0, to, 0), [&src, node_name], body, is_internal);
     }
 
-    /// Handles line `number` of a node's output, given without its end.
-    pub(super) fn heard(&mut self, node: EndpointIndex, number: u64, line: &[u8]) {
-        let message = match Envelope::read(line) {
+    /// Parses one line of a node's output, given without its newline, and routes it as a message.
+    /// Logs a protocol error if the line is invalid.
+    pub(super) fn route_output_line(&mut self, node: EndpointIndex, line_number: u64, line: &[u8]) {
+        let message = match Envelope::parse_line(line) {
             Ok(message) => message,
-            Err(wrong) => return self.log_protocol_error(node, number, &wrong),
+            Err(error) => return self.log_protocol_error(node, line_number, &error),
         };
-        match self.target(&message.dest) {
+        match self.resolve_destination(&message.dest) {
             Ok(to) => {
-                let client = self.clients.get(&to.client).filter(|_| to.at == 0);
-                let is_ours = client.is_some_and(|client| client.is_ours);
+                let client = self.clients.get(&to.client).filter(|_| to.index == 0);
+                let is_internal = client.is_some_and(|client| client.is_internal);
                 let names = [&*message.src, &*message.dest];
-                self.route((node, to, number), names, message.body.get(), is_ours);
+                self.route_message(
+                    (node, to, line_number),
+                    names,
+                    message.body.get(),
+                    is_internal,
+                );
             }
-            Err(wrong) => self.log_protocol_error(node, number, &wrong),
+            Err(error) => self.log_protocol_error(node, line_number, &error),
         }
     }
 
     pub(super) fn log_protocol_error(
         &mut self,
         node: EndpointIndex,
-        number: u64,
-        wrong: &ProtocolError,
+        line_number: u64,
+        error: &ProtocolError,
     ) {
-        if let Some(Endpoint::Node { violations, .. }) = self.ends.get_mut(node) {
-            violations.note(number, wrong);
+        if let Some(Endpoint::Node { violations, .. }) = self.endpoints.get_mut(node) {
+            violations.log_error(line_number, error);
         }
     }
 
-    fn target(&self, dest: &str) -> Result<Destination, ProtocolError> {
-        if let Some(at) = self.find(dest) {
-            return Ok(Destination { at, client: 0 });
+    fn resolve_destination(&self, dest: &str) -> Result<Destination, ProtocolError> {
+        if let Some(index) = self.find_endpoint(dest) {
+            return Ok(Destination { index, client: 0 });
         }
         let number = dest.strip_prefix('c').and_then(|n| n.parse().ok());
         match number {
-            Some(client) if client < self.next_client => Ok(Destination { at: 0, client }),
+            // Any client number that was ever issued is a valid destination. If the client is gone,
+            // that is reported on delivery.
+            Some(client) if client < self.next_client => Ok(Destination { index: 0, client }),
             _ => Err(ProtocolError {
-                what: format!("a message for {dest:?}, whom nobody knows"),
-                hint: "nodes are those of init's node_ids; clients are answered at their `src`",
+                description: format!("a message for the unknown destination {dest:?}"),
+                hint: "send to one of the `node_ids` in the `init` message, or reply to the \
+                    `src` of a request",
             }),
         }
     }
 
-    /// Sends a message from the first name to the second. If `is_ours`, it is not part of the test, and no fault affects it.
-    fn route(&mut self, route: MessageRoute, names: [&str; 2], body: &str, is_ours: bool) {
+    /// Sends a message from the endpoint named `names[0]` to the one named `names[1]`. An internal
+    /// message, which is one to or from the harness's own clients, bypasses all faults.
+    fn route_message(
+        &mut self,
+        route: MessageRoute,
+        names: [&str; 2],
+        body: &str,
+        is_internal: bool,
+    ) {
+        // Reuse one buffer for all messages. It is moved out of `self` because delivering a message
+        // to a service re-enters this function.
         let mut line = std::mem::take(&mut self.scratch);
-        let body = envelope::write(&mut line, self.next_id, names, body);
+        let body = envelope::write_envelope(&mut line, self.next_id, names, body);
         self.next_id += 1;
-        self.log.sent(&line);
+        self.log.log_sent(&line);
         let (from, to, _) = route;
-        let place = from * self.ends.len() + to.at;
-        let way = self.ways.get(place).cloned().flatten().filter(|_| !is_ours);
-        let Some(way) = way else {
-            let (way, fate) = (None, &Fate::default());
-            self.hand_on(way, fate, route, &line, body);
+        let link_index = from * self.endpoints.len() + to.index;
+        let link = self
+            .links
+            .get(link_index)
+            .cloned()
+            .flatten()
+            .filter(|_| !is_internal);
+        let Some(link) = link else {
+            let (link, fate) = (None, &Fate::default());
+            self.deliver_line(link, fate, route, &line, body);
             self.scratch = line;
             return;
         };
-        let fate = way.enter(line.trim_ascii_end());
+        let fate = link.enter(line.trim_ascii_end());
         self.scratch = line;
-        self.pass(place, way.as_ref(), route, fate, body);
+        self.apply_delivery_outcome(link_index, link.as_ref(), route, fate, body);
     }
 
-    /// Carries out the fate of the message in `scratch`.
-    fn pass(
+    /// Alters, drops, duplicates or delays the message in `scratch`, as the network decided.
+    fn apply_delivery_outcome(
         &mut self,
-        place: usize,
-        way: &dyn Way,
+        link_index: usize,
+        link: &dyn Way,
         route: MessageRoute,
         mut fate: Fate,
         mut body: std::ops::Range<usize>,
     ) {
         if let Some(mut altered) = fate.altered.take() {
             // An altered line is parsed again. If that fails, the original one is delivered.
-            if let Ok(message) = Envelope::read(&altered) {
+            if let Ok(message) = Envelope::parse_line(&altered) {
                 let (src, dest) = (message.src.into_owned(), message.dest.into_owned());
                 let text = message.body.get().to_owned();
                 let id = self.next_id;
                 self.next_id += 1;
-                body = envelope::write(&mut altered, id, [&src, &dest], &text);
+                body = envelope::write_envelope(&mut altered, id, [&src, &dest], &text);
                 self.scratch = altered;
             }
         }
         let now = Instant::now();
         let mut copies = [fate.arrives, fate.again].into_iter().flatten().peekable();
-        while let Some(late) = copies.next() {
-            let due = self.due_of(place, now, late, fate.is_held);
+        while let Some(delay) = copies.next() {
+            let due = self.schedule_arrival(link_index, now, delay, fate.is_held);
             if due <= now {
                 let line = std::mem::take(&mut self.scratch);
-                self.hand_on(Some(way), &fate, route, &line, body.clone());
+                self.deliver_line(Some(link), &fate, route, &line, body.clone());
                 self.scratch = line;
                 continue;
             }
-            if self.due.len() >= DUE_MAX {
-                way.lose(&fate, "too many messages were on their way");
+            if self.due.len() >= DELAYED_MAX {
+                link.lose(&fate, "too many messages were in flight");
                 continue;
             }
-            self.orders += 1;
+            // The sequence number keeps messages with the same due time distinct and in order.
+            self.next_sequence += 1;
             let line = match copies.peek() {
                 Some(_) => self.scratch.clone(),
                 None => std::mem::take(&mut self.scratch),
@@ -271,25 +314,33 @@ impl Switchboard {
                 line,
                 body: body.clone(),
             };
-            self.due.insert((due, self.orders), delayed);
+            self.due.insert((due, self.next_sequence), delayed);
         }
     }
 
-    /// When a message with this delay arrives.
-    fn due_of(&mut self, place: usize, now: Instant, late: Duration, is_held: bool) -> Instant {
-        let due = now + late;
-        match self.last.get_mut(place) {
-            Some(last) if self.is_fifo && !is_held => {
-                let due = last.map_or(due, |last| last.max(due));
-                *last = Some(due);
+    /// Returns when a message with this delay arrives. On a FIFO link, also records that time.
+    fn schedule_arrival(
+        &mut self,
+        link_index: usize,
+        now: Instant,
+        delay: Duration,
+        is_reordered: bool,
+    ) -> Instant {
+        let due = now + delay;
+        match self.last_arrival.get_mut(link_index) {
+            // On a FIFO link, no message arrives before one that was sent earlier. Messages that a
+            // reordering fault delays are exempt, since later messages are meant to overtake them.
+            Some(last_arrival) if self.is_fifo && !is_reordered => {
+                let due = last_arrival.map_or(due, |last_arrival| last_arrival.max(due));
+                *last_arrival = Some(due);
                 due
             }
             _ => due,
         }
     }
 
-    /// Delivers the messages that are due, and returns when the next one is.
-    pub(super) fn deliver_due(&mut self) -> Option<Instant> {
+    /// Delivers the messages that are due, and returns when the next one is due.
+    pub(super) fn deliver_due_messages(&mut self) -> Option<Instant> {
         let now = Instant::now();
         while let Some(next) = self.due.first_entry() {
             let (due, _) = *next.key();
@@ -298,121 +349,130 @@ impl Switchboard {
             }
             let delayed = next.remove();
             let (from, to, _) = delayed.route;
-            let way = self.ways.get(from * self.ends.len() + to.at);
-            let (way, line) = (way.cloned().flatten(), &delayed.line);
+            let link = self.links.get(from * self.endpoints.len() + to.index);
+            let (link, line) = (link.cloned().flatten(), &delayed.line);
             let DelayedMessage { route, fate, .. } = &delayed;
-            self.hand_on(way.as_deref(), fate, *route, line, delayed.body.clone());
+            self.deliver_line(link.as_deref(), fate, *route, line, delayed.body.clone());
         }
         None
     }
 
-    pub(super) fn next_due(&self) -> Option<Instant> {
+    pub(super) fn next_due_time(&self) -> Option<Instant> {
         let (due, _) = *self.due.first_key_value()?.0;
         Some(due)
     }
 
     /// Runs the periodic work of the services.
-    pub(super) fn tick(&mut self) {
-        for end in &mut self.ends {
-            if let Endpoint::Service(Some(service)) = end {
+    pub(super) fn tick_services(&mut self) {
+        for endpoint in &mut self.endpoints {
+            if let Endpoint::Service(Some(service)) = endpoint {
                 service.tick();
             }
         }
     }
 
-    /// Delivers a line, unless it is lost at the last moment.
-    fn hand_on(
+    /// Delivers a line to its receiver. The line is lost if the receiver cannot accept it, or if
+    /// the link drops it on arrival.
+    fn deliver_line(
         &mut self,
-        way: Option<&dyn Way>,
+        link: Option<&dyn Way>,
         fate: &Fate,
-        (from, to, number): MessageRoute,
+        (from, to, line_number): MessageRoute,
         line: &[u8],
         body: std::ops::Range<usize>,
     ) {
-        if let Err(why) = self.takes(to, line.len()) {
-            way.iter().for_each(|way| way.lose(fate, why));
-        } else if way.is_some_and(|way| !way.leave(fate, line.len())) {
+        // Check the receiver first, so that the link records the message as lost, not as delivered.
+        if let Err(reason) = self.check_capacity(to, line.len()) {
+            link.iter().for_each(|link| link.lose(fate, reason));
+        } else if link.is_some_and(|link| !link.leave(fate, line.len())) {
             return;
         } else {
-            self.log.received(line);
+            self.log.log_received(line);
         }
-        match self.ends.get_mut(to.at) {
-            Some(Endpoint::Node { inlet, .. }) => inlet.push(line),
+        match self.endpoints.get_mut(to.index) {
+            Some(Endpoint::Node { input, .. }) => input.push_line(line),
             Some(Endpoint::Service(service)) => {
-                if let Some(mut busy) = service.take() {
-                    self.serve(&mut *busy, to.at, line);
-                    if let Some(Endpoint::Service(service)) = self.ends.get_mut(to.at) {
-                        *service = Some(busy);
+                // Take the service out, since routing its reply borrows the whole switchboard.
+                if let Some(mut borrowed) = service.take() {
+                    self.call_service(&mut *borrowed, to.index, line);
+                    if let Some(Endpoint::Service(service)) = self.endpoints.get_mut(to.index) {
+                        *service = Some(borrowed);
                     }
                 }
             }
-            Some(Endpoint::Clients) => self.answer(from, to.client, number, line, body),
+            Some(Endpoint::Clients) => {
+                self.deliver_to_client(from, to.client, line_number, line, body);
+            }
             None => {}
         }
     }
 
-    /// Whether the receiver accepts a line of this length, or why not.
-    fn takes(&self, to: Destination, bytes: usize) -> Result<(), &'static str> {
-        match self.ends.get(to.at) {
-            Some(Endpoint::Node { inlet, .. }) => inlet.takes(bytes),
+    /// Checks that the receiver can accept a line of this length.
+    fn check_capacity(&self, to: Destination, bytes: usize) -> Result<(), &'static str> {
+        match self.endpoints.get(to.index) {
+            Some(Endpoint::Node { input, .. }) => input.check_capacity(bytes),
             Some(Endpoint::Clients) if !self.clients.contains_key(&to.client) => {
-                Err("its client is gone")
+                Err("the client has disconnected")
             }
             _ => Ok(()),
         }
     }
 
-    fn serve(&mut self, service: &mut dyn Service, at: EndpointIndex, line: &[u8]) {
-        let Ok(message) = Envelope::read(line.trim_ascii_end()) else {
+    fn call_service(&mut self, service: &mut dyn Service, index: EndpointIndex, line: &[u8]) {
+        let Ok(message) = Envelope::parse_line(line.trim_ascii_end()) else {
             return;
         };
         let Some(answer) = service.answer(&message.src, message.body) else {
             return;
         };
         // Senders with unknown names get no answer.
-        if let Ok(to) = self.target(&message.src) {
+        if let Ok(to) = self.resolve_destination(&message.src) {
             let names = [&*message.dest, &*message.src];
-            self.route((at, to, 0), names, &answer, false);
+            self.route_message((index, to, 0), names, &answer, false);
         }
     }
 
-    fn answer(
+    fn deliver_to_client(
         &mut self,
         from: EndpointIndex,
         client: u64,
-        number: u64,
+        line_number: u64,
         line: &[u8],
         body: std::ops::Range<usize>,
     ) {
         let text = line.get(body).map(String::from_utf8_lossy);
-        let wrong = match self.clients.get(&client) {
+        let error = match self.clients.get(&client) {
             Some(client) => match client.answers.try_send(text.unwrap_or_default().into()) {
                 Ok(()) => return,
                 Err(_) => ProtocolError {
-                    what: format!("more than {ANSWERS_MAX} unread messages for one client"),
-                    hint: "each request is answered once",
+                    description: format!("more than {ANSWERS_MAX} unread messages for one client"),
+                    hint: "reply to each request only once",
                 },
             },
             None => ProtocolError {
-                what: format!("a message for c{client}, which is gone"),
-                hint: "it had waited for its time limit, and nobody will read a later answer",
+                description: format!("a message for c{client}, which has disconnected"),
+                hint: "the client timed out, so late replies are discarded",
             },
         };
-        self.log_protocol_error(from, number, &wrong);
+        self.log_protocol_error(from, line_number, &error);
     }
 }
 
 impl NodeInput {
-    fn takes(&self, bytes: usize) -> Result<(), &'static str> {
-        match (self.life, self.bytes.len() + bytes <= WAITING_MAX) {
-            (0, _) => Err("its process does not run"),
-            (_, false) => Err("its process does not read, and too much waits for it"),
+    fn check_capacity(&self, bytes: usize) -> Result<(), &'static str> {
+        match (
+            self.incarnation,
+            self.bytes.len() + bytes <= INPUT_BYTES_MAX,
+        ) {
+            (0, _) => Err("the receiver's process is not running"),
+            (_, false) => Err("the receiver does not read its input, and its buffer is full"),
             (_, true) => Ok(()),
         }
     }
 
-    fn push(&mut self, line: &[u8]) {
-        if self.takes(line.len()).is_ok() {
+    fn push_line(&mut self, line: &[u8]) {
+        if self.check_capacity(line.len()).is_ok() {
+            // The writer only sleeps when the buffer is empty.
             if self.bytes.is_empty() {
                 self.wake.notify_one();
             }

@@ -1,4 +1,4 @@
-//! The switchboard, with links that do what a test says.
+//! Tests of the switchboard, with scripted links.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::super::envelope::WireLogFilter;
 use super::*;
 use crate::custom::maelstrom::service;
-use crate::target::rows;
+use crate::target::table_rows;
 
-/// Links that do what they are told, and record what happens to lines.
+/// Links that apply a given list of delivery outcomes, and record what happens to lines.
 #[derive(Default)]
 struct Scripted {
     fates: Mutex<Vec<Fate>>,
@@ -32,8 +32,8 @@ impl Way for ScriptedWay {
         true
     }
 
-    fn lose(&self, _: &Fate, why: &'static str) {
-        self.0.lost.lock().unwrap().push(why);
+    fn lose(&self, _: &Fate, reason: &'static str) {
+        self.0.lost.lock().unwrap().push(reason);
     }
 }
 
@@ -46,10 +46,10 @@ impl Network for Ways {
 }
 
 fn at_once() -> Fate {
-    late(0, 0)
+    delayed_by(0, 0)
 }
 
-fn late(turn: u64, millis: u64) -> Fate {
+fn delayed_by(turn: u64, millis: u64) -> Fate {
     Fate {
         turn,
         arrives: Some(Duration::from_millis(millis)),
@@ -72,33 +72,34 @@ impl Fixture {
             ..Scripted::default()
         });
         let nodes = ["n1", "n2"].map(|id| {
-            let log = ProtocolErrorLog::at(&dir.path().join(id), Instant::now());
+            let log = ProtocolErrorLog::new(&dir.path().join(id), Instant::now());
             (NodeId::from(id), log)
         });
-        let services = service::NAMES.map(|name| (name.into(), service::make(name, 1).unwrap()));
+        let services =
+            service::NAMES.map(|name| (name.into(), service::create_service(name, 1).unwrap()));
         let ways = Ways(Arc::clone(&script));
         let all = WireLogFilter {
             sent: true,
             received: true,
         };
-        let log = WireLog::at(&dir.path().join("network.log"), all, Instant::now());
+        let log = WireLog::new(&dir.path().join("network.log"), all, Instant::now());
         let mut board = Switchboard::new(nodes.into(), services.into(), &ways, is_fifo, log);
         for id in ["n1", "n2"] {
-            let at = board.find(id).unwrap();
-            board.inlet(at).unwrap().life = 1;
+            let index = board.find_endpoint(id).unwrap();
+            board.node_input_mut(index).unwrap().incarnation = 1;
         }
         Self { board, script, dir }
     }
 
-    fn says(&mut self, node: &str, number: u64, line: &str) {
-        let at = self.board.find(node).unwrap();
-        self.board.heard(at, number, line.as_bytes());
+    fn print_line(&mut self, node: &str, number: u64, line: &str) {
+        let index = self.board.find_endpoint(node).unwrap();
+        self.board.route_output_line(index, number, line.as_bytes());
     }
 
     /// The input that a node has not read yet.
-    fn for_node(&mut self, node: &str) -> String {
-        let at = self.board.find(node).unwrap();
-        let bytes = std::mem::take(&mut self.board.inlet(at).unwrap().bytes);
+    fn take_input(&mut self, node: &str) -> String {
+        let index = self.board.find_endpoint(node).unwrap();
+        let bytes = std::mem::take(&mut self.board.node_input_mut(index).unwrap().bytes);
         String::from_utf8(bytes).unwrap()
     }
 
@@ -108,12 +109,12 @@ impl Fixture {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "a message is due at an instant, which is what is waited for"
+        reason = "the test sleeps until the next message is due"
     )]
-    fn wait(&mut self) {
-        while let Some(due) = self.board.next_due() {
+    fn deliver_all(&mut self) {
+        while let Some(due) = self.board.next_due_time() {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            self.board.deliver_due();
+            self.board.deliver_due_messages();
         }
     }
 }
@@ -134,17 +135,17 @@ fn numbers(lines: &str) -> Vec<u64> {
 #[test]
 fn a_request_reaches_its_node_and_the_answer_its_client() {
     let mut fixture = Fixture::new(false, Vec::new());
-    let n1 = fixture.board.find("n1").unwrap();
-    let (client, mut answers) = fixture.board.join(false);
+    let n1 = fixture.board.find_endpoint("n1").unwrap();
+    let (client, mut answers) = fixture.board.add_client(false);
     fixture
         .board
-        .ask(client, n1, "n1", r#"{"type":"read","msg_id":1}"#);
+        .send_request(client, n1, "n1", r#"{"type":"read","msg_id":1}"#);
     assert_eq!(
-        fixture.for_node("n1"),
+        fixture.take_input("n1"),
         "{\"id\":0,\"src\":\"c0\",\"dest\":\"n1\",\"body\":{\"type\":\"read\",\"msg_id\":1}}\n"
     );
     let big = r#"{"in_reply_to":1,"value":18446744073709551616}"#;
-    fixture.says(
+    fixture.print_line(
         "n1",
         1,
         &format!(r#"{{"src":"n1","dest":"c0","body":{big}}}"#),
@@ -154,60 +155,68 @@ fn a_request_reaches_its_node_and_the_answer_its_client() {
 }
 
 #[test]
-fn whoever_answers_a_client_that_is_gone_or_never_was_is_told_and_heard_on() {
+fn messages_to_unknown_destinations_are_logged_and_later_ones_delivered() {
     let mut fixture = Fixture::new(false, Vec::new());
-    let (client, _answers) = fixture.board.join(false);
-    fixture.board.leave(client);
+    let (client, _answers) = fixture.board.add_client(false);
+    fixture.board.remove_client(client);
     for (number, dest) in [(1, "c0"), (2, "c1"), (3, "n7"), (4, "clients")] {
-        fixture.says(
+        fixture.print_line(
             "n1",
             number,
             &format!(r#"{{"src":"n1","dest":"{dest}","body":{{}}}}"#),
         );
     }
-    fixture.says("n1", 5, &to_n2(5));
-    assert_eq!(numbers(&fixture.for_node("n2")), [5]);
-    let told = fixture.violations("n1");
-    let lines: Vec<&str> = told.lines().collect();
-    assert_eq!(lines.len(), 4, "{told}");
-    for (line, what) in lines
-        .iter()
-        .zip(["c0, which is gone", "\"c1\"", "\"n7\"", "\"clients\""])
-    {
-        assert!(line.contains(what), "{line}");
+    fixture.print_line("n1", 5, &to_n2(5));
+    assert_eq!(numbers(&fixture.take_input("n2")), [5]);
+    let log = fixture.violations("n1");
+    let lines: Vec<&str> = log.lines().collect();
+    assert_eq!(lines.len(), 4, "{log}");
+    for (line, text) in lines.iter().zip([
+        "c0, which has disconnected",
+        "\"c1\"",
+        "\"n7\"",
+        "\"clients\"",
+    ]) {
+        assert!(line.contains(text), "{line}");
     }
-    assert_eq!(*fixture.script.lost.lock().unwrap(), ["its client is gone"]);
+    assert_eq!(
+        *fixture.script.lost.lock().unwrap(),
+        ["the client has disconnected"]
+    );
 }
 
 #[test]
-fn a_node_may_speak_in_the_name_of_another_and_the_other_is_answered() {
+fn a_node_may_forward_a_request_with_the_clients_src() {
     let mut fixture = Fixture::new(false, Vec::new());
-    let (_, mut answers) = fixture.board.join(false);
-    fixture.says("n1", 1, r#"{"src":"c0","dest":"n2","body":{"n":1}}"#);
-    assert!(fixture.for_node("n2").contains("\"src\":\"c0\""));
-    fixture.says("n2", 1, r#"{"src":"n2","dest":"c0","body":{"n":2}}"#);
+    let (_, mut answers) = fixture.board.add_client(false);
+    fixture.print_line("n1", 1, r#"{"src":"c0","dest":"n2","body":{"n":1}}"#);
+    assert!(fixture.take_input("n2").contains("\"src\":\"c0\""));
+    fixture.print_line("n2", 1, r#"{"src":"n2","dest":"c0","body":{"n":2}}"#);
     assert!(answers.try_recv().is_ok());
     assert_eq!(fixture.violations("n1"), "");
 }
 
 #[test]
 fn messages_overtake_each_other_by_their_latencies() {
-    let mut fixture = Fixture::new(false, vec![late(1, 30), late(2, 10), late(3, 20)]);
-    (1..=4).for_each(|n| fixture.says("n1", n, &to_n2(n)));
-    fixture.wait();
-    assert_eq!(numbers(&fixture.for_node("n2")), [4, 2, 3, 1]);
+    let mut fixture = Fixture::new(
+        false,
+        vec![delayed_by(1, 30), delayed_by(2, 10), delayed_by(3, 20)],
+    );
+    (1..=4).for_each(|n| fixture.print_line("n1", n, &to_n2(n)));
+    fixture.deliver_all();
+    assert_eq!(numbers(&fixture.take_input("n2")), [4, 2, 3, 1]);
 }
 
 #[test]
-fn they_do_not_where_that_is_asked_for_but_for_those_that_a_fault_holds_back() {
+fn fifo_links_keep_the_order_except_for_held_messages() {
     let held = Fate {
         is_held: true,
-        ..late(2, 40)
+        ..delayed_by(2, 40)
     };
-    let mut fixture = Fixture::new(true, vec![late(1, 20), held, late(3, 10)]);
-    (1..=4).for_each(|n| fixture.says("n1", n, &to_n2(n)));
-    fixture.wait();
-    assert_eq!(numbers(&fixture.for_node("n2")), [1, 3, 4, 2]);
+    let mut fixture = Fixture::new(true, vec![delayed_by(1, 20), held, delayed_by(3, 10)]);
+    (1..=4).for_each(|n| fixture.print_line("n1", n, &to_n2(n)));
+    fixture.deliver_all();
+    assert_eq!(numbers(&fixture.take_input("n2")), [1, 3, 4, 2]);
 }
 
 #[test]
@@ -217,30 +226,30 @@ fn a_lost_message_never_comes_and_a_doubled_one_twice() {
         ..at_once()
     };
     let mut fixture = Fixture::new(false, vec![Fate::default(), doubled]);
-    (1..=2).for_each(|n| fixture.says("n1", n, &to_n2(n)));
-    fixture.wait();
-    assert_eq!(numbers(&fixture.for_node("n2")), [2, 2]);
+    (1..=2).for_each(|n| fixture.print_line("n1", n, &to_n2(n)));
+    fixture.deliver_all();
+    assert_eq!(numbers(&fixture.take_input("n2")), [2, 2]);
 }
 
 #[test]
-fn what_is_for_a_process_that_does_not_run_is_lost_and_so_is_what_it_does_not_read() {
+fn messages_to_a_dead_or_stalled_process_are_lost() {
     let mut fixture = Fixture::new(false, Vec::new());
-    let n2 = fixture.board.find("n2").unwrap();
-    fixture.board.inlet(n2).unwrap().life = 0;
-    fixture.says("n1", 1, &to_n2(1));
-    fixture.board.inlet(n2).unwrap().life = 2;
-    fixture.board.inlet(n2).unwrap().bytes = vec![0; WAITING_MAX];
-    fixture.says("n1", 2, &to_n2(2));
+    let n2 = fixture.board.find_endpoint("n2").unwrap();
+    fixture.board.node_input_mut(n2).unwrap().incarnation = 0;
+    fixture.print_line("n1", 1, &to_n2(1));
+    fixture.board.node_input_mut(n2).unwrap().incarnation = 2;
+    fixture.board.node_input_mut(n2).unwrap().bytes = vec![0; INPUT_BYTES_MAX];
+    fixture.print_line("n1", 2, &to_n2(2));
     let lost = fixture.script.lost.lock().unwrap();
     assert_eq!(lost.len(), 2, "{lost:?}");
     assert!(
-        lost[0].contains("does not run") && lost[1].contains("does not read"),
+        lost[0].contains("is not running") && lost[1].contains("does not read"),
         "{lost:?}"
     );
 }
 
 #[test]
-fn services_answer_whoever_asked() {
+fn services_reply_to_the_sender() {
     let mut fixture = Fixture::new(false, Vec::new());
     let table = r#"
         lin-kv | {"type":"write","key":"x","value":5,"msg_id":1} | "type":"write_ok","in_reply_to":1
@@ -248,11 +257,11 @@ fn services_answer_whoever_asked() {
         lin-tso | {"type":"ts","msg_id":3} | "in_reply_to":3,"ts":0
         lin-tso | {"type":"ts","msg_id":4} | "in_reply_to":4,"ts":1
         seq-kv | {"type":"read","key":"x","msg_id":5} | "in_reply_to":5,"code":20"#;
-    for (number, [service, body, expected]) in (1..).zip(rows(table)) {
+    for (number, [service, body, expected]) in (1..).zip(table_rows(table)) {
         let line = format!(r#"{{"src":"n1","dest":"{service}","body":{body}}}"#);
-        fixture.says("n1", number, &line);
-        let heard = fixture.for_node("n1");
-        assert!(heard.contains(expected), "{expected}: {heard}");
+        fixture.print_line("n1", number, &line);
+        let input = fixture.take_input("n1");
+        assert!(input.contains(expected), "{expected}: {input}");
     }
 }
 
@@ -263,22 +272,22 @@ fn messages_are_written_down_in_full_when_sent_and_when_received() {
         ..at_once()
     };
     let mut fixture = Fixture::new(false, vec![at_once(), lost]);
-    for text in ["hello", "nobody hears it"] {
+    for text in ["hello", "dropped"] {
         let line = format!(r#"{{"src":"n1","dest":"n2","body":{{"type":"{text}"}}}}"#);
-        fixture.says("n1", 1, &line);
+        fixture.print_line("n1", 1, &line);
     }
     let log = std::fs::read_to_string(fixture.dir.path().join("network.log")).unwrap();
-    let of = |line: &str| line.split_once(' ').unwrap().1.to_owned();
-    let lines: Vec<String> = log.lines().map(of).collect();
-    let line = |what: &str, id: u64, text: &str| {
-        format!(r#"{what} {{"id":{id},"src":"n1","dest":"n2","body":{{"type":"{text}"}}}}"#)
+    let without_time = |line: &str| line.split_once(' ').unwrap().1.to_owned();
+    let lines: Vec<String> = log.lines().map(without_time).collect();
+    let line = |direction: &str, id: u64, text: &str| {
+        format!(r#"{direction} {{"id":{id},"src":"n1","dest":"n2","body":{{"type":"{text}"}}}}"#)
     };
     assert_eq!(
         lines,
         [
             line("send", 0, "hello"),
             line("recv", 0, "hello"),
-            line("send", 1, "nobody hears it")
+            line("send", 1, "dropped")
         ]
     );
 }

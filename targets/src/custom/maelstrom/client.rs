@@ -1,4 +1,4 @@
-//! The clients of a hosted node, and the first messages to a new process.
+//! The clients of a hosted node, and the handshake with a new process.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,103 +13,110 @@ use super::board::{EndpointIndex, Switchboard};
 use super::dialect::MaelstromWorkload;
 use super::host::SharedSwitchboard;
 use crate::node::wire::MessageBody;
-use crate::target::{Client, Pending, locked, unknown};
+use crate::target::{Client, Pending, lock_mutex, unknown};
 
-/// Message ids are unique over all clients, on which some nodes rely.
+/// Message ids are unique across all clients, because some nodes rely on that.
 static NEXT_MSG_ID: AtomicU64 = AtomicU64::new(1);
 
 pub(super) struct MaelstromClient {
     shared: Arc<SharedSwitchboard>,
     node: NodeId,
-    at: EndpointIndex,
-    /// The number of the node's process when the connection was opened.
-    life: u64,
+    index: EndpointIndex,
+    /// The incarnation of the node's process when the connection was opened.
+    incarnation: u64,
     number: u64,
     answers: mpsc::Receiver<Box<str>>,
-    speaks: MaelstromWorkload,
-    asked: u64,
+    workload: MaelstromWorkload,
+    msg_id: u64,
 }
 
 impl MaelstromClient {
     /// Opens a connection; `None` if no process of the node runs.
     pub(super) fn open(
         shared: Arc<SharedSwitchboard>,
-        at: EndpointIndex,
+        index: EndpointIndex,
         node: NodeId,
-        speaks: MaelstromWorkload,
+        workload: MaelstromWorkload,
     ) -> Option<Self> {
-        let (life, (number, answers)) = shared.with(|board| {
-            let life = board.inlet(at).map_or(0, |inlet| inlet.life);
-            (life > 0).then(|| (life, board.join(false)))
+        let (incarnation, (number, answers)) = shared.with_board(|board| {
+            let incarnation = board
+                .node_input_mut(index)
+                .map_or(0, |input| input.incarnation);
+            (incarnation > 0).then(|| (incarnation, board.add_client(false)))
         })?;
         Some(Self {
             shared,
             node,
-            at,
-            life,
+            index,
+            incarnation,
             number,
             answers,
-            speaks,
-            asked: 0,
+            workload,
+            msg_id: 0,
         })
     }
 
-    /// Whether the process still runs to which the connection was opened.
-    fn is_there(&self, board: &mut Switchboard) -> bool {
-        let inlet = board.inlet(self.at);
-        inlet.is_some_and(|inlet| inlet.life == self.life)
+    /// Whether the process to which the connection was opened is still running.
+    fn is_connected(&self, board: &mut Switchboard) -> bool {
+        let input = board.node_input_mut(self.index);
+        input.is_some_and(|input| input.incarnation == self.incarnation)
     }
 
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
-        let Some(body) = self.speaks.request(operation) else {
-            let text = format!("{} knows no {operation}", self.speaks.name());
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
+        let Some(body) = self.workload.encode_request(operation) else {
+            let text = format!("{} does not support {operation}", self.workload.name());
             return Outcome::Fail(Reason::new("not-supported", text));
         };
-        self.asked = NEXT_MSG_ID.fetch_add(1, Ordering::Relaxed);
-        let text = Json::from(body.with("msg_id", self.asked)).to_string();
-        let is_sent = self.shared.with(|board| {
-            let is_there = self.is_there(board);
-            if is_there {
-                board.ask(self.number, self.at, &self.node, &text);
+        self.msg_id = NEXT_MSG_ID.fetch_add(1, Ordering::Relaxed);
+        let text = Json::from(body.with("msg_id", self.msg_id)).to_string();
+        let is_sent = self.shared.with_board(|board| {
+            let is_connected = self.is_connected(board);
+            if is_connected {
+                board.send_request(self.number, self.index, &self.node, &text);
             }
-            is_there
+            is_connected
         });
+        // The request was never routed, so it cannot take effect.
         if !is_sent {
-            let text = format!("{}'s process does not run", self.node);
+            let text = format!("{}'s process is not running", self.node);
             return Outcome::Fail(Reason::new("not-sent", text));
         }
+        // Once routed, the request may take effect at any time. Wait for the matching reply, and
+        // leave the timeout to the caller.
         while let Some(answer) = self.answers.recv().await {
             let body: Option<MessageBody> = serde_json::from_str(&answer).ok();
-            if body.and_then(|body| body.in_reply_to()) == Some(self.asked) {
-                return self.speaks.outcome(operation, &answer);
+            if body.and_then(|body| body.in_reply_to()) == Some(self.msg_id) {
+                return self.workload.parse_outcome(operation, &answer);
             }
         }
         unknown(
             operation,
-            Reason::new("connection-lost", "the router has ended"),
+            Reason::new("connection-lost", "the message router has shut down"),
         )
     }
 }
 
 impl Client for MaelstromClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn is_usable(&mut self) -> bool {
-        self.is_there(&mut self.shared.board())
+        self.is_connected(&mut self.shared.lock_board())
     }
 }
 
-/// From now on, answers to this client are protocol errors.
+/// Unregisters the client from the switchboard. Any later reply to this client is logged as a
+/// protocol error.
 impl Drop for MaelstromClient {
     fn drop(&mut self) {
-        self.shared.with(|board| board.leave(self.number));
+        self.shared
+            .with_board(|board| board.remove_client(self.number));
     }
 }
 
-/// How long a node may take to answer each message.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// How long a node may take to answer each message of the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum HandshakeState {
@@ -117,13 +124,13 @@ pub(super) enum HandshakeState {
     #[default]
     New,
     /// `init` was sent.
-    Greeted,
+    InitSent,
     /// `init` was answered, and `topology` was sent.
-    SetUp,
+    TopologySent,
     /// All messages were answered.
     Ready,
     /// An answer is missing or wrong.
-    Refused(String),
+    Failed(String),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -131,11 +138,11 @@ pub(super) struct Handshake(Arc<Mutex<HandshakeState>>);
 
 impl Handshake {
     pub(super) fn state(&self) -> HandshakeState {
-        locked(&self.0).clone()
+        lock_mutex(&self.0).clone()
     }
 
-    pub(super) fn set(&self, state: HandshakeState) {
-        *locked(&self.0) = state;
+    pub(super) fn set_state(&self, state: HandshakeState) {
+        *lock_mutex(&self.0) = state;
     }
 }
 
@@ -146,45 +153,45 @@ pub(super) struct HandshakeParameters {
     pub(super) neighbours: Option<Json>,
 }
 
-/// Sends the first messages to a new process: `init`, and `topology` for the workload `broadcast`.
-/// Each comes from a client of its own, which no fault affects.
-pub(super) async fn greet(
+/// Sends `init` to a newly started node process, followed by `topology` if the workload is
+/// `broadcast`. Each message is sent by a new internal client, which faults do not affect.
+pub(super) async fn run_handshake(
     shared: Arc<SharedSwitchboard>,
-    at: EndpointIndex,
-    words: HandshakeParameters,
-    greeting: Handshake,
+    index: EndpointIndex,
+    parameters: HandshakeParameters,
+    handshake: Handshake,
 ) {
-    let nodes: Vec<&str> = words.nodes.iter().map(|id| &**id).collect();
+    let nodes: Vec<&str> = parameters.nodes.iter().map(|id| &**id).collect();
     let init = MessageBody::new("init")
-        .with("node_id", &*words.node)
+        .with("node_id", &*parameters.node)
         .with("node_ids", json!(nodes));
-    let ended = async {
-        ask(&shared, at, &words.node, init).await?;
-        if let Some(neighbours) = words.neighbours {
-            greeting.set(HandshakeState::SetUp);
+    let result = async {
+        send_handshake_message(&shared, index, &parameters.node, init).await?;
+        if let Some(neighbours) = parameters.neighbours {
+            handshake.set_state(HandshakeState::TopologySent);
             let topology = MessageBody::new("topology").with("topology", neighbours);
-            ask(&shared, at, &words.node, topology).await?;
+            send_handshake_message(&shared, index, &parameters.node, topology).await?;
         }
         Ok(())
     };
-    let ended: Result<(), String> = ended.await;
-    greeting.set(ended.map_or_else(HandshakeState::Refused, |()| HandshakeState::Ready));
+    let result: Result<(), String> = result.await;
+    handshake.set_state(result.map_or_else(HandshakeState::Failed, |()| HandshakeState::Ready));
 }
 
-async fn ask(
+async fn send_handshake_message(
     shared: &SharedSwitchboard,
-    at: EndpointIndex,
+    index: EndpointIndex,
     node: &NodeId,
     body: MessageBody,
 ) -> Result<(), String> {
     let kind = body.kind().to_owned();
     let text = Json::from(body.with("msg_id", 1)).to_string();
-    let (client, mut answers) = shared.with(|board| {
-        let (client, answers) = board.join(true);
-        board.ask(client, at, node, &text);
+    let (client, mut answers) = shared.with_board(|board| {
+        let (client, answers) = board.add_client(true);
+        board.send_request(client, index, node, &text);
         (client, answers)
     });
-    let answer = timeout(ANSWER_WITHIN, async {
+    let answer = timeout(HANDSHAKE_TIMEOUT, async {
         loop {
             let text = answers.recv().await?;
             let body: MessageBody = serde_json::from_str(&text).ok()?;
@@ -194,16 +201,21 @@ async fn ask(
         }
     });
     let answer = answer.await;
-    shared.with(|board| board.leave(client));
+    shared.with_board(|board| board.remove_client(client));
     let expected = format!("{kind}_ok");
     match answer {
         Ok(Some(body)) if body.kind() == expected => Ok(()),
-        Ok(Some(body)) => Err(format!("it answered `{kind}` with {}", Json::from(body))),
-        Ok(None) => Err(format!("its answer to `{kind}` is none")),
+        Ok(Some(body)) => Err(format!(
+            "the node replied to `{kind}` with {}",
+            Json::from(body)
+        )),
+        Ok(None) => Err(format!(
+            "the node's reply to `{kind}` is not a valid message"
+        )),
         Err(_) => Err(format!(
-            "it did not answer `{kind}` within {} s: it must print a line with `{expected}` and \
+            "the node did not answer `{kind}` within {} s: it must print a line with `{expected}` and \
              `in_reply_to` 1, and flush its output; see what it wrote to stderr",
-            ANSWER_WITHIN.as_secs()
+            HANDSHAKE_TIMEOUT.as_secs()
         )),
     }
 }

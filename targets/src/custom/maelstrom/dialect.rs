@@ -1,17 +1,18 @@
-//! The messages of Maelstrom's ten workloads: operations as requests, and answers as outcomes.
+//! Encodes operations as requests, and parses replies into outcomes, for Maelstrom's ten workloads.
 //!
-//! Keys are small integers on the wire, as the types of third-party nodes expect: `k3` is 3.
+//! Keys are sent as small integers, because third-party nodes expect that type: the key `k3` is
+//! sent as the number 3.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::{Answer, MicroOp, Operation, OperationKind, Outcome, Reason, Scalar};
 
-use super::envelope::quoted;
+use super::envelope::line_excerpt;
 use crate::node::wire::MessageBody;
-use crate::target::{error_outcome, unknown};
+use crate::target::{error_reply_to_outcome, unknown};
 
-/// One of Maelstrom's workloads, by its name there.
+/// One of Maelstrom's workloads, under its Maelstrom name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MaelstromWorkload {
@@ -33,12 +34,12 @@ pub enum MaelstromWorkload {
     TxnListAppend,
     /// Transactions on registers.
     TxnRwRegister,
-    /// Logs.
+    /// Kafka-style append-only logs.
     Kafka,
 }
 
 impl MaelstromWorkload {
-    /// All of them.
+    /// Every workload.
     pub const ALL: [Self; 10] = [
         Self::Echo,
         Self::UniqueIds,
@@ -52,7 +53,7 @@ impl MaelstromWorkload {
         Self::Kafka,
     ];
 
-    /// Its name.
+    /// The workload's name in Maelstrom.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Echo => "echo",
@@ -85,7 +86,7 @@ impl MaelstromWorkload {
     }
 
     /// The request for an operation; `None` if the workload does not support it.
-    pub(super) fn request(self, operation: &Operation) -> Option<MessageBody> {
+    pub(super) fn encode_request(self, operation: &Operation) -> Option<MessageBody> {
         let body = MessageBody::new;
         Some(match (self, operation) {
             (Self::Echo, Operation::Custom { name, value }) if name == "echo" => {
@@ -107,72 +108,79 @@ impl MaelstromWorkload {
                 body("add").with("delta", *by)
             }
             (Self::GCounter | Self::PnCounter, Operation::Count { .. }) => body("read"),
-            (Self::LinKv, Operation::Read { key }) => body("read").with("key", number(key)),
+            (Self::LinKv, Operation::Read { key }) => body("read").with("key", numeric_key(key)),
             (Self::LinKv, Operation::Write { key, value }) => body("write")
-                .with("key", number(key))
+                .with("key", numeric_key(key))
                 .with("value", json!(value)),
             (Self::LinKv, Operation::Cas { key, from, to }) => body("cas")
-                .with("key", number(key))
+                .with("key", numeric_key(key))
                 .with("from", json!(from))
                 .with("to", json!(to)),
             (Self::TxnListAppend | Self::TxnRwRegister, Operation::Txn { micros }) => {
-                body("txn").with("txn", steps(micros))
+                body("txn").with("txn", encode_txn_steps(micros))
             }
             _ => return None,
         })
     }
 
-    /// The outcome of an operation, from the body of the answer.
-    pub(super) fn outcome(self, operation: &Operation, text: &str) -> Outcome {
-        let bad = |why: String| {
-            let text = format!("{why}: {}", quoted(text.as_bytes()));
+    /// Parses the body of a reply into the outcome of `operation`.
+    pub(super) fn parse_outcome(self, operation: &Operation, text: &str) -> Outcome {
+        let bad_answer = |reason: String| {
+            let text = format!("{reason}: {}", line_excerpt(text.as_bytes()));
             unknown(operation, Reason::new("bad-answer", text))
         };
         let body: MessageBody = match serde_json::from_str(text) {
             Ok(body) => body,
-            Err(e) => return bad(e.to_string()),
+            Err(e) => return bad_answer(e.to_string()),
         };
+        // The error code decides between `fail` and `info`: Maelstrom's protocol defines which
+        // codes are definite.
         if body.kind() == "error" {
-            return error_outcome(operation, &body);
+            return error_reply_to_outcome(operation, &body);
         }
-        let asked = self.request(operation).unwrap_or_default();
-        let expected = format!("{}_ok", asked.kind());
+        let request = self.encode_request(operation).unwrap_or_default();
+        let expected = format!("{}_ok", request.kind());
         if body.kind() != expected {
-            return bad(format!("a {:?} instead of {expected:?}", body.kind()));
+            return bad_answer(format!(
+                "the reply has type {:?} instead of {expected:?}",
+                body.kind()
+            ));
         }
-        self.answer(operation, &body, text)
-            .map_or_else(bad, Outcome::Ok)
+        self.parse_answer(operation, &body, text)
+            .map_or_else(bad_answer, Outcome::Ok)
     }
 
-    fn answer(
+    fn parse_answer(
         self,
         operation: &Operation,
         body: &MessageBody,
         text: &str,
     ) -> Result<Answer, String> {
-        let value = |name: &str| operation.parse_answer(Some(field(body, name)?));
+        let value = |name: &str| operation.parse_answer(Some(required_field(body, name)?));
         match operation {
             Operation::Custom { .. } if self == Self::Echo => {
-                Ok(Answer::Custom(field(body, "echo")?))
+                Ok(Answer::Custom(required_field(body, "echo")?))
             }
-            Operation::Custom { .. } => operation.parse_answer(Some(said(body))),
-            Operation::Generate { .. } => identifier(text).map(|id| Answer::Value(Some(id))),
+            Operation::Custom { .. } => operation.parse_answer(Some(payload_fields(body))),
+            Operation::Generate { .. } => parse_identifier(text).map(|id| Answer::Value(Some(id))),
             Operation::Members { .. } if self == Self::Broadcast => value("messages"),
             Operation::Members { .. } | Operation::Count { .. } => value("value"),
             Operation::Read { .. } => operation.parse_answer(body.json("value").cloned()),
-            Operation::Txn { micros } => transaction(operation, micros, &field(body, "txn")?),
+            Operation::Txn { micros } => {
+                parse_transaction(operation, micros, &required_field(body, "txn")?)
+            }
             _ => Ok(Answer::Done),
         }
     }
 }
 
-fn field(body: &MessageBody, name: &str) -> Result<Json, String> {
-    let missing = || format!("a {:?} without {name:?}", body.kind());
+fn required_field(body: &MessageBody, name: &str) -> Result<Json, String> {
+    let missing = || format!("got a {:?} reply without {name:?}", body.kind());
     body.get(name).cloned().ok_or_else(missing)
 }
 
-/// A key as a number, if its name ends with one.
-fn number(key: &Scalar) -> Json {
+/// Converts a key such as `k3` to the number 3. Other keys are left unchanged.
+fn numeric_key(key: &Scalar) -> Json {
     let Scalar::Text(name) = key else {
         return json!(key);
     };
@@ -182,39 +190,48 @@ fn number(key: &Scalar) -> Json {
         .map_or_else(|_| json!(key), Json::from)
 }
 
-fn steps(micros: &[MicroOp]) -> Json {
+fn encode_txn_steps(micros: &[MicroOp]) -> Json {
     let step = |micro: &MicroOp| match micro {
-        MicroOp::Read { key, .. } => json!(["r", number(key), null]),
-        MicroOp::Append { key, value } => json!(["append", number(key), value]),
-        MicroOp::Write { key, value } => json!(["w", number(key), value]),
+        MicroOp::Read { key, .. } => json!(["r", numeric_key(key), null]),
+        MicroOp::Append { key, value } => json!(["append", numeric_key(key), value]),
+        MicroOp::Write { key, value } => json!(["w", numeric_key(key), value]),
     };
     micros.iter().map(step).collect()
 }
 
-/// The result of a transaction: the requested steps, with what the reads saw.
-fn transaction(operation: &Operation, micros: &[MicroOp], done: &Json) -> Result<Answer, String> {
-    let asked = steps(micros);
-    let (Some(asked), Some(done)) = (asked.as_array(), done.as_array()) else {
-        return Err("a transaction that is no list of steps".into());
+/// Parses the steps that a node `returned` for a transaction. The result is the requested steps,
+/// with the observed value filled in for each read.
+fn parse_transaction(
+    operation: &Operation,
+    micros: &[MicroOp],
+    returned: &Json,
+) -> Result<Answer, String> {
+    let requested = encode_txn_steps(micros);
+    let (Some(requested), Some(returned)) = (requested.as_array(), returned.as_array()) else {
+        return Err("the returned transaction is not a list of steps".into());
     };
-    if asked.len() != done.len() {
-        let (some, all) = (done.len(), asked.len());
-        return Err(format!("{some} steps instead of {all}"));
+    if requested.len() != returned.len() {
+        let (actual, expected) = (returned.len(), requested.len());
+        return Err(format!(
+            "the reply has {actual} steps instead of {expected}"
+        ));
     }
-    let mut named = Vec::with_capacity(micros.len());
-    for ((micro, asked), done) in micros.iter().zip(asked).zip(done) {
-        let same = |at: usize| asked.get(at) == done.get(at);
+    let mut renamed = Vec::with_capacity(micros.len());
+    // Each returned step must echo the requested one, except for the value that a read returns.
+    // Keys were sent as numbers, so the result uses the operation's original keys instead.
+    for ((micro, requested), returned) in micros.iter().zip(requested).zip(returned) {
+        let is_same = |index: usize| requested.get(index) == returned.get(index);
         let is_read = matches!(micro, MicroOp::Read { .. });
-        if !same(0) || !same(1) || !(is_read || same(2)) {
-            return Err(format!("{done} as the answer to {asked}"));
+        if !is_same(0) || !is_same(1) || !(is_read || is_same(2)) {
+            return Err(format!("got {returned} as the answer to {requested}"));
         }
-        named.push(json!([done.get(0), micro.key(), done.get(2)]));
+        renamed.push(json!([returned.get(0), micro.key(), returned.get(2)]));
     }
-    operation.parse_answer(Some(Json::Array(named)))
+    operation.parse_answer(Some(Json::Array(renamed)))
 }
 
-/// All fields of a body except those that every body has.
-fn said(body: &MessageBody) -> Json {
+/// Returns the fields of a body without `type`, `msg_id` and `in_reply_to`.
+fn payload_fields(body: &MessageBody) -> Json {
     let mut body = body.clone();
     for name in ["type", "msg_id", "in_reply_to"] {
         body.remove(name);
@@ -225,16 +242,20 @@ fn said(body: &MessageBody) -> Json {
     }
 }
 
-/// Integers and texts are identifiers as they are, other values by their JSON text.
-fn identifier(text: &str) -> Result<Scalar, String> {
+/// Parses a generated id. Integers and strings are kept; other values are identified by their JSON
+/// text.
+fn parse_identifier(text: &str) -> Result<Scalar, String> {
     #[derive(Deserialize)]
     struct IdField<'a> {
         #[serde(borrow)]
         id: &'a RawValue,
     }
-    let read: IdField<'_> = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    match (read.id.get(), serde_json::from_str::<Scalar>(read.id.get())) {
-        ("null", _) => Err("an identifier that is null".into()),
+    let parsed: IdField<'_> = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    match (
+        parsed.id.get(),
+        serde_json::from_str::<Scalar>(parsed.id.get()),
+    ) {
+        ("null", _) => Err("the generated id is null".into()),
         (_, Ok(scalar)) if scalar.document().is_none() => Ok(scalar),
         (other, _) => Ok(Scalar::Text(format!("json:{other}").into())),
     }

@@ -1,13 +1,13 @@
 //! The requests and answers of each workload.
 
 use super::*;
-use crate::target::{ended, example};
+use crate::target::{example_operation, outcome_matches};
 
-/// A workload and an operation, written one after the other.
-fn asked(text: &str) -> (MaelstromWorkload, Operation) {
-    let (dialect, asked) = text.split_once(' ').unwrap();
+/// Parses a workload's name, followed by an operation.
+fn parse_case(text: &str) -> (MaelstromWorkload, Operation) {
+    let (dialect, operation) = text.split_once(' ').unwrap();
     let dialect = serde_json::from_value(json!(dialect)).unwrap();
-    (dialect, example(asked))
+    (dialect, example_operation(operation))
 }
 
 /// The lines of a table, each of whose rows has `N` lines.
@@ -37,19 +37,19 @@ fn requests_are_those_of_the_documentation() {
         kafka custom - {"name":"commit-offsets","value":{"offsets":{"1":5}}}
         {"offsets":{"1":5},"type":"commit_offsets"}"#;
     for [operation, expected] in rows(table) {
-        let (dialect, operation) = asked(operation);
-        let request = dialect.request(&operation).unwrap();
+        let (dialect, operation) = parse_case(operation);
+        let request = dialect.encode_request(&operation).unwrap();
         assert_eq!(Json::from(request).to_string(), expected);
     }
 }
 
 #[test]
-fn every_dialect_says_what_it_claims_to_and_nothing_else() {
+fn each_workload_encodes_only_its_own_operations() {
     for dialect in MaelstromWorkload::ALL {
         assert_eq!(json!(dialect), dialect.name());
-        let can = dialect.operations().contains(&OperationKind::Generate);
-        let request = dialect.request(&example("generate ids"));
-        assert_eq!(request.is_some(), can, "{dialect:?}");
+        let is_supported = dialect.operations().contains(&OperationKind::Generate);
+        let request = dialect.encode_request(&example_operation("generate ids"));
+        assert_eq!(request.is_some(), is_supported, "{dialect:?}");
     }
 }
 
@@ -62,18 +62,18 @@ fn a_read_of_nothing_is_an_answer_and_a_refused_swap_a_failure() {
         cas k1 [1,2] | {"type":"error","code":22} | fail precondition-failed
         write k1 1 | {"type":"error","code":1000} | info error-1000
         write k1 1 | {"type":"cas_ok"} | info bad-answer"#;
-    for [operation, answer, expected] in crate::target::rows(table) {
-        let outcome = MaelstromWorkload::LinKv.outcome(&example(operation), answer);
-        assert!(ended(&outcome, expected), "{answer}: {outcome:?}");
+    for [operation, answer, expected] in crate::target::table_rows(table) {
+        let outcome = MaelstromWorkload::LinKv.parse_outcome(&example_operation(operation), answer);
+        assert!(outcome_matches(&outcome, expected), "{answer}: {outcome:?}");
     }
 }
 
 #[test]
 fn a_transaction_is_answered_by_its_own_steps_only() {
-    let asked = example(r#"txn - [["r","k1",null],["append","k2",7]]"#);
+    let operation = example_operation(r#"txn - [["r","k1",null],["append","k2",7]]"#);
     let outcome = |steps: &str| {
         let text = format!(r#"{{"type":"txn_ok","txn":{steps}}}"#);
-        MaelstromWorkload::TxnListAppend.outcome(&asked, &text)
+        MaelstromWorkload::TxnListAppend.parse_outcome(&operation, &text)
     };
     let steps = json!([["r", "k1", [1, 2]], ["append", "k2", 7]]);
     let steps: Vec<MicroOp> = serde_json::from_value(steps).unwrap();
@@ -94,7 +94,8 @@ fn a_transaction_is_answered_by_its_own_steps_only() {
 fn identifiers_may_be_anything_and_large_numbers_stay_apart() {
     let id = |text: &str| {
         let text = format!(r#"{{"type":"generate_ok","id":{text}}}"#);
-        match MaelstromWorkload::UniqueIds.outcome(&example("generate ids"), &text) {
+        match MaelstromWorkload::UniqueIds.parse_outcome(&example_operation("generate ids"), &text)
+        {
             Outcome::Ok(Answer::Value(Some(id))) => id,
             other => panic!("{other:?}"),
         }
@@ -121,8 +122,8 @@ fn null_is_an_empty_list_or_map_wherever_one_is_due() {
         kafka custom - {"name":"list-committed-offsets","value":{}}
         {"type":"list_committed_offsets_ok","offsets":null}"#;
     for [operation, answer] in rows(table) {
-        let (dialect, operation) = asked(operation);
-        match dialect.outcome(&operation, answer) {
+        let (dialect, operation) = parse_case(operation);
+        match dialect.parse_outcome(&operation, answer) {
             Outcome::Ok(Answer::Values(list)) => assert!(list.is_empty(), "{answer}"),
             outcome => {
                 let is_map = matches!(outcome, Outcome::Ok(Answer::Custom(_)));
@@ -133,7 +134,7 @@ fn null_is_an_empty_list_or_map_wherever_one_is_due() {
 }
 
 #[test]
-fn an_answer_in_another_form_is_told_as_the_node_wrote_it() {
+fn a_malformed_answer_is_quoted_verbatim() {
     let table = r#"
         g-counter count c0
         {"type":"read_ok","value":[]}
@@ -153,14 +154,14 @@ fn an_answer_in_another_form_is_told_as_the_node_wrote_it() {
         kafka custom - {"name":"poll","value":{"offsets":{}}}
         {"type":"poll_ok"}
         expected {"msgs""#;
-    for [operation, answer, why] in rows(table) {
-        let (dialect, operation) = asked(operation);
-        let outcome = dialect.outcome(&operation, answer);
+    for [operation, answer, expected] in rows(table) {
+        let (dialect, operation) = parse_case(operation);
+        let outcome = dialect.parse_outcome(&operation, answer);
         let (Outcome::Fail(reason) | Outcome::Info(reason)) = &outcome else {
             panic!("{answer}: {outcome:?}");
         };
         assert_eq!(reason.code, "bad-answer");
-        assert!(reason.text.contains(why), "{}", reason.text);
+        assert!(reason.text.contains(expected), "{}", reason.text);
         assert!(reason.text.ends_with(answer), "{}", reason.text);
     }
 }

@@ -1,4 +1,4 @@
-//! The envelope of a message, `{id?, src, dest, body}`. The body passes byte by byte.
+//! The envelope of a message, `{id?, src, dest, body}`. The body is passed on byte for byte.
 
 use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
@@ -11,10 +11,10 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 use tribunal_results::record::VIOLATION;
 
-/// The longest line of a node, in bytes. A longer one is dropped.
+/// The maximum length of one line of a node's output, in bytes. A longer line is dropped.
 pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
 
-/// How much of an invalid line errors quote, in characters.
+/// The maximum number of characters of an invalid line that an error message quotes.
 const QUOTED_MAX: usize = 120;
 
 #[derive(Debug, Deserialize)]
@@ -33,43 +33,42 @@ pub(super) struct Envelope<'a> {
 /// What is wrong with a line, and a hint at the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProtocolError {
-    pub(super) what: String,
+    pub(super) description: String,
     pub(super) hint: &'static str,
 }
 
 impl<'a> Envelope<'a> {
-    /// Parses a line, given without its end.
-    pub(super) fn read(line: &'a [u8]) -> Result<Self, ProtocolError> {
-        let wrong = |what, hint| Err(ProtocolError { what, hint });
+    /// Parses a line, given without its newline.
+    pub(super) fn parse_line(line: &'a [u8]) -> Result<Self, ProtocolError> {
+        let error = |description, hint| Err(ProtocolError { description, hint });
         if line.trim_ascii().is_empty() {
-            let hint = "print exactly one line end after each message";
-            return wrong("a blank line".to_owned(), hint);
+            let hint = "print exactly one newline after each message";
+            return error("a blank line".to_owned(), hint);
         }
         let read: Result<Self, _> = serde_json::from_slice(line);
         let message = match read {
             Ok(message) => message,
             Err(e) if e.is_data() => {
-                let hint =
-                    "a message is {\"src\", \"dest\", \"body\"}, with `src` and `dest` texts";
-                return wrong(format!("no message ({e}): {}", quoted(line)), hint);
+                let hint = "a message is {\"src\", \"dest\", \"body\"}, where `src` and `dest` are strings";
+                return error(format!("not a message ({e}): {}", line_excerpt(line)), hint);
             }
             Err(e) => {
-                let hint = "only messages go to stdout, whole and one a line; logs go to stderr";
-                return wrong(format!("not JSON ({e}): {}", quoted(line)), hint);
+                let hint = "print only messages to stdout, one per line; print logs to stderr";
+                return error(format!("not JSON ({e}): {}", line_excerpt(line)), hint);
             }
         };
         match message.body.get().starts_with('{') {
             true => Ok(message),
-            false => wrong(
-                format!("a body that is no object: {}", quoted(line)),
-                "a body is an object with a `type`",
+            false => error(
+                format!("the message body is not an object: {}", line_excerpt(line)),
+                "the body must be an object with a `type`",
             ),
         }
     }
 }
 
-/// The beginning of a line.
-pub(super) fn quoted(line: &[u8]) -> String {
+/// Truncates a line to [`QUOTED_MAX`] characters, for error messages.
+pub(super) fn line_excerpt(line: &[u8]) -> String {
     let text = String::from_utf8_lossy(line);
     let mut short: String = text.chars().take(QUOTED_MAX).collect();
     if short.len() < text.len() {
@@ -78,9 +77,9 @@ pub(super) fn quoted(line: &[u8]) -> String {
     short
 }
 
-/// Writes a message for a node into `line`, with the end of the line, and returns the range of the
-/// body. The id comes first, since some nodes parse strictly.
-pub(super) fn write(
+/// Writes a complete message into `line`, followed by a newline, and returns the byte range of the
+/// body within `line`. The field `id` is written first, since some nodes parse messages strictly.
+pub(super) fn write_envelope(
     line: &mut Vec<u8>,
     id: u64,
     [src, dest]: [&str; 2],
@@ -93,7 +92,7 @@ pub(super) fn write(
         line.extend_from_slice(b",\"");
         line.extend_from_slice(name.as_bytes());
         line.extend_from_slice(b"\":");
-        push_text(line, value);
+        push_json_string(line, value);
     }
     line.extend_from_slice(b",\"body\":");
     let start = line.len();
@@ -103,8 +102,9 @@ pub(super) fn write(
     start..end
 }
 
-fn push_text(line: &mut Vec<u8>, text: &str) {
+fn push_json_string(line: &mut Vec<u8>, text: &str) {
     let plain = |byte: u8| byte >= b' ' && byte != b'"' && byte != b'\\';
+    // Names rarely need escaping, so skip the JSON serializer when they do not.
     if text.bytes().all(plain) {
         line.push(b'"');
         line.extend_from_slice(text.as_bytes());
@@ -114,10 +114,11 @@ fn push_text(line: &mut Vec<u8>, text: &str) {
     }
 }
 
-/// The most errors that are described. Further ones are only counted.
-const TOLD_MAX: u64 = 1_000;
+/// How many errors are described in full. Further ones are only counted.
+const DESCRIBED_MAX: u64 = 1_000;
 
-/// The protocol errors of a node, written to its own log. Its later messages are still delivered.
+/// The log file for one node's protocol errors. An error does not stop the node's later messages
+/// from being delivered.
 #[derive(Debug)]
 pub(super) struct ProtocolErrorLog {
     file: Option<File>,
@@ -126,8 +127,8 @@ pub(super) struct ProtocolErrorLog {
 }
 
 impl ProtocolErrorLog {
-    /// Appends to the file at `path`. Times count from `since`.
-    pub(super) fn at(path: &Path, since: Instant) -> Self {
+    /// Creates a log that appends to the file at `path`. Its timestamps are relative to `since`.
+    pub(super) fn new(path: &Path, since: Instant) -> Self {
         let file = OpenOptions::new().create(true).append(true).open(path);
         Self {
             file: file.ok(),
@@ -136,13 +137,16 @@ impl ProtocolErrorLog {
         }
     }
 
-    /// Records what is wrong with line `number` of the node's output.
-    pub(super) fn note(&mut self, number: u64, wrong: &ProtocolError) {
+    /// Records a protocol error that was found in line `number` of the node's output.
+    pub(super) fn log_error(&mut self, number: u64, error: &ProtocolError) {
         self.count += 1;
         let at = self.since.elapsed().as_secs_f64();
-        let ProtocolError { what, hint } = wrong;
+        let ProtocolError { description, hint } = error;
         let text = match self.count {
-            ..=TOLD_MAX => format!("{VIOLATION} line {number}, {at:.3} s: {what} (hint: {hint})\n"),
+            ..=DESCRIBED_MAX => {
+                format!("{VIOLATION} line {number}, {at:.3} s: {description} (hint: {hint})\n")
+            }
+            // Logging the count only at powers of two keeps the file small.
             _ if self.count.is_power_of_two() => {
                 format!("{VIOLATION} {} until line {number}\n", self.count)
             }
@@ -153,7 +157,7 @@ impl ProtocolErrorLog {
     }
 }
 
-/// The maximum size of the log, in bytes. A run goes on without the rest.
+/// The maximum size of the log, in bytes. Later messages are not logged.
 const BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,52 +166,53 @@ pub(super) struct WireLogFilter {
     pub(super) received: bool,
 }
 
-/// Whole messages, in the order in which they were sent and received.
+/// A log of complete messages, in the order in which they were sent and received.
 #[derive(Debug)]
 pub(super) struct WireLog {
-    wanted: WireLogFilter,
+    filter: WireLogFilter,
     file: Option<File>,
     since: Instant,
-    left: usize,
+    bytes_left: usize,
 }
 
 impl WireLog {
-    /// Creates the file at `path`, if any messages are logged. Times count from `since`.
-    pub(super) fn at(path: &Path, wanted: WireLogFilter, since: Instant) -> Self {
-        let file = (wanted != WireLogFilter::default()).then(|| File::create(path).ok());
+    /// Creates the log, and its file at `path` unless `filter` excludes all messages. Timestamps
+    /// are relative to `since`.
+    pub(super) fn new(path: &Path, filter: WireLogFilter, since: Instant) -> Self {
+        let file = (filter != WireLogFilter::default()).then(|| File::create(path).ok());
         Self {
-            wanted,
+            filter,
             file: file.flatten(),
             since,
-            left: BYTES_MAX,
+            bytes_left: BYTES_MAX,
         }
     }
 
-    pub(super) fn sent(&mut self, line: &[u8]) {
-        if self.wanted.sent {
-            self.note("send", line);
+    pub(super) fn log_sent(&mut self, line: &[u8]) {
+        if self.filter.sent {
+            self.append_entry("send", line);
         }
     }
 
-    pub(super) fn received(&mut self, line: &[u8]) {
-        if self.wanted.received {
-            self.note("recv", line);
+    pub(super) fn log_received(&mut self, line: &[u8]) {
+        if self.filter.received {
+            self.append_entry("recv", line);
         }
     }
 
-    fn note(&mut self, what: &str, line: &[u8]) {
+    fn append_entry(&mut self, direction: &str, line: &[u8]) {
         let Some(file) = &mut self.file else {
             return;
         };
         let at = self.since.elapsed().as_secs_f64();
-        let mut text = format!("{at:.6} {what} ").into_bytes();
+        let mut text = format!("{at:.6} {direction} ").into_bytes();
         text.extend_from_slice(line.trim_ascii_end());
         text.push(b'\n');
-        let is_last = text.len() > self.left;
+        let is_last = text.len() > self.bytes_left;
         if is_last {
-            text = format!("… more than {BYTES_MAX} bytes: the rest is left out\n").into_bytes();
+            text = format!("… log truncated at {BYTES_MAX} bytes\n").into_bytes();
         }
-        self.left = self.left.saturating_sub(text.len());
+        self.bytes_left = self.bytes_left.saturating_sub(text.len());
         if file.write_all(&text).is_err() || is_last {
             self.file = None;
         }
@@ -222,9 +227,9 @@ mod tests {
     fn a_body_passes_as_it_was_written_whatever_the_size_of_its_numbers() {
         let body = r#"{"type":"x", "big": 123456789012345678901234567890, "f": 1.50}"#;
         let text = format!(r#"{{"src":"n1","dest":"n2","body":{body}}}"#);
-        let message = Envelope::read(text.as_bytes()).unwrap();
+        let message = Envelope::parse_line(text.as_bytes()).unwrap();
         let mut line = b"scrap".to_vec();
-        let at = write(
+        let at = write_envelope(
             &mut line,
             7,
             [&message.src, &message.dest],
@@ -238,7 +243,7 @@ mod tests {
     #[test]
     fn names_are_escaped() {
         let mut line = Vec::new();
-        write(&mut line, 0, ["a\"b", "n1"], "{}");
+        write_envelope(&mut line, 0, ["a\"b", "n1"], "{}");
         assert_eq!(
             String::from_utf8(line).unwrap(),
             "{\"id\":0,\"src\":\"a\\\"b\",\"dest\":\"n1\",\"body\":{}}\n"
@@ -246,10 +251,10 @@ mod tests {
     }
 
     #[test]
-    fn each_bad_line_is_told_with_what_may_help() {
-        for (line, what, hint) in [
-            ("", "blank", "line end"),
-            ("  \t", "blank", "line end"),
+    fn each_bad_line_is_reported_with_a_hint() {
+        for (line, description, hint) in [
+            ("", "blank", "newline"),
+            ("  \t", "blank", "newline"),
             ("starting up", "not JSON", "stderr"),
             (r#"{"src":"n1","dest":"#, "not JSON", "stderr"),
             (
@@ -258,24 +263,34 @@ mod tests {
                 "src",
             ),
             (r#"{"src":"n1","body":{}}"#, "missing field `dest`", "src"),
-            (r#"{"src":1,"dest":"c1","body":{}}"#, "no message", "texts"),
+            (
+                r#"{"src":1,"dest":"c1","body":{}}"#,
+                "not a message",
+                "strings",
+            ),
             (
                 r#"{"src":"n1","dest":"c1","body":3}"#,
-                "no object",
+                "not an object",
                 "object",
             ),
-            ("[]", "no message", "src"),
+            ("[]", "not a message", "src"),
         ] {
-            let wrong = Envelope::read(line.as_bytes()).unwrap_err();
-            assert!(wrong.what.contains(what), "{line}: {wrong:?}");
-            assert!(wrong.hint.contains(hint), "{line}: {wrong:?}");
+            let error = Envelope::parse_line(line.as_bytes()).unwrap_err();
+            assert!(error.description.contains(description), "{line}: {error:?}");
+            assert!(error.hint.contains(hint), "{line}: {error:?}");
         }
         let long = "x".repeat(1000);
-        assert!(Envelope::read(long.as_bytes()).unwrap_err().what.len() < 300);
+        assert!(
+            Envelope::parse_line(long.as_bytes())
+                .unwrap_err()
+                .description
+                .len()
+                < 300
+        );
     }
 
     #[test]
     fn an_id_of_the_nodes_own_does_not_matter() {
-        assert!(Envelope::read(br#"{"id":"x","src":"n1","dest":"c1","body":{}}"#).is_ok());
+        assert!(Envelope::parse_line(br#"{"id":"x","src":"n1","dest":"c1","body":{}}"#).is_ok());
     }
 }

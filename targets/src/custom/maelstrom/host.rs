@@ -1,5 +1,5 @@
-//! The threads behind the switchboard: one serves the pipes of the processes, one waits for the
-//! next delayed message.
+//! The switchboard's two threads: one reads and writes the pipes of the node processes, and the
+//! other delivers delayed messages when they are due.
 //!
 //! Standard input and output of a node are named pipes. So the cluster can start, pause and kill
 //! the node's own process, with nothing in between.
@@ -20,108 +20,116 @@ use tribunal_results::NodeId;
 
 use super::board::{EndpointIndex, Switchboard};
 use super::envelope::{LINE_BYTES_MAX, ProtocolError};
-use crate::target::locked;
+use crate::target::lock_mutex;
 
 /// The interval of the services' periodic work.
 const TICK: Duration = Duration::from_millis(10);
 
 pub(super) struct SharedSwitchboard {
     board: Mutex<Switchboard>,
-    /// Notified when a message is due earlier than all others.
-    earlier: Condvar,
+    /// Notified when a newly delayed message is due earlier than all other delayed messages.
+    timer_wakeup: Condvar,
     /// Whether the threads must end.
     is_closed: Mutex<bool>,
 }
 
 impl SharedSwitchboard {
     /// Locks the switchboard. The lock must not be held while anything is awaited.
-    pub(super) fn board(&self) -> MutexGuard<'_, Switchboard> {
-        locked(&self.board)
+    pub(super) fn lock_board(&self) -> MutexGuard<'_, Switchboard> {
+        lock_mutex(&self.board)
     }
 
-    /// Uses the switchboard, and wakes the timer thread if a message is then due earlier.
-    pub(super) fn with<T>(&self, act: impl FnOnce(&mut Switchboard) -> T) -> T {
-        let mut board = self.board();
-        let before = board.next_due();
-        let done = act(&mut board);
-        let after = board.next_due();
+    /// Runs `action` on the locked switchboard. Wakes the timer thread if the next message is now
+    /// due earlier.
+    pub(super) fn with_board<T>(&self, action: impl FnOnce(&mut Switchboard) -> T) -> T {
+        let mut board = self.lock_board();
+        let before = board.next_due_time();
+        let result = action(&mut board);
+        let after = board.next_due_time();
         drop(board);
         if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
-            self.earlier.notify_one();
+            self.timer_wakeup.notify_one();
         }
-        done
+        result
     }
 
-    /// Handles output of a node's process.
-    pub(super) fn heard(&self, node: EndpointIndex, lines: &mut LineSplitter, bytes: &[u8]) {
-        self.with(|board| {
-            lines.take(bytes, |number, line| match line {
-                Ok(line) => board.heard(node, number, line),
-                Err(wrong) => board.log_protocol_error(node, number, &wrong),
+    /// Splits a chunk of a node's output into lines, and routes each complete line as a message.
+    pub(super) fn route_output(&self, node: EndpointIndex, lines: &mut LineSplitter, bytes: &[u8]) {
+        self.with_board(|board| {
+            lines.feed(bytes, |number, line| match line {
+                Ok(line) => board.route_output_line(node, number, line),
+                Err(error) => board.log_protocol_error(node, number, &error),
             });
         });
     }
 
-    /// Records that this process of a node no longer reads or prints.
-    pub(super) fn ended(&self, node: EndpointIndex, life: u64) {
-        if let Some(inlet) = self.board().inlet(node).filter(|inlet| inlet.life == life) {
-            inlet.life = 0;
-            inlet.bytes = Vec::new();
-            inlet.wake.notify_one();
+    /// Records that this incarnation of a node has closed its pipes.
+    pub(super) fn mark_exited(&self, node: EndpointIndex, incarnation: u64) {
+        // A task of an older incarnation must not disconnect the process that replaced it.
+        if let Some(input) = self
+            .lock_board()
+            .node_input_mut(node)
+            .filter(|input| input.incarnation == incarnation)
+        {
+            input.incarnation = 0;
+            input.bytes = Vec::new();
+            input.wake.notify_one();
         }
     }
 
-    /// Delivers messages when they are due, until the threads must end.
-    fn wait_and_deliver(&self) {
-        let mut board = self.board();
-        while !*locked(&self.is_closed) {
-            let wait = match board.deliver_due() {
+    /// Delivers delayed messages when they are due, until shutdown.
+    fn run_delivery_loop(&self) {
+        let mut board = self.lock_board();
+        while !*lock_mutex(&self.is_closed) {
+            let wait = match board.deliver_due_messages() {
                 Some(due) => due.saturating_duration_since(Instant::now()),
                 None => Duration::from_secs(1),
             };
-            let woken = self.earlier.wait_timeout(board, wait);
+            // Waiting releases the switchboard's lock atomically, so a message that becomes due
+            // earlier cannot be missed.
+            let woken = self.timer_wakeup.wait_timeout(board, wait);
             board = woken.unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 }
 
-/// The threads, which end when this is dropped.
+/// The switchboard's threads, which exit when this is dropped.
 pub(super) struct SwitchboardThreads {
     pub(super) shared: Arc<SharedSwitchboard>,
     pub(super) handle: Handle,
     nodes: Vec<NodeId>,
-    _over: oneshot::Sender<()>,
+    _shutdown: oneshot::Sender<()>,
 }
 
 impl SwitchboardThreads {
     pub(super) fn start(board: Switchboard, nodes: Vec<NodeId>) -> io::Result<Self> {
         let shared = Arc::new(SharedSwitchboard {
             board: Mutex::new(board),
-            earlier: Condvar::new(),
+            timer_wakeup: Condvar::new(),
             is_closed: Mutex::new(false),
         });
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (over, ended) = oneshot::channel::<()>();
+        let (shutdown, on_shutdown) = oneshot::channel::<()>();
         let (handle, ticking) = (runtime.handle().clone(), Arc::clone(&shared));
         std::thread::Builder::new()
             .name("router".into())
             .spawn(move || {
                 runtime.block_on(async {
                     tokio::select! {
-                        _ = ended => {}
-                        () = tick(&ticking) => {}
+                        _ = on_shutdown => {}
+                        () = run_tick_loop(&ticking) => {}
                     }
                 });
             })?;
         let waiting = Arc::clone(&shared);
         std::thread::Builder::new()
             .name("router-timer".into())
-            .spawn(move || waiting.wait_and_deliver())?;
+            .spawn(move || waiting.run_delivery_loop())?;
         Ok(Self {
             shared,
             handle,
             nodes,
-            _over: over,
+            _shutdown: shutdown,
         })
     }
 
@@ -129,48 +137,53 @@ impl SwitchboardThreads {
         self.nodes.clone()
     }
 
-    /// Connects the pipes of a new process of a node. `life` is the number of the process.
-    pub(super) fn connect(&self, node: EndpointIndex, ends: PipeEnds, life: u64) {
-        if let Some(inlet) = self.shared.board().inlet(node) {
-            inlet.wake.notify_one();
-            *inlet = super::board::NodeInput {
-                life,
+    /// Connects the pipes of a new process of a node.
+    pub(super) fn connect_pipes(&self, node: EndpointIndex, ends: PipeEnds, incarnation: u64) {
+        if let Some(input) = self.shared.lock_board().node_input_mut(node) {
+            // Wake the previous incarnation's writer, so that it notices the change and exits.
+            input.wake.notify_one();
+            *input = super::board::NodeInput {
+                incarnation,
                 ..Default::default()
             };
         }
         let PipeEnds { to, from } = ends;
         let shared = || Arc::clone(&self.shared);
-        self.handle.spawn(write(shared(), node, life, to));
-        self.handle.spawn(read(shared(), node, life, from));
+        self.handle
+            .spawn(write_node_input(shared(), node, incarnation, to));
+        self.handle
+            .spawn(read_node_output(shared(), node, incarnation, from));
     }
 }
 
 impl Drop for SwitchboardThreads {
     fn drop(&mut self) {
-        *locked(&self.shared.is_closed) = true;
-        self.shared.earlier.notify_one();
+        *lock_mutex(&self.shared.is_closed) = true;
+        self.shared.timer_wakeup.notify_one();
     }
 }
 
-async fn tick(shared: &SharedSwitchboard) {
+async fn run_tick_loop(shared: &SharedSwitchboard) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        shared.board().tick();
+        shared.lock_board().tick_services();
     }
 }
 
-/// The most that is read at once, in bytes.
+/// The size of the read buffer, in bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The pipes of one process, until it has opened them.
+/// The named pipes for the standard input and output of one node process. This value must be kept
+/// until the process has opened them, since dropping it unlinks them.
 #[derive(Debug)]
 pub(super) struct NodePipes {
     /// The paths at which the process opens them.
     pub(super) stdin: PathBuf,
     pub(super) stdout: PathBuf,
-    /// Both ends of each pipe, so that no reader sees an end before the process has begun.
+    /// Keeps both ends of each pipe open, so that no reader sees end-of-file before the process
+    /// starts.
     _held: [File; 2],
 }
 
@@ -204,49 +217,52 @@ pub(super) fn create_pipes(folder: &Path) -> io::Result<(NodePipes, PipeEnds)> {
     Ok((pipes, ends))
 }
 
-/// Removes the names of the pipes: the process has opened them, or never will.
+/// Unlinks the pipes: the process has opened them, or never will.
 impl Drop for NodePipes {
     fn drop(&mut self) {
         for path in [&self.stdin, &self.stdout] {
-            let _gone = std::fs::remove_file(path);
+            let _removed = std::fs::remove_file(path);
         }
     }
 }
 
-/// Writes the waiting input to a process, until it no longer reads or was replaced.
-pub(super) async fn write(
+/// Writes the queued input to a process, until it stops reading or is replaced.
+pub(super) async fn write_node_input(
     shared: Arc<SharedSwitchboard>,
     node: EndpointIndex,
-    life: u64,
+    incarnation: u64,
     mut to: pipe::Sender,
 ) {
     let mut bytes = Vec::new();
     let Some(wake) = shared
-        .board()
-        .inlet(node)
-        .map(|inlet| Arc::clone(&inlet.wake))
+        .lock_board()
+        .node_input_mut(node)
+        .map(|input| Arc::clone(&input.wake))
     else {
         return;
     };
     loop {
         bytes.clear();
-        match shared.board().inlet(node) {
-            Some(inlet) if inlet.life == life => std::mem::swap(&mut inlet.bytes, &mut bytes),
+        // Swap the buffers, so that the lock is not held while writing.
+        match shared.lock_board().node_input_mut(node) {
+            Some(input) if input.incarnation == incarnation => {
+                std::mem::swap(&mut input.bytes, &mut bytes)
+            }
             _ => return,
         }
         if bytes.is_empty() {
             wake.notified().await;
         } else if to.write_all(&bytes).await.is_err() {
-            return shared.ended(node, life);
+            return shared.mark_exited(node, incarnation);
         }
     }
 }
 
-/// Reads the output of a process, until its end.
-pub(super) async fn read(
+/// Reads the output of a process until end-of-file.
+pub(super) async fn read_node_output(
     shared: Arc<SharedSwitchboard>,
     node: EndpointIndex,
-    life: u64,
+    incarnation: u64,
     from: pipe::Receiver,
 ) {
     let mut lines = LineSplitter::default();
@@ -257,60 +273,62 @@ pub(super) async fn read(
         }
         match from.try_read(&mut chunk) {
             Ok(0) => break,
-            Ok(n) => shared.heard(node, &mut lines, chunk.get(..n).unwrap_or_default()),
+            Ok(n) => shared.route_output(node, &mut lines, chunk.get(..n).unwrap_or_default()),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
             Err(_) => break,
         }
     }
-    shared.ended(node, life);
+    shared.mark_exited(node, incarnation);
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LineSplitter {
-    begun: Vec<u8>,
+    partial: Vec<u8>,
     number: u64,
-    /// Whether the current line is too long, so that its rest is dropped.
+    /// Whether the current line has exceeded the length limit, so that the rest of the line is
+    /// discarded.
     is_skipped: bool,
 }
 
 pub(super) type LineResult<'a> = Result<&'a [u8], ProtocolError>;
 
 impl LineSplitter {
-    /// Passes every complete line to `each`, without its end, and with its number from 1.
-    pub(super) fn take(&mut self, bytes: &[u8], mut each: impl FnMut(u64, LineResult<'_>)) {
+    /// Passes each complete line to `on_line`, without its newline. Lines are numbered from 1.
+    pub(super) fn feed(&mut self, bytes: &[u8], mut on_line: impl FnMut(u64, LineResult<'_>)) {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let Some(end) = part.strip_suffix(b"\n") else {
-                self.keep(part);
+                self.buffer_partial_line(part);
                 return;
             };
             self.number += 1;
-            if self.begun.is_empty() && !self.is_skipped && end.len() <= LINE_BYTES_MAX {
-                each(self.number, Ok(end));
+            // Fast path: a line that lies within this chunk is not copied.
+            if self.partial.is_empty() && !self.is_skipped && end.len() <= LINE_BYTES_MAX {
+                on_line(self.number, Ok(end));
                 continue;
             }
-            self.keep(end);
+            self.buffer_partial_line(end);
             match std::mem::take(&mut self.is_skipped) {
-                true => each(self.number, Err(too_long())),
-                false => each(self.number, Ok(&self.begun)),
+                true => on_line(self.number, Err(line_too_long_error())),
+                false => on_line(self.number, Ok(&self.partial)),
             }
-            self.begun.clear();
+            self.partial.clear();
         }
     }
 
-    fn keep(&mut self, part: &[u8]) {
-        self.is_skipped |= self.begun.len() + part.len() > LINE_BYTES_MAX;
+    fn buffer_partial_line(&mut self, part: &[u8]) {
+        self.is_skipped |= self.partial.len() + part.len() > LINE_BYTES_MAX;
         if self.is_skipped {
-            self.begun = Vec::new();
+            self.partial = Vec::new();
         } else {
-            self.begun.extend_from_slice(part);
+            self.partial.extend_from_slice(part);
         }
     }
 }
 
-fn too_long() -> ProtocolError {
+fn line_too_long_error() -> ProtocolError {
     ProtocolError {
-        what: format!("a line of more than {} MiB", LINE_BYTES_MAX >> 20),
-        hint: "nothing of it was kept; say less at once",
+        description: format!("a line of more than {} MiB", LINE_BYTES_MAX >> 20),
+        hint: "the line was dropped; send smaller messages",
     }
 }
 
@@ -318,32 +336,32 @@ fn too_long() -> ProtocolError {
 mod tests {
     use super::*;
 
-    fn all(parts: &[&[u8]]) -> Vec<(u64, Result<String, String>)> {
-        let (mut lines, mut heard) = (LineSplitter::default(), Vec::new());
+    fn split_all(parts: &[&[u8]]) -> Vec<(u64, Result<String, String>)> {
+        let (mut lines, mut results) = (LineSplitter::default(), Vec::new());
         for part in parts {
-            lines.take(part, |number, line| {
+            lines.feed(part, |number, line| {
                 let text = line.map(|line| String::from_utf8_lossy(line).into_owned());
-                heard.push((number, text.map_err(|wrong| wrong.what)));
+                results.push((number, text.map_err(|error| error.description)));
             });
         }
-        heard
+        results
     }
 
     #[test]
     fn lines_are_numbered_however_their_bytes_are_cut() {
         let ok = |n, text: &str| (n, Ok(text.to_owned()));
         assert_eq!(
-            all(&[b"a", b"b\n\nc", b"", b"\ncut off"]),
+            split_all(&[b"a", b"b\n\nc", b"", b"\ncut off"]),
             [ok(1, "ab"), ok(2, ""), ok(3, "c")]
         );
     }
 
     #[test]
-    fn a_line_that_is_too_long_is_told_and_the_next_is_heard() {
+    fn an_overlong_line_is_reported_and_the_next_is_read() {
         let long = vec![b'x'; LINE_BYTES_MAX];
-        let heard = all(&[&long, b"xx", b"y\nz\n"]);
-        assert!(heard[0].1.as_ref().unwrap_err().contains("16 MiB"));
-        assert_eq!(heard[1], (2, Ok("z".to_owned())));
-        assert_eq!(heard.len(), 2);
+        let results = split_all(&[&long, b"xx", b"y\nz\n"]);
+        assert!(results[0].1.as_ref().unwrap_err().contains("16 MiB"));
+        assert_eq!(results[1], (2, Ok("z".to_owned())));
+        assert_eq!(results.len(), 2);
     }
 }

@@ -1,4 +1,4 @@
-//! The system that the options describe: unmodified nodes, reached by standard streams.
+//! The target: unmodified Maelstrom nodes, connected through their standard input and output.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tribunal_results::OperationKind::{
     self, Add, Cas, Count, Custom, Generate, Increment, Members, Read, Txn, Write,
 };
-use tribunal_results::assumptions::ProtocolErrorPolicy;
+use tribunal_results::history::assumptions::ProtocolErrorPolicy;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, Reason};
 
@@ -23,7 +23,7 @@ use super::options::Options;
 use super::{WIRE_LOG, service};
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::network::Network;
-use crate::target::{Client, ClientSpec, Configured, Facts, locked};
+use crate::target::{Client, ClientSpec, Configured, Facts, lock_mutex};
 
 const OPERATIONS: &[OperationKind] = &[
     Read, Write, Cas, Add, Members, Increment, Count, Generate, Txn, Custom,
@@ -32,10 +32,11 @@ const OPERATIONS: &[OperationKind] = &[
 #[derive(Debug)]
 struct HostedNode {
     listen: SocketAddr,
-    /// The pipes of its last process, until the process has opened them.
+    /// The pipes of the node's most recently launched process. Cleared once the process has opened
+    /// them.
     pipes: Option<NodePipes>,
-    lives: u64,
-    greeting: Handshake,
+    incarnation: u64,
+    handshake: Handshake,
 }
 
 /// The target `maelstrom`, in one run.
@@ -46,8 +47,9 @@ pub struct Maelstrom {
     nodes: Mutex<BTreeMap<NodeId, HostedNode>>,
 }
 
-/// The directory with all files of a node, above its data directory.
-fn folder(spec: &NodeSpec) -> &Path {
+/// Returns the directory that holds all files of a node, which is the parent of the node's data
+/// directory.
+fn node_directory(spec: &NodeSpec) -> &Path {
     spec.data.parent().unwrap_or(&spec.data)
 }
 
@@ -61,26 +63,33 @@ impl Maelstrom {
         }
     }
 
-    /// The threads, which are started with the first node.
-    fn host(&self, spec: &NodeSpec) -> io::Result<Arc<SwitchboardThreads>> {
-        let mut host = locked(&self.host);
+    /// Returns the switchboard's threads, and starts them on the first call.
+    fn ensure_threads(&self, spec: &NodeSpec) -> io::Result<Arc<SwitchboardThreads>> {
+        let mut host = lock_mutex(&self.host);
         if let Some(host) = &*host {
             return Ok(Arc::clone(host));
         }
-        let network = locked(&self.network).clone();
-        let (network, seed) = network.ok_or_else(|| io::Error::other("there is no network"))?;
+        let network = lock_mutex(&self.network).clone();
+        let (network, seed) =
+            network.ok_or_else(|| io::Error::other("no network is attached to the target"))?;
         let since = Instant::now();
-        let above = folder(spec).parent().unwrap_or(folder(spec));
+        let nodes_directory = node_directory(spec)
+            .parent()
+            .unwrap_or(node_directory(spec));
         let violations =
-            |id: &NodeId| ProtocolErrorLog::at(&above.join(&**id).join("stdout"), since);
+            |id: &NodeId| ProtocolErrorLog::new(&nodes_directory.join(&**id).join("stdout"), since);
         let nodes = spec.nodes.iter().map(|id| (id.clone(), violations(id)));
         let services = service::NAMES.into_iter().enumerate();
         let services = services.filter_map(|(nth, name)| {
-            let made = service::make(name, seed.wrapping_add(nth as u64))?;
-            Some((NodeId::from(name), made))
+            let service = service::create_service(name, seed.wrapping_add(nth as u64))?;
+            Some((NodeId::from(name), service))
         });
         let (nodes, services) = (nodes.collect(), services.collect());
-        let log = WireLog::at(&above.with_file_name(WIRE_LOG), self.options.log(), since);
+        let log = WireLog::new(
+            &nodes_directory.with_file_name(WIRE_LOG),
+            self.options.log_filter(),
+            since,
+        );
         let board = Switchboard::new(nodes, services, &*network, self.options.fifo, log);
         let started = Arc::new(SwitchboardThreads::start(board, spec.nodes.clone())?);
         *host = Some(Arc::clone(&started));
@@ -89,101 +98,110 @@ impl Maelstrom {
 
     /// Creates the pipes of a node's next process, and returns their paths.
     fn create_pipes(&self, spec: &NodeSpec) -> io::Result<[PathBuf; 2]> {
-        std::fs::create_dir_all(folder(spec))?;
-        let host = self.host(spec)?;
+        std::fs::create_dir_all(node_directory(spec))?;
+        let host = self.ensure_threads(spec)?;
         let (pipes, ends) = {
             let _entered = host.handle.enter();
-            host::create_pipes(folder(spec))?
+            host::create_pipes(node_directory(spec))?
         };
-        let at = find(&host, &spec.id)?;
+        let index = find_endpoint(&host, &spec.id)?;
         let paths = [pipes.stdin.clone(), pipes.stdout.clone()];
-        let mut nodes = locked(&self.nodes);
-        let lives = nodes.get(&spec.id).map_or(0, |known| known.lives) + 1;
-        host.connect(at, ends, lives);
+        let mut nodes = lock_mutex(&self.nodes);
+        let incarnation = nodes.get(&spec.id).map_or(0, |known| known.incarnation) + 1;
+        host.connect_pipes(index, ends, incarnation);
         let known = HostedNode {
             listen: spec.listen,
             pipes: Some(pipes),
-            lives,
-            greeting: Handshake::default(),
+            incarnation,
+            handshake: Handshake::default(),
         };
         nodes.insert(spec.id.clone(), known);
         Ok(paths)
     }
 
-    fn listening_at(&self, address: SocketAddr) -> io::Result<NodeId> {
-        let nodes = locked(&self.nodes);
+    fn node_listening_at(&self, address: SocketAddr) -> io::Result<NodeId> {
+        let nodes = lock_mutex(&self.nodes);
         let node = nodes.iter().find(|(_, known)| known.listen == address);
         let node = node.map(|(id, _)| id.clone());
-        node.ok_or_else(|| io::Error::other(format!("no node at {address}")))
+        node.ok_or_else(|| io::Error::other(format!("no node listens at {address}")))
     }
 
-    /// The status of a node. Once all were started, the first request begins the handshake.
-    fn how_is(&self, node: &NodeId) -> io::Result<Status> {
-        let host = locked(&self.host).clone();
+    /// The status of a node. Once all nodes have started, the first call begins the handshake.
+    fn query_status(&self, node: &NodeId) -> io::Result<Status> {
+        let host = lock_mutex(&self.host).clone();
         let host = host.ok_or_else(|| io::Error::other("no node was started"))?;
-        let mut known = locked(&self.nodes);
-        let all: Vec<NodeId> = host.nodes();
-        let missing = all.iter().find(|id| !known.contains_key(*id)).cloned();
-        let own = known.get_mut(node);
-        let own = own.ok_or_else(|| io::Error::other(format!("{node} was never started")))?;
+        let mut known = lock_mutex(&self.nodes);
+        let node_ids: Vec<NodeId> = host.nodes();
+        let missing = node_ids.iter().find(|id| !known.contains_key(*id)).cloned();
+        let state = known.get_mut(node);
+        let state = state.ok_or_else(|| io::Error::other(format!("{node} was never started")))?;
         // The process has been started before its status is requested, so it has opened both pipes.
-        own.pipes = None;
-        let greeting = own.greeting.clone();
-        if let (HandshakeState::New, None) = (greeting.state(), &missing) {
-            let words = client::HandshakeParameters {
+        state.pipes = None;
+        let handshake = state.handshake.clone();
+        if let (HandshakeState::New, None) = (handshake.state(), &missing) {
+            let parameters = client::HandshakeParameters {
                 node: node.clone(),
-                nodes: all.clone(),
+                nodes: node_ids.clone(),
                 neighbours: (self.options.speaks == super::MaelstromWorkload::Broadcast)
-                    .then(|| self.options.neighbours.of(&all)),
+                    .then(|| self.options.neighbours.neighbour_lists(&node_ids)),
             };
-            let at = find(&host, node)?;
-            greeting.set(HandshakeState::Greeted);
+            let index = find_endpoint(&host, node)?;
+            handshake.set_state(HandshakeState::InitSent);
             let shared = Arc::clone(&host.shared);
-            host.handle
-                .spawn(client::greet(shared, at, words, greeting.clone()));
+            host.handle.spawn(client::run_handshake(
+                shared,
+                index,
+                parameters,
+                handshake.clone(),
+            ));
         }
-        let detail = match (greeting.state(), missing) {
+        let detail = match (handshake.state(), missing) {
             (HandshakeState::Ready, _) => String::new(),
-            (HandshakeState::Refused(why), _) => why,
-            (_, Some(id)) => format!("it waits until {id} has been started"),
-            (HandshakeState::New | HandshakeState::Greeted, None) => {
-                "it has not answered `init` yet".into()
+            (HandshakeState::Failed(reason), _) => reason,
+            (_, Some(id)) => format!("waiting for {id} to start"),
+            (HandshakeState::New | HandshakeState::InitSent, None) => {
+                "the node has not answered `init` yet".into()
             }
-            (HandshakeState::SetUp, None) => "it has not answered `topology` yet".into(),
+            (HandshakeState::TopologySent, None) => {
+                "the node has not answered `topology` yet".into()
+            }
         };
         Ok(Status {
-            ready: greeting.state() == HandshakeState::Ready,
+            ready: handshake.state() == HandshakeState::Ready,
             detail,
             ..Status::default()
         })
     }
 
-    fn dialogue(&self, spec: &ClientSpec) -> Result<MaelstromClient, Reason> {
-        let no = |why: String| Reason::new("no-connection", why);
-        let host = locked(&self.host).clone();
-        let host = host.ok_or_else(|| no("no node was started".into()))?;
-        let at = find(&host, &spec.node).map_err(|e| no(e.to_string()))?;
-        let known = locked(&self.nodes);
-        let state = known.get(&spec.node).map(|known| known.greeting.state());
+    fn open_client(&self, spec: &ClientSpec) -> Result<MaelstromClient, Reason> {
+        let no_connection = |reason: String| Reason::new("no-connection", reason);
+        let host = lock_mutex(&self.host).clone();
+        let host = host.ok_or_else(|| no_connection("no node was started".into()))?;
+        let index = find_endpoint(&host, &spec.node).map_err(|e| no_connection(e.to_string()))?;
+        let known = lock_mutex(&self.nodes);
+        let state = known.get(&spec.node).map(|known| known.handshake.state());
         if state != Some(HandshakeState::Ready) {
-            return Err(no(format!("{} has not answered `init` yet", spec.node)));
+            return Err(no_connection(format!(
+                "{} has not answered `init` yet",
+                spec.node
+            )));
         }
         let shared = Arc::clone(&host.shared);
-        let dialogue = MaelstromClient::open(shared, at, spec.node.clone(), self.options.speaks);
-        dialogue.ok_or_else(|| no(format!("{}'s process does not run", spec.node)))
+        let client = MaelstromClient::open(shared, index, spec.node.clone(), self.options.speaks);
+        client.ok_or_else(|| no_connection(format!("{}'s process is not running", spec.node)))
     }
 }
 
-fn find(host: &SwitchboardThreads, node: &NodeId) -> io::Result<EndpointIndex> {
-    let at = host.shared.board().find(node);
-    at.ok_or_else(|| io::Error::other(format!("{node} is no node of this cluster")))
+fn find_endpoint(host: &SwitchboardThreads, node: &NodeId) -> io::Result<EndpointIndex> {
+    let index = host.shared.lock_board().find_endpoint(node);
+    index.ok_or_else(|| io::Error::other(format!("{node} is not a node of this cluster")))
 }
 
 impl Configured for Maelstrom {
     const FACTS: Facts = Facts {
         name: "maelstrom",
         about: "any Maelstrom node binary, unmodified",
-        claims: "whatever its workload requires",
+        claims: "the guarantees that its Maelstrom workload requires",
         operations: OPERATIONS,
         carries_lines: Some(&service::NAMES),
         ..Facts::DEFAULT
@@ -210,25 +228,26 @@ impl Configured for Maelstrom {
     }
 
     fn attach(&self, network: Arc<dyn Network>, seed: u64) {
-        *locked(&self.network) = Some((network, seed));
+        *lock_mutex(&self.network) = Some((network, seed));
     }
 
     async fn close(&self) {
-        locked(&self.host).take();
-        locked(&self.nodes).clear();
+        lock_mutex(&self.host).take();
+        lock_mutex(&self.nodes).clear();
     }
 
-    /// If the pipes cannot be created, the process cannot be started, and the error says why.
+    /// If the node's pipes cannot be created, the returned launch has the error text in place of
+    /// the pipe paths. Starting the process then fails with a message that shows the cause.
     fn launch(&self, spec: &NodeSpec) -> Launch {
         let [stdin, stdout] = match self.create_pipes(spec) {
             Ok(paths) => paths.map(Some),
-            Err(why) => {
-                let why = PathBuf::from(format!("(no pipes for {}: {why})", spec.id));
-                [Some(why.clone()), Some(why)]
+            Err(reason) => {
+                let reason = PathBuf::from(format!("(no pipes for {}: {reason})", spec.id));
+                [Some(reason.clone()), Some(reason)]
             }
         };
         Launch {
-            program: Some(self.options.program()),
+            program: Some(self.options.program_path()),
             args: self.options.args.clone(),
             cwd: self.options.cwd.clone(),
             stdin,
@@ -239,12 +258,12 @@ impl Configured for Maelstrom {
 
     async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
         match node {
-            Some(node) => self.how_is(node),
-            None => self.how_is(&self.listening_at(address)?),
+            Some(node) => self.query_status(node),
+            None => self.query_status(&self.node_listening_at(address)?),
         }
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        Ok(Box::new(self.dialogue(spec)?))
+        Ok(Box::new(self.open_client(spec)?))
     }
 }

@@ -9,10 +9,10 @@
 //! |---|---|
 //! | [`options`] | the options in suites |
 //! | [`dialect`] | operations as messages of the ten workloads |
-//! | `envelope` | the sender and receiver of a line, and logs of lines |
-//! | `board` | the endpoints, and the fate of each message |
+//! | `envelope` | parses and logs the envelopes of messages |
+//! | `board` | the switchboard, which routes messages between endpoints |
 //! | `host` | the threads, and the pipes of processes |
-//! | `client` | clients, and the first messages to a new process |
+//! | `client` | clients, and the handshake with a new process |
 //! | `service` | `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
 //! | `hosted` | the target |
 
@@ -31,8 +31,9 @@ pub use self::dialect::MaelstromWorkload;
 pub use self::hosted::Maelstrom;
 use crate::target::Typed;
 
-/// The target.
+/// The target `maelstrom`.
 pub static TARGET: Typed<Maelstrom> = Typed::unconfigured();
 
-/// The file of a run that contains its messages in full, if the options ask for it.
+/// The name of the file, in a run's directory, in which messages are logged in full if the options
+/// enable that.
 pub const WIRE_LOG: &str = "network.log";

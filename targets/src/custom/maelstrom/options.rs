@@ -11,7 +11,7 @@ use super::dialect::MaelstromWorkload;
 use super::envelope::WireLogFilter;
 use crate::target::program;
 
-/// The options.
+/// The options of the target.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
@@ -25,12 +25,13 @@ pub struct Options {
     /// The working directory of all nodes; if absent, each has one of its own.
     pub cwd: Option<PathBuf>,
     /// The number of the first node: 0 for n0, n1, …
-    #[serde(default = "one")]
+    #[serde(default = "default_first_node")]
     pub first_node: usize,
     /// The neighbours that nodes get in the message `topology`, for the workload `broadcast`.
     #[serde(default)]
     pub neighbours: BroadcastTopology,
-    /// Whether messages on a link keep their order whatever their latency.
+    /// Whether messages on each link are delivered in the order in which they were sent, even if
+    /// their latencies differ.
     #[serde(default)]
     pub fifo: bool,
     /// Whether protocol errors of nodes are violations.
@@ -44,7 +45,7 @@ pub struct Options {
     pub log_received: bool,
 }
 
-const fn one() -> usize {
+const fn default_first_node() -> usize {
     1
 }
 
@@ -52,27 +53,27 @@ impl Options {
     /// Parses the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
         if options.first_node > 1 {
-            let text = "nodes are called n0, n1, … (0) or n1, n2, … (1)";
+            let text = "must be 0 (for n0, n1, …) or 1 (for n1, n2, …)";
             return Err(OptionError::new("first_node", text));
         }
         Ok(options)
     }
 
-    /// Checks that nodes can be started with these options here.
+    /// Checks that the program and the working directory exist on this machine.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn check(&self) -> Result<(), OptionError> {
-        let found = program::find(&self.bin).map(drop);
-        found.map_err(|why| OptionError::new("bin", why))?;
+        let result = program::find(&self.bin).map(drop);
+        result.map_err(|reason| OptionError::new("bin", reason))?;
         match &self.cwd {
             Some(cwd) if !cwd.is_dir() => {
                 let text = format!(
-                    "{} is no folder; make it, or correct the path",
+                    "{} is not a folder; create it, or correct the path",
                     cwd.display()
                 );
                 Err(OptionError::new("cwd", text))
@@ -81,15 +82,15 @@ impl Options {
         }
     }
 
-    pub(super) const fn log(&self) -> WireLogFilter {
+    pub(super) const fn log_filter(&self) -> WireLogFilter {
         WireLogFilter {
             sent: self.log_sent,
             received: self.log_received,
         }
     }
 
-    /// The program's path, which is valid in every working directory.
-    pub(super) fn program(&self) -> PathBuf {
+    /// The program's path, made independent of the working directory.
+    pub(super) fn program_path(&self) -> PathBuf {
         let given = Path::new(&self.bin);
         match self.bin.contains('/') {
             true => std::path::absolute(given).unwrap_or_else(|_| given.to_owned()),
@@ -120,9 +121,10 @@ pub enum BroadcastTopology {
 }
 
 impl BroadcastTopology {
-    fn are(self, a: usize, b: usize, count: usize) -> bool {
+    fn are_neighbours(self, a: usize, b: usize, count: usize) -> bool {
         let (low, high) = (a.min(b), a.max(b));
-        let children = |most: usize| (high - 1) / most == low;
+        // Trees are laid out like a heap: the parent of node i is (i - 1) / arity.
+        let is_parent = |arity: usize| (high - 1) / arity == low;
         match self {
             _ if low == high => false,
             Self::Grid => {
@@ -132,20 +134,20 @@ impl BroadcastTopology {
             }
             Self::Line => high - low == 1,
             Self::Total => true,
-            Self::Tree2 => children(2),
-            Self::Tree3 => children(3),
-            Self::Tree4 => children(4),
+            Self::Tree2 => is_parent(2),
+            Self::Tree3 => is_parent(3),
+            Self::Tree4 => is_parent(4),
         }
     }
 
     /// The names of each node's neighbours.
-    pub(super) fn of(self, nodes: &[NodeId]) -> Json {
+    pub(super) fn neighbour_lists(self, nodes: &[NodeId]) -> Json {
         let list = |a: usize| {
-            let near = (0..nodes.len()).filter(|b| self.are(a, *b, nodes.len()));
-            let named = near
+            let neighbours = (0..nodes.len()).filter(|b| self.are_neighbours(a, *b, nodes.len()));
+            let names = neighbours
                 .filter_map(|b| nodes.get(b))
                 .map(|node| Json::from(&**node));
-            named.collect::<Json>()
+            names.collect::<Json>()
         };
         let nodes = nodes.iter().enumerate();
         let lists = nodes.map(|(a, id)| (id.to_string(), list(a)));
@@ -158,14 +160,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::rows;
+    use crate::target::table_rows;
 
     fn check(options: Json) -> Result<(), OptionError> {
         Options::read(&options)?.check()
     }
 
     #[test]
-    fn each_mistake_is_told_at_its_place() {
+    fn errors_have_their_path() {
         assert_eq!(check(json!({ "bin": "sh", "speaks": "echo" })), Ok(()));
         let table = r#"
             { "speaks": "echo" } |  | bin
@@ -174,10 +176,10 @@ mod tests {
             { "bin": "no-such-x", "speaks": "echo" } | bin | PATH
             { "bin": "/etc/passwd", "speaks": "echo" } | bin | chmod +x
             { "bin": "/", "speaks": "echo" } | bin | folder
-            { "bin": "sh", "speaks": "echo", "cwd": "/no/such" } | cwd | no folder
+            { "bin": "sh", "speaks": "echo", "cwd": "/no/such" } | cwd | not a folder
             { "bin": "sh", "speaks": "echo", "first_node": 7 } | first_node | n0
             { "bin": "sh", "speaks": "echo", "neighbours": "x" } | neighbours | tree4"#;
-        for [options, path, words] in rows(table) {
+        for [options, path, words] in table_rows(table) {
             let error = check(serde_json::from_str(options).unwrap()).unwrap_err();
             assert_eq!(error.path, path, "{options}: {error}");
             assert!(error.message.contains(words), "{error}");
@@ -192,7 +194,9 @@ mod tests {
                 let (mut seen, mut next) = (vec![false; count], vec![0]);
                 while let Some(at) = next.pop() {
                     if !std::mem::replace(&mut seen[at], true) {
-                        next.extend((0..count).filter(|other| shape.are(at, *other, count)));
+                        next.extend(
+                            (0..count).filter(|other| shape.are_neighbours(at, *other, count)),
+                        );
                     }
                 }
                 assert!(seen.iter().all(|seen| *seen), "{shape:?} of {count}");
@@ -204,6 +208,9 @@ mod tests {
     fn a_grid_of_five_is_two_rows() {
         let nodes = ["n1", "n2", "n3", "n4", "n5"].map(NodeId::from);
         let expected = r#"{"n1":["n2","n4"],"n2":["n1","n3","n5"],"n3":["n2"],"n4":["n1","n5"],"n5":["n2","n4"]}"#;
-        assert_eq!(BroadcastTopology::Grid.of(&nodes).to_string(), expected);
+        assert_eq!(
+            BroadcastTopology::Grid.neighbour_lists(&nodes).to_string(),
+            expected
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The services that nodes may use. On the network they are nodes like any other.
+//! The services that nodes may use. On the network, they behave like nodes.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -17,30 +17,31 @@ pub(super) trait Service: Send {
     /// Executes a request of `src`, and returns the fields of the reply besides its type.
     fn perform(&mut self, src: &str, request: &ServiceRequest<'_>) -> Result<String, WireError>;
 
-    /// Answers a message of `src`; `None` if it is not a request.
+    /// Returns the reply to a message from `src`; `None` if the message is itself a reply.
     fn answer(&mut self, src: &str, body: &RawValue) -> Option<String> {
         let request: ServiceRequest<'_> = match serde_json::from_str(body.get()) {
             Ok(request) => request,
             Err(e) => {
                 let error = WireError::malformed(e.to_string());
-                return Some(reply("", None, Err(error)));
+                return Some(encode_reply("", None, Err(error)));
             }
         };
+        // Never answer a reply: two services could otherwise answer each other forever.
         if request.in_reply_to.is_some() {
             return None;
         }
-        let done = self.perform(src, &request);
-        Some(reply(&request.kind, request.msg_id, done))
+        let result = self.perform(src, &request);
+        Some(encode_reply(&request.kind, request.msg_id, result))
     }
 
     fn tick(&mut self) {}
 }
 
-pub(super) fn make(name: &str, seed: u64) -> Option<Box<dyn Service>> {
+pub(super) fn create_service(name: &str, seed: u64) -> Option<Box<dyn Service>> {
     Some(match name {
-        // Where nobody lags behind, sequential is linearizable.
+        // A sequentially consistent store without lag is linearizable.
         "lin-kv" => Box::new(KvService(SequentialStore::new(seed, 0))),
-        "seq-kv" => Box::new(KvService(SequentialStore::new(seed, BEHIND_MAX))),
+        "seq-kv" => Box::new(KvService(SequentialStore::new(seed, LAG_MAX))),
         "lww-kv" => Box::new(KvService(LwwStore::new(seed))),
         "lin-tso" => Box::new(TimestampOracle::default()),
         _ => return None,
@@ -72,57 +73,66 @@ pub(super) struct ServiceRequest<'a> {
     kind: String,
     #[serde(borrow, default)]
     msg_id: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "there")]
+    #[serde(borrow, default, deserialize_with = "deserialize_present")]
     key: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "there")]
+    #[serde(borrow, default, deserialize_with = "deserialize_present")]
     value: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "there")]
+    #[serde(borrow, default, deserialize_with = "deserialize_present")]
     from: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "there")]
+    #[serde(borrow, default, deserialize_with = "deserialize_present")]
     to: Option<&'a RawValue>,
     #[serde(default)]
     create_if_not_exists: bool,
     in_reply_to: Option<serde::de::IgnoredAny>,
 }
 
-/// Deserializes a field that exists, even if it is `null`.
-fn there<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
+/// Deserializes a present field as `Some`, even if it is `null`.
+fn deserialize_present<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 /// Returns a required field, which may be `null`.
-fn needed<'a>(name: &str, field: Option<&'a RawValue>) -> Result<&'a RawValue, WireError> {
+fn require_field<'a>(name: &str, field: Option<&'a RawValue>) -> Result<&'a RawValue, WireError> {
     field.ok_or_else(|| WireError::malformed(format!("this request needs a field {name:?}")))
 }
 
 impl<S: KvStore> Service for KvService<S> {
     fn perform(&mut self, src: &str, request: &ServiceRequest<'_>) -> Result<String, WireError> {
-        let key = || needed("key", request.key).map(|key| RawJsonValue::new(key).canonical());
+        let key = || {
+            require_field("key", request.key).map(|key| RawJsonValue::new(key).to_canonical_json())
+        };
         match request.kind.as_str() {
             "read" => {
                 let key = key()?;
-                let absent = || WireError::new(ErrorCode::KeyDoesNotExist, format!("no key {key}"));
+                let absent = || {
+                    WireError::new(
+                        ErrorCode::KeyDoesNotExist,
+                        format!("key {key} does not exist"),
+                    )
+                };
                 let value = self.0.read(src, &key).ok_or_else(absent)?;
                 Ok(format!(",\"value\":{}", value.text()))
             }
             "write" => {
-                let value = RawJsonValue::new(needed("value", request.value)?);
+                let value = RawJsonValue::new(require_field("value", request.value)?);
                 let mut change = |_: Option<&RawJsonValue>| Ok(value.clone());
                 self.0.update(src, key()?, &mut change)?;
                 Ok(String::new())
             }
             "cas" => {
-                let from = RawJsonValue::new(needed("from", request.from)?);
-                let to = RawJsonValue::new(needed("to", request.to)?);
+                let from = RawJsonValue::new(require_field("from", request.from)?);
+                let to = RawJsonValue::new(require_field("to", request.to)?);
                 let creates = request.create_if_not_exists;
-                let mut change = |held: Option<&RawJsonValue>| match held {
+                let mut change = |current: Option<&RawJsonValue>| match current {
                     None if creates => Ok(to.clone()),
                     None => Err(WireError::new(ErrorCode::KeyDoesNotExist, "no such key")),
-                    Some(held) if *held == from => Ok(to.clone()),
-                    Some(held) => Err(WireError::precondition(format!(
-                        "expected {}, but it holds {}",
+                    Some(current) if *current == from => Ok(to.clone()),
+                    Some(current) => Err(WireError::precondition(format!(
+                        "expected {}, but the current value is {}",
                         from.text(),
-                        held.text()
+                        current.text()
                     ))),
                 };
                 self.0.update(src, key()?, &mut change)?;
@@ -137,9 +147,13 @@ impl<S: KvStore> Service for KvService<S> {
     }
 }
 
-fn reply(kind: &str, msg_id: Option<&RawValue>, done: Result<String, WireError>) -> String {
+fn encode_reply(
+    kind: &str,
+    msg_id: Option<&RawValue>,
+    result: Result<String, WireError>,
+) -> String {
     let reply_to = msg_id.map_or(String::new(), |id| format!(",\"in_reply_to\":{id}"));
-    match done {
+    match result {
         Ok(fields) => format!("{{\"type\":\"{kind}_ok\"{reply_to}{fields}}}"),
         Err(error) => format!(
             "{{\"type\":\"error\"{reply_to},\"code\":{},\"text\":{}}}",
@@ -162,10 +176,11 @@ pub(super) trait KvStore: Send {
     fn tick(&mut self) {}
 }
 
-/// The most digits of a number that is compared by its value.
+/// The maximum number of digits for which JSON numbers are compared by value. Longer numbers are
+/// compared as text, since parsing could round them.
 const DIGITS_MAX: usize = 18;
 
-/// A JSON value that keeps its original text, but is compared by meaning.
+/// A JSON value that keeps its original text, but is compared by value.
 #[derive(Clone, Debug)]
 pub(super) struct RawJsonValue(Box<str>);
 
@@ -178,10 +193,11 @@ impl RawJsonValue {
         &self.0
     }
 
-    /// The value in one form, whatever its notation, so that it can be a key.
-    pub(super) fn canonical(&self) -> String {
+    /// The value in a canonical notation, so that it can serve as a key.
+    pub(super) fn to_canonical_json(&self) -> String {
         match serde_json::from_str::<Json>(&self.0) {
-            // Longer numbers would be rounded.
+            // Keep the original text if it has a number of more than `DIGITS_MAX` digits, which
+            // parsing could round.
             Ok(json) if !has_long_number(&self.0) => json.to_string(),
             _ => self.0.to_string(),
         }
@@ -190,7 +206,7 @@ impl RawJsonValue {
 
 impl PartialEq for RawJsonValue {
     fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0 || self.canonical() == other.canonical()
+        self.0 == other.0 || self.to_canonical_json() == other.to_canonical_json()
     }
 }
 
@@ -202,74 +218,80 @@ fn has_long_number(text: &str) -> bool {
     })
 }
 
-/// The most changes by which a client of `seq-kv` may lag behind.
-const BEHIND_MAX: u64 = 32;
-/// After this time, every client sees a change.
-const BEHIND_FOR: Duration = Duration::from_millis(500);
+/// The maximum number of changes by which a client of `seq-kv` may lag.
+const LAG_MAX: u64 = 32;
+/// The maximum time for which a change to `seq-kv` may remain invisible to a client.
+const LAG_DURATION: Duration = Duration::from_millis(500);
 
 /// `seq-kv`: a sequentially consistent store, no stronger (L. Lamport, "How to Make a
 /// Multiprocessor Computer That Correctly Executes Multiprocess Programs", IEEE ToC C-28, 1979).
 ///
-/// All changes have one order, in which each client has a position. A read moves the client to a
-/// random position between its current one and the end, a change moves it to the end. So all
-/// clients see the changes in the same order, each with its own operations in their order, but a
-/// client may lag behind others. It does not lag for long, as in any store that replicates its
-/// changes: nodes that add up what they read here agree in the end.
+/// All changes are totally ordered, and each client has a position in that order. A read moves the
+/// client to a random position between its current one and the end; a change moves it to the end.
+/// So all clients see the changes in the same order, consistent with their own operations, but a
+/// client may lag behind others. The lag is bounded, as in any replicated store, so nodes that add
+/// up what they read here eventually agree.
 #[derive(Debug)]
 pub(super) struct SequentialStore {
     /// The values of each key, the oldest first, with the number of the change that wrote each.
     versions: HashMap<String, Vec<(u64, RawJsonValue)>>,
     changes: u64,
-    /// The times of the last changes, as many as a client may not have seen.
-    made: VecDeque<Instant>,
+    /// The times of the last `lag_max` changes, which a client may not have seen yet.
+    change_times: VecDeque<Instant>,
     /// The position of each client: the number of changes that it sees.
-    stands: HashMap<String, u64>,
-    chance: SplitMix64,
-    /// The most changes by which a client may lag behind.
-    behind_max: u64,
+    positions: HashMap<String, u64>,
+    rng: SplitMix64,
+    /// The maximum number of changes by which a client may lag.
+    lag_max: u64,
 }
 
 impl SequentialStore {
-    pub(super) fn new(seed: u64, behind_max: u64) -> Self {
+    pub(super) fn new(seed: u64, lag_max: u64) -> Self {
         Self {
-            behind_max,
+            lag_max,
             versions: HashMap::new(),
             changes: 0,
-            made: VecDeque::new(),
-            stands: HashMap::new(),
-            chance: SplitMix64(seed),
+            change_times: VecDeque::new(),
+            positions: HashMap::new(),
+            rng: SplitMix64(seed),
         }
     }
 }
 
 impl KvStore for SequentialStore {
     fn read(&mut self, src: &str, key: &str) -> Option<RawJsonValue> {
-        let fresh = self.made.iter().rev();
-        let fresh = fresh.take_while(|made| made.elapsed() < BEHIND_FOR).count();
-        let oldest = self.changes - fresh as u64;
-        let stood = self.stands.get(src).copied().unwrap_or(0).max(oldest);
-        let ahead = self.changes - stood;
-        let stands = stood + self.chance.below(ahead as usize + 1) as u64;
-        self.stands.insert(src.to_owned(), stands);
+        // Only recent changes may be hidden, and a position never moves backwards.
+        let recent = self.change_times.iter().rev();
+        let recent = recent
+            .take_while(|time| time.elapsed() < LAG_DURATION)
+            .count();
+        let oldest = self.changes - recent as u64;
+        let previous = self.positions.get(src).copied().unwrap_or(0).max(oldest);
+        let lag = self.changes - previous;
+        let position = previous + self.rng.next_below(lag as usize + 1) as u64;
+        self.positions.insert(src.to_owned(), position);
+        // Return the newest version that was written at or before this position.
         let versions = self.versions.get(key)?.iter().rev();
-        let mut then = versions.skip_while(|(since, _)| *since > stands);
-        then.next().map(|(_, value)| value.clone())
+        let mut visible = versions.skip_while(|(since, _)| *since > position);
+        visible.next().map(|(_, value)| value.clone())
     }
 
     fn update(&mut self, src: &str, key: String, change: KvChange<'_>) -> Result<(), WireError> {
-        // A refusal shows the latest value, too.
-        self.stands.insert(src.to_owned(), self.changes);
+        // Even a rejected update reveals the latest value, so every update advances the client's
+        // position to the latest change.
+        self.positions.insert(src.to_owned(), self.changes);
         let versions = self.versions.entry(key).or_default();
         let value = change(versions.last().map(|(_, value)| value))?;
         self.changes += 1;
-        self.made.push_back(Instant::now());
-        if self.made.len() as u64 > self.behind_max {
-            self.made.pop_front();
+        self.change_times.push_back(Instant::now());
+        if self.change_times.len() as u64 > self.lag_max {
+            self.change_times.pop_front();
         }
-        self.stands.insert(src.to_owned(), self.changes);
+        self.positions.insert(src.to_owned(), self.changes);
         versions.push((self.changes, value));
-        // Removes the values that no client can see any more.
-        let oldest = self.changes.saturating_sub(self.behind_max);
+        // No client's position is before `oldest`. Of the versions written up to that position,
+        // only the newest can still be read.
+        let oldest = self.changes.saturating_sub(self.lag_max);
         let seen = versions.iter().rposition(|(since, _)| *since <= oldest);
         versions.drain(..seen.unwrap_or(0));
         Ok(())
@@ -284,39 +306,44 @@ type LwwTimestamp = (u64, usize);
 #[derive(Debug, Default)]
 struct LwwReplica {
     clock: u64,
-    held: HashMap<String, (LwwTimestamp, RawJsonValue)>,
+    entries: HashMap<String, (LwwTimestamp, RawJsonValue)>,
 }
 
 /// `lww-kv`: replicas in which the last write wins, synchronized in the background.
 ///
-/// A random replica serves each request, so a client may not see its own write. Replicas pass all
-/// on from time to time, and order writes by a Lamport clock and their number.
+/// A random replica serves each request, so a client may not see its own write. Replicas
+/// periodically push their state to each other, and order writes by Lamport clock, then by replica.
 #[derive(Debug)]
 pub(super) struct LwwStore {
     replicas: Vec<LwwReplica>,
-    chance: SplitMix64,
+    rng: SplitMix64,
 }
 
 impl LwwStore {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             replicas: (0..REPLICAS).map(|_| LwwReplica::default()).collect(),
-            chance: SplitMix64(seed),
+            rng: SplitMix64(seed),
         }
     }
 
-    fn tell(&mut self, from: usize, to: usize) {
-        let Some(LwwReplica { clock, held }) = self.replicas.get(from) else {
+    fn replicate_entries(&mut self, from: usize, to: usize) {
+        let Some(LwwReplica { clock, entries }) = self.replicas.get(from) else {
             return;
         };
-        let (clock, held) = (*clock, held.clone());
-        let Some(told) = self.replicas.get_mut(to) else {
+        let (clock, entries) = (*clock, entries.clone());
+        let Some(receiver) = self.replicas.get_mut(to) else {
             return;
         };
-        told.clock = told.clock.max(clock);
-        for (key, (moment, value)) in held {
-            if told.held.get(&key).is_none_or(|(own, _)| *own < moment) {
-                told.held.insert(key, (moment, value));
+        // Advancing the clock makes the receiver's later writes win over those that it has seen.
+        receiver.clock = receiver.clock.max(clock);
+        for (key, (timestamp, value)) in entries {
+            if receiver
+                .entries
+                .get(&key)
+                .is_none_or(|(own, _)| *own < timestamp)
+            {
+                receiver.entries.insert(key, (timestamp, value));
             }
         }
     }
@@ -324,27 +351,28 @@ impl LwwStore {
 
 impl KvStore for LwwStore {
     fn read(&mut self, _: &str, key: &str) -> Option<RawJsonValue> {
-        let at = self.chance.below(REPLICAS);
-        let held = &self.replicas.get(at)?.held;
-        held.get(key).map(|(_, value)| value.clone())
+        let index = self.rng.next_below(REPLICAS);
+        let entries = &self.replicas.get(index)?.entries;
+        entries.get(key).map(|(_, value)| value.clone())
     }
 
     fn update(&mut self, _: &str, key: String, change: KvChange<'_>) -> Result<(), WireError> {
-        let at = self.chance.below(REPLICAS);
-        let Some(replica) = self.replicas.get_mut(at) else {
+        let index = self.rng.next_below(REPLICAS);
+        let Some(replica) = self.replicas.get_mut(index) else {
             return Err(WireError::unavailable("no such replica"));
         };
-        let value = change(replica.held.get(&key).map(|(_, value)| value))?;
+        let value = change(replica.entries.get(&key).map(|(_, value)| value))?;
         replica.clock += 1;
-        let moment = (replica.clock, at);
-        replica.held.insert(key, (moment, value));
+        let timestamp = (replica.clock, index);
+        replica.entries.insert(key, (timestamp, value));
         Ok(())
     }
 
     fn tick(&mut self) {
-        let from = self.chance.below(REPLICAS);
-        let to = (from + 1 + self.chance.below(REPLICAS - 1)) % REPLICAS;
-        self.tell(from, to);
+        let from = self.rng.next_below(REPLICAS);
+        // A random replica other than `from`.
+        let to = (from + 1 + self.rng.next_below(REPLICAS - 1)) % REPLICAS;
+        self.replicate_entries(from, to);
     }
 }
 
@@ -355,7 +383,7 @@ mod tests {
 
     use super::*;
 
-    fn ask(kv: &mut KvService<SequentialStore>, body: &str) -> Json {
+    fn call(kv: &mut KvService<SequentialStore>, body: &str) -> Json {
         let raw: Box<RawValue> = serde_json::from_str(body).unwrap();
         serde_json::from_str(&kv.answer("n1", &raw).unwrap()).unwrap()
     }
@@ -375,14 +403,14 @@ mod tests {
             .trim()
             .lines()
         {
-            let (asked, expected) = row.split_once(" → ").unwrap();
-            let answer = ask(kv, asked);
+            let (request, expected) = row.split_once(" → ").unwrap();
+            let answer = call(kv, request);
             let code = answer["code"].as_u64().map(|code| format!(" {code}"));
             let kind = answer["type"].as_str().unwrap().to_owned();
-            assert_eq!(kind + &code.unwrap_or_default(), expected, "{asked}");
-            assert_eq!(answer["in_reply_to"], 1, "{asked}");
+            assert_eq!(kind + &code.unwrap_or_default(), expected, "{request}");
+            assert_eq!(answer["in_reply_to"], 1, "{request}");
         }
-        let read = ask(kv, r#"{"type":"read","key":1,"msg_id":"x"}"#);
+        let read = call(kv, r#"{"type":"read","key":1,"msg_id":"x"}"#);
         assert_eq!(
             read.to_string(),
             r#"{"in_reply_to":"x","type":"read_ok","value":[9]}"#
@@ -393,7 +421,7 @@ mod tests {
     fn numbers_of_any_size_come_back_as_they_were_written() {
         let kv = &mut KvService(SequentialStore::new(0, 0));
         let big = "123456789012345678901234567890";
-        ask(
+        call(
             kv,
             &format!(r#"{{"type":"write","key":"k","value":{big}}}"#),
         );
@@ -435,9 +463,9 @@ mod tests {
 
     /// Maelstrom's own store wraps around after 32 changes, so that readers go back in time.
     #[test]
-    fn nobody_ever_goes_back_however_many_changes_there_are_and_some_are_behind() {
+    fn reads_are_monotonic_and_sometimes_stale() {
         for seed in 0..20 {
-            let mut store = SequentialStore::new(seed, BEHIND_MAX);
+            let mut store = SequentialStore::new(seed, LAG_MAX);
             let (mut last, mut behind) = (HashMap::new(), 0);
             for n in 1..=2_000 {
                 write(&mut store, "w", if n % 2 == 0 { "x" } else { "y" }, n);
@@ -446,31 +474,37 @@ mod tests {
                 let now = x.max(y);
                 let before = last.insert(src, now).unwrap_or(0);
                 assert!(before <= now, "{src} saw {before}, and then {now}");
-                assert!(n - now <= BEHIND_MAX + 1, "{n} {now}");
+                assert!(n - now <= LAG_MAX + 1, "{n} {now}");
                 behind += u64::from(now < n);
             }
-            assert!(behind > 0, "nobody was ever behind: that is linearizable");
+            assert!(
+                behind > 0,
+                "no read was ever stale, so the store is linearizable"
+            );
         }
     }
 
     #[test]
-    fn whoever_only_reads_catches_up_when_nothing_changes_any_more() {
+    fn a_reader_catches_up_once_writes_stop() {
         for seed in 0..50 {
-            let mut store = SequentialStore::new(seed, BEHIND_MAX);
+            let mut store = SequentialStore::new(seed, LAG_MAX);
             (1..=40).for_each(|n| write(&mut store, "w", "x", n));
-            store.made.iter_mut().for_each(|made| *made -= BEHIND_FOR);
+            store
+                .change_times
+                .iter_mut()
+                .for_each(|time| *time -= LAG_DURATION);
             assert_eq!(read(&mut store, "a", "x"), 40);
         }
     }
 
     #[test]
-    fn a_writer_reads_what_it_wrote_and_versions_nobody_can_see_are_forgotten() {
-        let mut store = SequentialStore::new(1, BEHIND_MAX);
+    fn a_writer_reads_its_writes_and_invisible_versions_are_pruned() {
+        let mut store = SequentialStore::new(1, LAG_MAX);
         for n in 1..=500 {
             write(&mut store, "w", "x", n);
             assert_eq!(read(&mut store, "w", "x"), n);
         }
-        assert!(store.versions["x"].len() <= BEHIND_MAX as usize + 1);
+        assert!(store.versions["x"].len() <= LAG_MAX as usize + 1);
         write(&mut store, "w", "rare", 7);
         for n in 1..=100 {
             write(&mut store, "w", "x", n);
@@ -479,8 +513,8 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_refused_has_seen_why() {
-        let mut store = SequentialStore::new(1, BEHIND_MAX);
+    fn a_rejected_update_moves_the_client_to_the_latest_state() {
+        let mut store = SequentialStore::new(1, LAG_MAX);
         for n in 1..=10 {
             write(&mut store, "w", "x", n);
         }

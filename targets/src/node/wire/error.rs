@@ -1,4 +1,5 @@
-//! Error codes of the wire protocol. After a *definite* one, the request never has an effect.
+//! Error codes of the wire protocol. A *definite* error guarantees that the request has not taken
+//! effect and never will.
 
 use tribunal_results::{Outcome, Reason};
 
@@ -9,11 +10,11 @@ earlier_names!(node::wire::error);
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCode {
-    /// Nobody answered in time.
+    /// The request timed out.
     Timeout,
     /// There is no node of that name.
     NodeNotFound,
-    /// The node does not support such a request.
+    /// The node does not support this type of request.
     NotSupported,
     /// The request cannot be served now, and had no effect.
     TemporarilyUnavailable,
@@ -33,8 +34,9 @@ pub enum ErrorCode {
     TxnConflict,
 }
 
-/// Each code with its number on the wire, its name, and whether it is definite.
-const TABLE: [(ErrorCode, u64, &str, bool); 11] = [
+/// For each error code: its number on the wire, its name, and whether it is definite (guarantees
+/// that the request had no effect).
+const ERROR_CODES: [(ErrorCode, u64, &str, bool); 11] = [
     (ErrorCode::Timeout, 0, "timeout", false),
     (ErrorCode::NodeNotFound, 1, "node-not-found", true),
     (ErrorCode::NotSupported, 10, "not-supported", true),
@@ -59,30 +61,33 @@ const TABLE: [(ErrorCode, u64, &str, bool); 11] = [
 ];
 
 impl ErrorCode {
-    /// Its number on the wire.
+    /// The code's number on the wire.
     pub fn number(self) -> u64 {
-        let row = TABLE.iter().find(|row| row.0 == self);
+        let row = ERROR_CODES.iter().find(|row| row.0 == self);
         row.map_or(13, |row| row.1)
     }
 
     /// The protocol's code with this number, if there is one.
     pub fn from_number(number: u64) -> Option<Self> {
-        TABLE.iter().find(|row| row.1 == number).map(|row| row.0)
+        ERROR_CODES
+            .iter()
+            .find(|row| row.1 == number)
+            .map(|row| row.0)
     }
 }
 
-/// An error in an answer.
+/// An error that a node sends in reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct WireError {
     /// The kind of the error.
     pub code: ErrorCode,
-    /// A description for people.
+    /// A human-readable description.
     pub text: String,
 }
 
 impl WireError {
-    /// An error with a code and a description.
+    /// Creates an error with a code and a description.
     pub fn new(code: ErrorCode, text: impl Into<String>) -> Self {
         Self {
             code,
@@ -90,30 +95,30 @@ impl WireError {
         }
     }
 
-    /// The request is malformed.
+    /// Creates a definite error for a request with a missing or invalid field.
     pub fn malformed(text: impl Into<String>) -> Self {
         Self::new(ErrorCode::MalformedRequest, text)
     }
 
-    /// The node does not support requests of this type.
+    /// Creates a definite error for a request of the unsupported type `kind`.
     pub fn not_supported(kind: &str) -> Self {
         Self::new(
             ErrorCode::NotSupported,
-            format!("no request of type {kind:?}"),
+            format!("unsupported request type {kind:?}"),
         )
     }
 
-    /// A condition of the request does not hold.
+    /// Creates a definite error for a request whose precondition does not hold.
     pub fn precondition(text: impl Into<String>) -> Self {
         Self::new(ErrorCode::PreconditionFailed, text)
     }
 
-    /// The request cannot be served now, and had no effect.
+    /// Creates a definite error for a request that cannot be served now.
     pub fn unavailable(text: impl Into<String>) -> Self {
         Self::new(ErrorCode::TemporarilyUnavailable, text)
     }
 
-    /// The error as the body of an answer.
+    /// Converts the error to the body of a reply.
     pub fn body(&self) -> MessageBody {
         MessageBody::new("error")
             .with("code", self.code.number())
@@ -121,14 +126,14 @@ impl WireError {
     }
 }
 
-/// The outcome of the operation that an `error` body answers: `Fail` if the code is definite.
-/// Unknown codes, among them all above 1000, are not.
+/// Converts an `error` reply to an outcome: `Fail` if the code is definite, otherwise `Info`.
+/// Unknown codes, including all above 1000, are indeterminate.
 pub fn outcome_of(body: &MessageBody) -> Outcome {
     let text: String = body.field("text").unwrap_or_default();
     let Ok(number) = body.field::<u64>("code") else {
         return Outcome::Info(Reason::new("unknown-error", text));
     };
-    match TABLE.iter().find(|row| row.1 == number) {
+    match ERROR_CODES.iter().find(|row| row.1 == number) {
         Some((_, _, name, true)) => Outcome::Fail(Reason::new(*name, text)),
         Some((_, _, name, false)) => Outcome::Info(Reason::new(*name, text)),
         None => Outcome::Info(Reason::new(format!("error-{number}"), text)),
@@ -140,8 +145,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_has_one_number_and_comes_back_from_it() {
-        for (code, number, ..) in TABLE {
+    fn error_codes_round_trip_through_their_numbers() {
+        for (code, number, ..) in ERROR_CODES {
             assert_eq!(code.number(), number);
             assert_eq!(ErrorCode::from_number(number), Some(code));
         }
@@ -149,12 +154,12 @@ mod tests {
 
     #[test]
     fn definite_errors_are_fail_and_all_others_info() {
-        let of = |code: u64| outcome_of(&MessageBody::new("error").with("code", code));
+        let outcome = |code: u64| outcome_of(&MessageBody::new("error").with("code", code));
         for definite in [1, 10, 11, 12, 14, 20, 21, 22, 30] {
-            assert!(matches!(of(definite), Outcome::Fail(_)), "{definite}");
+            assert!(matches!(outcome(definite), Outcome::Fail(_)), "{definite}");
         }
         for unknown in [0, 13, 2, 999, 1000, 4711] {
-            assert!(matches!(of(unknown), Outcome::Info(_)), "{unknown}");
+            assert!(matches!(outcome(unknown), Outcome::Info(_)), "{unknown}");
         }
         assert!(matches!(
             outcome_of(&MessageBody::new("error")),

@@ -6,35 +6,35 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 earlier_names!(node::wire::lines);
 
-/// The longest line, in bytes, with its end. A longer one ends the connection.
+/// The maximum length of a line in bytes, including the newline. A longer line closes the connection.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The result of reading a line.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NextLine<'a> {
-    /// A whole line, without its end.
+    /// A complete line, without the newline.
     Whole(&'a [u8]),
     /// A line longer than [`LINE_BYTES_MAX`]. Nothing can be read after it.
     TooLong,
-    /// The other side has closed the connection. An unfinished line before that is dropped.
+    /// The other side closed the connection. An incomplete last line is dropped.
     End,
 }
 
-/// Reads lines. Dropping the future of [`next`](Self::next) loses nothing.
+/// Reads lines. [`next`](Self::next) is cancel-safe: dropping its future loses no data.
 #[derive(Debug)]
 pub struct LineReader<R> {
     source: BufReader<R>,
     line: Vec<u8>,
-    whole: bool,
+    is_complete: bool,
 }
 
 impl<R: AsyncRead + Unpin> LineReader<R> {
-    /// Creates a reader of `source`.
+    /// Creates a buffered line reader over `source`.
     pub fn new(source: R) -> Self {
         Self {
             source: BufReader::with_capacity(16 << 10, source),
             line: Vec::new(),
-            whole: false,
+            is_complete: false,
         }
     }
 
@@ -46,28 +46,29 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
     /// Reads the next line.
     ///
     /// # Errors
-    /// Those of the stream.
+    /// Reading from the stream fails.
     pub async fn next(&mut self) -> io::Result<NextLine<'_>> {
-        if self.whole {
+        if self.is_complete {
             self.line.clear();
-            self.whole = false;
+            self.is_complete = false;
         }
         loop {
+            // The only await point. A partial line is kept in `self.line`, so cancelling is safe.
             let chunk = self.source.fill_buf().await?;
             if chunk.is_empty() {
                 return Ok(NextLine::End);
             }
             let end = chunk.iter().position(|&byte| byte == b'\n');
-            let taken = end.map_or(chunk.len(), |end| end + 1);
-            if self.line.len() + taken > LINE_BYTES_MAX {
+            let consumed = end.map_or(chunk.len(), |end| end + 1);
+            if self.line.len() + consumed > LINE_BYTES_MAX {
                 self.line = Vec::new();
                 return Ok(NextLine::TooLong);
             }
             self.line
-                .extend_from_slice(chunk.get(..end.unwrap_or(taken)).unwrap_or_default());
-            self.source.consume(taken);
+                .extend_from_slice(chunk.get(..end.unwrap_or(consumed)).unwrap_or_default());
+            self.source.consume(consumed);
             if end.is_some() {
-                self.whole = true;
+                self.is_complete = true;
                 return Ok(NextLine::Whole(&self.line));
             }
         }
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_come_whole_whatever_the_chunks() {
+    async fn lines_are_reassembled_from_small_chunks() {
         let (mut near, far) = tokio::io::duplex(3);
         let writer = tokio::spawn(async move {
             tokio::io::AsyncWriteExt::write_all(&mut near, b"first\n\nthird\ncut off").await
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_may_be_as_long_as_the_cap_and_no_longer() {
+    async fn lines_over_the_length_limit_are_rejected() {
         let mut longest = vec![b'x'; LINE_BYTES_MAX - 1];
         longest.push(b'\n');
         let mut lines = LineReader::new(longest.as_slice());

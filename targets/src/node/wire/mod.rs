@@ -1,11 +1,11 @@
-//! The wire protocol of the reference nodes: one JSON message a line, `{src, dest, body}`, in the
-//! form that Maelstrom documents (<https://github.com/jepsen-io/maelstrom>, `doc/protocol.md`).
+//! The wire protocol of the reference nodes: one JSON message per line, `{src, dest, body}`, in the
+//! format that Maelstrom documents (<https://github.com/jepsen-io/maelstrom>, `doc/protocol.md`).
 //!
 //! | module | what it holds |
 //! |---|---|
 //! | [`error`] | error codes, and which of them are definite |
-//! | [`lines`] | lines of bounded length out of a stream of bytes |
-//! | [`operation`] | operations as requests, answers as replies |
+//! | [`lines`] | reads lines of bounded length from a byte stream |
+//! | [`operation`] | converts operations to requests, and answers to replies |
 
 pub mod error;
 pub mod lines;
@@ -32,7 +32,7 @@ pub struct Message {
     pub src: NodeId,
     /// The receiver.
     pub dest: NodeId,
-    /// The content.
+    /// The message's type and fields.
     pub body: MessageBody,
 }
 
@@ -42,19 +42,17 @@ impl Message {
         Self { src, dest, body }
     }
 
-    /// Parses a line, given without its end.
+    /// Parses a line without its newline.
     ///
     /// # Errors
     /// [`ErrorCode::MalformedRequest`] if it is not a message.
     pub fn decode(line: &[u8]) -> Result<Self, WireError> {
         serde_json::from_slice(line).map_err(|e| {
-            WireError::malformed(format!(
-                "this line is not a message {{src, dest, body}}: {e}"
-            ))
+            WireError::malformed(format!("expected a JSON message {{src, dest, body}}: {e}"))
         })
     }
 
-    /// Encodes the message as a line with its end.
+    /// Encodes the message as a line, including the newline.
     ///
     /// # Errors
     /// [`ErrorCode::MalformedRequest`] if the line would be longer than [`LINE_BYTES_MAX`].
@@ -63,7 +61,7 @@ impl Message {
         line.push(b'\n');
         if line.len() > LINE_BYTES_MAX {
             return Err(WireError::malformed(format!(
-                "a message of {} bytes is longer than the {LINE_BYTES_MAX} that a line may have",
+                "a message of {} bytes exceeds the line limit of {LINE_BYTES_MAX} bytes",
                 line.len()
             )));
         }
@@ -78,9 +76,9 @@ pub struct MessageBody(BodyContent);
 #[derive(Clone, Debug)]
 enum BodyContent {
     Fields(Map<String, Json>),
-    /// A message as a Rust value, and its fields once they were requested. A receiver in the same
-    /// process takes the value, without any JSON.
-    Said(Arc<dyn TypedMessage>, OnceLock<Map<String, Json>>),
+    /// A Rust value, serialized lazily when its fields are first needed. A receiver in the same
+    /// process takes the value directly and skips JSON.
+    Typed(Arc<dyn TypedMessage>, OnceLock<Map<String, Json>>),
 }
 
 trait TypedMessage: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
@@ -102,7 +100,8 @@ impl MessageBody {
         Map::from_iter([("type".to_owned(), Json::from(kind))]).into()
     }
 
-    /// Serializes a message that contains its `type`. Empty if it has no fields.
+    /// Creates a body by serializing `message`, which must include the `type` field. If `message`
+    /// does not serialize to a JSON object, the body is empty.
     pub fn of(message: &impl Serialize) -> Self {
         match json!(message) {
             Json::Object(fields) => fields.into(),
@@ -110,20 +109,22 @@ impl MessageBody {
         }
     }
 
-    /// Like [`of`](Self::of), but [`hear`](Self::hear) needs no deserializing.
-    pub fn say<T>(message: T) -> Self
+    /// Creates a body that holds `message` as a Rust value and serializes it only on demand. Within
+    /// one process, [`into_typed`](Self::into_typed) can then return the value without a round trip
+    /// through JSON.
+    pub fn from_typed<T>(message: T) -> Self
     where
         T: Serialize + Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe,
     {
-        Self(BodyContent::Said(Arc::new(message), OnceLock::new()))
+        Self(BodyContent::Typed(Arc::new(message), OnceLock::new()))
     }
 
     /// Returns the message as a `T`; `None` if it is of another type.
-    pub fn hear<T: DeserializeOwned + Any + Clone>(self) -> Option<T> {
-        if let BodyContent::Said(said, _) = &self.0 {
-            let said: &dyn Any = said.as_ref();
-            if let Some(said) = said.downcast_ref::<T>() {
-                return Some(said.clone());
+    pub fn into_typed<T: DeserializeOwned + Any + Clone>(self) -> Option<T> {
+        if let BodyContent::Typed(message, _) = &self.0 {
+            let message: &dyn Any = message.as_ref();
+            if let Some(message) = message.downcast_ref::<T>() {
+                return Some(message.clone());
             }
         }
         serde_json::from_value(self.into()).ok()
@@ -132,18 +133,20 @@ impl MessageBody {
     fn fields(&self) -> &Map<String, Json> {
         match &self.0 {
             BodyContent::Fields(fields) => fields,
-            BodyContent::Said(said, fields) => fields.get_or_init(|| said.fields()),
+            BodyContent::Typed(message, fields) => fields.get_or_init(|| message.fields()),
         }
     }
 
     fn into_fields(self) -> Map<String, Json> {
         match self.0 {
             BodyContent::Fields(fields) => fields,
-            BodyContent::Said(said, fields) => fields.into_inner().unwrap_or_else(|| said.fields()),
+            BodyContent::Typed(message, fields) => {
+                fields.into_inner().unwrap_or_else(|| message.fields())
+            }
         }
     }
 
-    /// Adds a field.
+    /// Returns the body with the field `name` set to `value`.
     #[must_use]
     pub fn with(self, name: &str, value: impl Into<Json>) -> Self {
         let mut fields = self.into_fields();
@@ -159,7 +162,7 @@ impl MessageBody {
         removed
     }
 
-    /// Makes the body the answer to the request `msg_id`.
+    /// Marks the body as the reply to the request `msg_id`.
     #[must_use]
     pub fn in_reply(self, msg_id: Option<u64>) -> Self {
         match msg_id {
@@ -168,39 +171,42 @@ impl MessageBody {
         }
     }
 
-    /// Its type; empty if it has none.
+    /// The message type, or an empty string if there is none.
     pub fn kind(&self) -> &str {
         let kind = self.fields().get("type").and_then(Json::as_str);
         kind.unwrap_or("")
     }
 
-    /// The number that the sender gave the message.
+    /// The id that the sender gave the message.
     pub fn msg_id(&self) -> Option<u64> {
         self.fields().get("msg_id").and_then(Json::as_u64)
     }
 
-    /// The number of the request that it answers.
+    /// The id of the request that this message answers.
     pub fn in_reply_to(&self) -> Option<u64> {
         self.fields().get("in_reply_to").and_then(Json::as_u64)
     }
 
-    /// A field, even if it is `null`.
+    /// Returns a field, or `None` if it is missing. Unlike [`json`](Self::json), this returns
+    /// `Some` for a field whose value is `null`.
     pub fn get(&self, name: &str) -> Option<&Json> {
         self.fields().get(name)
     }
 
-    /// A field, unless it is missing or `null`.
+    /// Returns a field, or `None` if it is missing or `null`.
     pub fn json(&self, name: &str) -> Option<&Json> {
         self.get(name).filter(|value| !value.is_null())
     }
 
-    /// Parses a field. A missing one is read as `null`, so that an `Option` may be missing.
+    /// Parses a field as a `T`. A missing field is read as `null`, so use an `Option` for an
+    /// optional one.
     ///
     /// # Errors
     /// [`ErrorCode::MalformedRequest`] if the field is missing or has another type.
     pub fn field<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Result<T, WireError> {
-        T::deserialize(self.fields().get(name).unwrap_or(&Json::Null))
-            .map_err(|e| WireError::malformed(format!("field {name:?} of {:?}: {e}", self.kind())))
+        T::deserialize(self.fields().get(name).unwrap_or(&Json::Null)).map_err(|e| {
+            WireError::malformed(format!("invalid field {name:?} of {:?}: {e}", self.kind()))
+        })
     }
 }
 
@@ -259,22 +265,22 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_a_type_of_its_own_has_the_same_fields() {
+    fn typed_and_untyped_bodies_are_equivalent() {
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         #[serde(tag = "type", rename_all = "lowercase")]
-        enum Say {
+        enum PeerMessage {
             Vote { term: u64 },
         }
-        let vote = Say::Vote { term: 7 };
+        let vote = PeerMessage::Vote { term: 7 };
         let fields = MessageBody::new("vote").with("term", 7);
-        for body in [MessageBody::say(vote.clone()), fields.clone()] {
+        for body in [MessageBody::from_typed(vote.clone()), fields.clone()] {
             assert_eq!(body, fields);
             assert_eq!(body.kind(), "vote");
-            assert_eq!(body.clone().hear(), Some(vote.clone()));
+            assert_eq!(body.clone().into_typed(), Some(vote.clone()));
             let changed = body.with("term", 8);
-            assert_eq!(changed.hear(), Some(Say::Vote { term: 8 }));
+            assert_eq!(changed.into_typed(), Some(PeerMessage::Vote { term: 8 }));
         }
-        assert_eq!(MessageBody::new("vote").hear::<Say>(), None);
+        assert_eq!(MessageBody::new("vote").into_typed::<PeerMessage>(), None);
     }
 
     #[test]
@@ -284,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_malformed() {
+    fn lines_that_are_not_messages_are_malformed() {
         for line in ["", "x", "[]", "{}", r#"{"src":"a","dest":"b","body":3}"#] {
             let error = Message::decode(line.as_bytes()).unwrap_err();
             assert_eq!(error.code, ErrorCode::MalformedRequest, "{line}");
@@ -292,14 +298,14 @@ mod tests {
     }
 
     #[test]
-    fn a_message_longer_than_a_line_may_be_is_not_encoded() {
+    fn an_oversized_message_is_not_encoded() {
         let body = MessageBody::new("write").with("value", "x".repeat(LINE_BYTES_MAX));
         let message = Message::new("c1", "n1", body);
         assert!(message.encode().is_err());
     }
 
     #[test]
-    fn a_wrong_field_names_itself_and_the_type() {
+    fn a_field_error_names_the_field_and_the_message_type() {
         let body = MessageBody::new("renew").with("token", "seven");
         let error = body.field::<u64>("token").unwrap_err();
         assert!(error.text.contains("\"token\" of \"renew\""), "{error}");

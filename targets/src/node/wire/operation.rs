@@ -1,22 +1,24 @@
-//! Operations as requests, and their answers as replies: one mapping for clients and nodes.
+//! Converts between operations and requests, and between answers and replies. Clients and nodes
+//! share this mapping.
 //!
-//! The type of a request is the operation's name with `_` for `-`. The field `key` (for locks,
-//! `lock`) names the object. A single argument is in `value`, several ones have fields of their own
-//! (`from` and `to`, `token`, `permits`, …), and the steps of a transaction are in `txn`. A reply
-//! has the request's type with `_ok` appended, and its result in the same form. So the messages of
-//! registers and transactions are Maelstrom's.
+//! The type of a request is the operation's name, with each `-` replaced by `_`. The field `key`
+//! (for locks, `lock`) names the object. A single argument is in the field `value`. If there are
+//! several arguments, each has a named field (`from` and `to`, `token`, `permits`, …). The steps of
+//! a transaction are in `txn`. A reply has the request's type with `_ok` appended, and encodes its
+//! results in the same way as arguments. As a result, the messages for registers and transactions
+//! are compatible with Maelstrom's.
 
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::{Answer, Operation, OperationKind, Scalar};
 
 use super::{ErrorCode, MessageBody, WireError};
 
-/// The request for an operation.
+/// Builds the request for an operation.
 pub fn request(operation: &Operation) -> MessageBody {
     let kind = operation.kind();
-    let body = MessageBody::new(&type_of(kind));
+    let body = MessageBody::new(&message_type(kind));
     let body = match operation.key() {
-        Some(key) => body.with(object_field(kind), json!(key)),
+        Some(key) => body.with(key_field_name(kind), json!(key)),
         None => body,
     };
     match (operation, operation.value()) {
@@ -26,7 +28,7 @@ pub fn request(operation: &Operation) -> MessageBody {
         (Operation::Txn { .. } | Operation::TableTxn { .. }, Some(steps)) => {
             body.with("txn", steps)
         }
-        (_, Some(Json::Object(fields))) => body.extended(fields),
+        (_, Some(Json::Object(fields))) => body.with_fields(fields),
         (_, Some(value)) => body.with("value", value),
         (_, None) => body,
     }
@@ -40,31 +42,31 @@ pub fn request(operation: &Operation) -> MessageBody {
 pub fn parse(body: &MessageBody) -> Result<Operation, WireError> {
     let kind = OperationKind::from_name(&body.kind().replace('_', "-"))
         .ok_or_else(|| WireError::not_supported(body.kind()))?;
-    let key: Option<Scalar> = body.field(object_field(kind))?;
+    let key: Option<Scalar> = body.field(key_field_name(kind))?;
     let value = match kind {
         OperationKind::Cas => Some(json!([body.json("from"), body.json("to")])),
         OperationKind::Txn | OperationKind::TableTxn => body.json("txn").cloned(),
         OperationKind::Acquire if body.json("ticket").is_none() => None,
-        _ if has_fields(kind) => Some(body.clone().into()),
+        _ if has_named_arguments(kind) => Some(body.clone().into()),
         _ => body.json("value").cloned(),
     };
     Operation::parse(kind, key, value).map_err(WireError::malformed)
 }
 
-/// The reply to a successful request. If a read finds nothing, the reply is an error.
+/// Builds the reply to a successful request. A read of a missing key gets an error, as in Maelstrom.
 pub fn reply(operation: &Operation, answer: &Answer) -> MessageBody {
     let kind = operation.kind();
     if (kind, answer) == (OperationKind::Read, &Answer::Value(None)) {
-        return WireError::new(ErrorCode::KeyDoesNotExist, "nothing was written there yet").body();
+        return WireError::new(ErrorCode::KeyDoesNotExist, "the key has no value").body();
     }
-    let body = MessageBody::new(&(type_of(kind) + "_ok"));
+    let body = MessageBody::new(&(message_type(kind) + "_ok"));
     let value = match answer {
         Answer::Done => return body,
         _ => operation.answer_value(answer),
     };
     match value {
         Some(steps) if kind.is_transaction() => body.with("txn", steps),
-        Some(Json::Object(fields)) if answers_fields(kind) => body.extended(fields),
+        Some(Json::Object(fields)) if has_named_results(kind) => body.with_fields(fields),
         Some(value) => body.with("value", value),
         None => body,
     }
@@ -73,26 +75,26 @@ pub fn reply(operation: &Operation, answer: &Answer) -> MessageBody {
 /// Parses a reply that is not an error: the inverse of [`reply`].
 ///
 /// # Errors
-/// It is not a reply to this operation, or its form is wrong.
+/// The reply has the wrong type for this operation, or is malformed.
 pub fn answer(operation: &Operation, reply: &MessageBody) -> Result<Answer, String> {
     let kind = operation.kind();
-    let expected = type_of(kind) + "_ok";
+    let expected = message_type(kind) + "_ok";
     if reply.kind() != expected {
-        return Err(format!("a {:?} instead of {expected:?}", reply.kind()));
+        return Err(format!("expected {expected:?}, got {:?}", reply.kind()));
     }
     let value = match kind {
         OperationKind::Txn | OperationKind::TableTxn => reply.json("txn").cloned(),
-        _ if answers_fields(kind) => Some(reply.clone().into()),
+        _ if has_named_results(kind) => Some(reply.clone().into()),
         _ => reply.json("value").cloned(),
     };
     operation.parse_answer(value)
 }
 
-/// Checks that the key of an operation, and the value that it writes, adds or removes, are short
-/// enough to be sent between nodes.
+/// Checks that an operation's key and value are small enough to be sent between nodes. The value is
+/// checked only for writes, adds and removes.
 ///
 /// # Errors
-/// [`ErrorCode::PreconditionFailed`] if one has more than `bytes_max` bytes.
+/// [`ErrorCode::PreconditionFailed`] if the key or the value is longer than `bytes_max` bytes.
 pub fn check_size(operation: &Operation, bytes_max: usize) -> Result<(), WireError> {
     let bytes = |scalar: Option<&Scalar>| match scalar {
         Some(Scalar::Text(text)) => text.len(),
@@ -106,17 +108,17 @@ pub fn check_size(operation: &Operation, bytes_max: usize) -> Result<(), WireErr
     };
     match bytes(operation.key()).max(bytes(value)) > bytes_max {
         true => Err(WireError::precondition(format!(
-            "keys and values may have {bytes_max} bytes at most"
+            "keys and values must not exceed {bytes_max} bytes"
         ))),
         false => Ok(()),
     }
 }
 
-fn type_of(kind: OperationKind) -> String {
+fn message_type(kind: OperationKind) -> String {
     kind.name().replace('-', "_")
 }
 
-const fn object_field(kind: OperationKind) -> &'static str {
+const fn key_field_name(kind: OperationKind) -> &'static str {
     match kind {
         OperationKind::Request
         | OperationKind::Acquire
@@ -127,8 +129,8 @@ const fn object_field(kind: OperationKind) -> &'static str {
     }
 }
 
-/// Whether a request of this kind has several arguments.
-const fn has_fields(kind: OperationKind) -> bool {
+/// Whether a request of this kind has its arguments in named fields instead of in `value`.
+const fn has_named_arguments(kind: OperationKind) -> bool {
     matches!(
         kind,
         OperationKind::Acquire
@@ -142,8 +144,9 @@ const fn has_fields(kind: OperationKind) -> bool {
     )
 }
 
-/// Whether the answer to an operation of this kind has several fields.
-const fn answers_fields(kind: OperationKind) -> bool {
+/// Whether the reply to an operation of this kind has its results in named fields instead of in
+/// `value`.
+const fn has_named_results(kind: OperationKind) -> bool {
     matches!(
         kind,
         OperationKind::Request
@@ -156,7 +159,7 @@ const fn answers_fields(kind: OperationKind) -> bool {
 }
 
 impl MessageBody {
-    fn extended(self, fields: Map<String, Json>) -> Self {
+    fn with_fields(self, fields: Map<String, Json>) -> Self {
         let with = |body: Self, (name, value): (String, Json)| body.with(&name, value);
         fields.into_iter().fold(self, with)
     }
@@ -180,9 +183,9 @@ mod tests {
         let select = |rows| TableStep::Select { class: scalar("x"), rows };
         let write = MicroOp::Append { key: scalar("x"), value: value.clone() };
         let values = Answer::Values(vec![value.clone(), scalar("a")]);
-        let one = Answer::Value(Some(value.clone()));
+        let single = Answer::Value(Some(value.clone()));
         vec![
-            (Operation::Read { key: key.clone() }, one.clone()),
+            (Operation::Read { key: key.clone() }, single.clone()),
             (Operation::Write { key: key.clone(), value: value.clone() }, Answer::Done),
             (Operation::Cas { key: key.clone(), from: scalar("a"), to: value.clone() }, Answer::Done),
             (Operation::Request { lock: key.clone() }, Answer::Ticket(3)),
@@ -199,16 +202,16 @@ mod tests {
             (Operation::Contains { key: key.clone(), value: value.clone() }, Answer::Flag(false)),
             (Operation::Members { key: key.clone() }, values.clone()),
             (Operation::Increment { key: key.clone(), by: -2 }, Answer::Done),
-            (Operation::Count { key: key.clone() }, one.clone()),
+            (Operation::Count { key: key.clone() }, single.clone()),
             (Operation::Enqueue { key: key.clone(), value: value.clone() }, Answer::Done),
             (Operation::Dequeue { key: key.clone() }, Answer::Value(None)),
             (Operation::Drain { key: key.clone() }, values),
             (Operation::Push { key: key.clone(), value: value.clone() }, Answer::Done),
-            (Operation::Pop { key: key.clone() }, one.clone()),
+            (Operation::Pop { key: key.clone() }, single.clone()),
             (Operation::AcquirePermits { key: key.clone(), permits: 2 }, grant),
             (Operation::AcquirePermits { key: key.clone(), permits: 2 }, Answer::Done),
             (Operation::ReleasePermits { key: key.clone(), permits: 2, token }, Answer::Done),
-            (Operation::Generate { key: key.clone() }, one),
+            (Operation::Generate { key: key.clone() }, single),
             (
                 Operation::Transfer { key: key.clone(), from: 1.into(), to: 2.into(), amount: 5 },
                 Answer::Done,
@@ -235,42 +238,45 @@ mod tests {
     }
 
     #[test]
-    fn every_operation_and_answer_comes_back_as_it_was_sent() {
-        let told = operations();
+    fn every_operation_and_answer_survives_a_round_trip() {
+        let examples = operations();
         for kind in OperationKind::ALL {
-            assert!(told.iter().any(|(asked, _)| asked.kind() == kind), "{kind}");
+            assert!(
+                examples.iter().any(|(example, _)| example.kind() == kind),
+                "{kind}"
+            );
         }
-        for (operation, answered) in told {
+        for (operation, expected) in examples {
             let body = request(&operation).with("msg_id", 5).with("wait_ms", 9);
             assert_eq!(parse(&body).unwrap(), operation);
-            let replied = reply(&operation, &answered).in_reply(Some(5));
+            let reply_body = reply(&operation, &expected).in_reply(Some(5));
             assert_eq!(
-                answer(&operation, &replied).unwrap(),
-                answered,
-                "{replied:?}"
+                answer(&operation, &reply_body).unwrap(),
+                expected,
+                "{reply_body:?}"
             );
         }
     }
 
     #[test]
-    fn registers_and_transactions_speak_as_maelstrom_does() {
-        let shown = |operation| Json::from(request(&operation)).to_string();
+    fn registers_and_transactions_use_the_maelstrom_format() {
+        let encode = |operation| Json::from(request(&operation)).to_string();
         let cas = Operation::Cas {
             key: 1.into(),
             from: 2.into(),
             to: 3.into(),
         };
-        assert_eq!(shown(cas), r#"{"from":2,"key":1,"to":3,"type":"cas"}"#);
+        assert_eq!(encode(cas), r#"{"from":2,"key":1,"to":3,"type":"cas"}"#);
         let micros = vec![MicroOp::Read {
             key: 1.into(),
             seen: ReadObservation::Nothing,
         }];
         let txn = Operation::Txn { micros };
-        assert_eq!(shown(txn), r#"{"txn":[["r",1,null]],"type":"txn"}"#);
+        assert_eq!(encode(txn), r#"{"txn":[["r",1,null]],"type":"txn"}"#);
     }
 
     #[test]
-    fn what_is_no_operation_is_refused_with_the_reason() {
+    fn invalid_requests_are_rejected_with_a_reason() {
         let unknown = parse(&MessageBody::new("explode")).unwrap_err();
         assert_eq!(unknown.code, ErrorCode::NotSupported);
         let partial = parse(&MessageBody::new("write").with("key", 1)).unwrap_err();

@@ -10,15 +10,16 @@ use tribunal_results::{Answer, NodeId, Operation, Scalar};
 use super::entries::CacheEntries;
 use super::{Bug, Options};
 use crate::node::wire::{Message, MessageBody, WireError, operation};
-use crate::node::{Input, MILLISECOND, Machine, Nanos, Outbox, Status, deliver};
+use crate::node::{HandlerResult, Input, MILLISECOND, Machine, Nanos, Outbox, Status, deliver};
 
-/// The most pending requests. One more drops the oldest.
-const UNDER_WAY_MAX: usize = 10_000;
-/// The most keys of which a node remembers the last write.
+/// The maximum number of pending requests or changes. Beyond it, the oldest is dropped.
+const PENDING_MAX: usize = 10_000;
+/// The maximum number of keys for which a node remembers the stamp (sequence number) of the latest
+/// write or delete.
 const KEYS_MAX: usize = 100_000;
 const SCALAR_BYTES_MAX: usize = 64 << 10;
 
-/// The log. It does not contain the entries, since this is a cache.
+/// A log record. Only restarts are logged; the entries of a cache are not durable.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
 enum CacheLogRecord {
@@ -32,10 +33,11 @@ struct ForwardedRequest {
     operation: Operation,
 }
 
-/// A change that not all owners have applied yet, with the requesting node and its number.
+/// A write or delete that some owners of the key have not acknowledged yet. `requester` is the node
+/// that received the client's request, and `number` identifies the request on that node.
 #[derive(Debug)]
 struct PendingChange {
-    asker: NodeId,
+    requester: NodeId,
     number: u64,
     missing: BTreeSet<NodeId>,
 }
@@ -46,16 +48,16 @@ pub(super) struct CacheNode {
     nodes: Vec<NodeId>,
     ttl: Nanos,
     bug: Option<Bug>,
-    /// The connected nodes. Messages to others would be lost.
+    /// The connected peers. Messages to other peers would be lost.
     linked: BTreeSet<NodeId>,
     ring: HashRing,
     entries: CacheEntries,
-    /// The number of the last change of each key at this node.
-    latest: BTreeMap<Scalar, u64>,
+    /// For each key, the stamp (sequence number) of the latest write or delete applied on this node.
+    latest_stamps: BTreeMap<Scalar, u64>,
     starts: u64,
-    /// The next number for requests and changes. It is larger than all numbers before a restart.
+    /// The counter for request numbers and stamps. It keeps increasing across restarts.
     next: u64,
-    asked: BTreeMap<u64, ForwardedRequest>,
+    requests: BTreeMap<u64, ForwardedRequest>,
     changes: BTreeMap<u64, PendingChange>,
 }
 
@@ -72,31 +74,34 @@ impl CacheNode {
         }
     }
 
-    fn number(&mut self) -> u64 {
+    fn next_sequence_number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
 
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         let operation = operation::parse(body)?;
         operation::check_size(&operation, SCALAR_BYTES_MAX)?;
-        let asked = ForwardedRequest {
+        let request = ForwardedRequest {
             client: src.clone(),
             msg_id: body.msg_id(),
             operation: operation.clone(),
         };
         match operation {
-            Operation::Read { key } => self.read(asked, &key, now, out),
-            Operation::Write { key, value } => self.ask(asked, &key, Some(value), now, out),
+            Operation::Read { key } => self.read_or_forward(request, &key, now, out),
+            Operation::Write { key, value } => {
+                self.write_or_forward(request, &key, Some(value), now, out)
+            }
             Operation::Custom { name, value } => {
-                let key: Scalar = serde_json::from_value(value["key"].clone())
-                    .map_err(|e| WireError::malformed(format!("{name} needs a key: {e}")))?;
+                let key: Scalar = serde_json::from_value(value["key"].clone()).map_err(|e| {
+                    WireError::malformed(format!("operation {name} needs a valid `key`: {e}"))
+                })?;
                 match &*name {
-                    "delete" => self.ask(asked, &key, None, now, out),
+                    "delete" => self.write_or_forward(request, &key, None, now, out),
                     "inspect" => {
-                        let answer = Answer::Custom(self.inspect(&key));
-                        asked.answer(&answer, out);
+                        let answer = Answer::Custom(self.inspection_report(&key));
+                        request.reply_to_client(&answer, out);
                         Ok(())
                     }
                     _ => Err(WireError::not_supported(&name)),
@@ -106,79 +111,84 @@ impl CacheNode {
         }
     }
 
-    /// The state of the node and of a key, for `inspect`.
-    fn inspect(&self, key: &Scalar) -> Json {
-        let evicted = self.entries.last;
+    /// Builds the result of `inspect`: the key's owners, and this node's size and last eviction.
+    fn inspection_report(&self, key: &Scalar) -> Json {
+        let evicted = self.entries.last_eviction;
         json!({
             "node": &*self.id,
             "owners": self.ring.owners(key),
             "replicas": self.ring.replicas,
-            "bytes": self.entries.bytes(),
+            "bytes": self.entries.actual_bytes(),
             "capacity": self.entries.capacity,
-            "evicted-used": evicted.map(|e| e.used),
+            "evicted-used": evicted.map(|e| e.last_used),
             "oldest-used": evicted.map(|e| e.oldest_kept),
         })
     }
 
-    fn owners(&self, key: &Scalar) -> Result<Vec<NodeId>, WireError> {
+    /// Returns the owners of a key, or a definite error if it has none.
+    fn require_owners(&self, key: &Scalar) -> Result<Vec<NodeId>, WireError> {
         match self.ring.owners(key) {
             owners if owners.is_empty() => Err(WireError::unavailable("no node owns this key")),
             owners => Ok(owners),
         }
     }
 
-    /// Refuses a request that would be lost, before anything is sent.
-    fn check_linked(&self, node: &NodeId) -> Result<(), WireError> {
+    /// Fails if `node` is not connected. Nothing has been sent yet, so the error is definite.
+    fn check_connected(&self, node: &NodeId) -> Result<(), WireError> {
         match *node == self.id || self.linked.contains(node) {
             true => Ok(()),
             false => Err(WireError::unavailable(format!("no connection to {node}"))),
         }
     }
 
-    fn pass_on(&mut self, asked: ForwardedRequest) -> u64 {
-        let number = self.number();
-        self.asked.insert(number, asked);
-        if self.asked.len() > UNDER_WAY_MAX {
-            self.asked.pop_first();
+    /// Stores a request until its result arrives, and returns the number that identifies it.
+    fn track_request(&mut self, request: ForwardedRequest) -> u64 {
+        let number = self.next_sequence_number();
+        self.requests.insert(number, request);
+        if self.requests.len() > PENDING_MAX {
+            self.requests.pop_first();
         }
         number
     }
 
-    fn read(
+    fn read_or_forward(
         &mut self,
-        asked: ForwardedRequest,
+        request: ForwardedRequest,
         key: &Scalar,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<(), WireError> {
-        let owners = self.owners(key)?;
+        let owners = self.require_owners(key)?;
         if owners.contains(&self.id) {
             let value = self.entries.get(key, now);
-            asked.answer(&Answer::Value(value), out);
+            request.reply_to_client(&Answer::Value(value), out);
             return Ok(());
         }
+        // Any owner may answer a read, so spread reads over them.
         let turn = usize::try_from(self.next % owners.len() as u64).unwrap_or_default();
         if let Some(owner) = owners.get(turn) {
-            self.check_linked(owner)?;
-            let fetch = MessageBody::new("fetch").with("number", self.pass_on(asked));
+            self.check_connected(owner)?;
+            let fetch = MessageBody::new("fetch").with("number", self.track_request(request));
             out.send(owner, fetch.with("key", json!(key)));
         }
         Ok(())
     }
 
-    fn ask(
+    fn write_or_forward(
         &mut self,
-        asked: ForwardedRequest,
+        request: ForwardedRequest,
         key: &Scalar,
         value: Option<Scalar>,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<(), WireError> {
-        let owners = self.owners(key)?;
+        // All writes and deletes of a key go through its first owner, which orders them by
+        // assigning increasing sequence numbers (stamps).
+        let owners = self.require_owners(key)?;
         if let Some(first) = owners.first() {
-            self.check_linked(first)?;
+            self.check_connected(first)?;
         }
-        let number = self.pass_on(asked);
+        let number = self.track_request(request);
         match owners.first() {
             Some(first) if *first != self.id => {
                 let change = MessageBody::new("change").with("number", number);
@@ -187,22 +197,23 @@ impl CacheNode {
                     change.with("key", json!(key)).with("value", json!(value)),
                 );
             }
-            _ => self.change(&self.id.clone(), number, key, value, now, out),
+            _ => self.replicate_change(&self.id.clone(), number, key, value, now, out),
         }
         Ok(())
     }
 
-    /// Applies a change as the first owner of a key, and sends it to the others.
-    fn change(
+    /// Handles a write or delete (`value` is `None`) as the first owner of `key`: assigns it a
+    /// stamp, applies it locally, and sends it to the other owners.
+    fn replicate_change(
         &mut self,
-        asker: &NodeId,
-        number: u64,
+        requester: &NodeId,
+        request_number: u64,
         key: &Scalar,
         value: Option<Scalar>,
         now: Nanos,
         out: &mut Outbox,
     ) {
-        let stamp = self.number();
+        let stamp = self.next_sequence_number();
         let mut missing: BTreeSet<NodeId> = self.ring.owners(key).into_iter().collect();
         missing.remove(&self.id);
         if self.bug == Some(Bug::StaleAfterDelete) && value.is_none() {
@@ -216,61 +227,63 @@ impl CacheNode {
         for owner in &missing {
             out.send(owner, put.clone());
         }
-        self.take(stamp, key, value, now);
+        self.apply_change(stamp, key, value, now);
         let change = PendingChange {
-            asker: asker.clone(),
-            number,
+            requester: requester.clone(),
+            number: request_number,
             missing,
         };
         self.changes.insert(stamp, change);
-        if self.changes.len() > UNDER_WAY_MAX {
+        if self.changes.len() > PENDING_MAX {
             self.changes.pop_first();
         }
-        self.settle(stamp, out);
+        self.reply_if_replicated(stamp, out);
     }
 
-    /// Applies a change, unless a later one of that key was applied before.
-    fn take(&mut self, stamp: u64, key: &Scalar, value: Option<Scalar>, now: Nanos) {
-        if self.latest.get(key).is_some_and(|latest| *latest >= stamp) {
+    /// Applies a change, unless a later change of that key has been applied already.
+    fn apply_change(&mut self, stamp: u64, key: &Scalar, value: Option<Scalar>, now: Nanos) {
+        if self.latest_stamps.get(key).is_some_and(|&s| s >= stamp) {
             return;
         }
-        if self.latest.len() >= KEYS_MAX && !self.latest.contains_key(key) {
-            // A missing entry is better than one that might be outdated.
+        if self.latest_stamps.len() >= KEYS_MAX && !self.latest_stamps.contains_key(key) {
+            // The table of stamps is full, so this node could not recognise a delayed older write
+            // of this key. Drop the entry instead: a cache miss is safe, but a stale value is not.
             return self.entries.remove(key);
         }
-        self.latest.insert(key.clone(), stamp);
+        self.latest_stamps.insert(key.clone(), stamp);
         match value {
             Some(value) => self.entries.put(key, value, now.saturating_add(self.ttl)),
             None => self.entries.remove(key),
         }
     }
 
-    /// Answers a change when every owner has applied it.
-    fn settle(&mut self, stamp: u64, out: &mut Outbox) {
+    /// Acknowledges the write or delete with this stamp if every owner has applied it. From then
+    /// on, no read can return the old value.
+    fn reply_if_replicated(&mut self, stamp: u64, out: &mut Outbox) {
         let change = self.changes.get(&stamp);
         let done = change.is_some_and(|c| c.missing.is_empty());
         if let Some(change) = done.then(|| self.changes.remove(&stamp)).flatten() {
-            match change.asker == self.id {
-                true => self.changed(change.number, out),
+            match change.requester == self.id {
+                true => self.complete_write(change.number, out),
                 false => {
                     let changed = MessageBody::new("changed").with("number", change.number);
-                    out.send(&change.asker, changed);
+                    out.send(&change.requester, changed);
                 }
             }
         }
     }
 
-    fn changed(&mut self, number: u64, out: &mut Outbox) {
-        if let Some(asked) = self.asked.remove(&number) {
-            let answer = match asked.operation {
+    fn complete_write(&mut self, request_number: u64, out: &mut Outbox) {
+        if let Some(request) = self.requests.remove(&request_number) {
+            let answer = match request.operation {
                 Operation::Custom { .. } => Answer::Custom(Json::Null),
                 _ => Answer::Done,
             };
-            asked.answer(&answer, out);
+            request.reply_to_client(&answer, out);
         }
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         let number: u64 = body.field("number")?;
         match body.kind() {
@@ -281,26 +294,26 @@ impl CacheNode {
             }
             "fetched" => {
                 let value: Option<Scalar> = body.field("value")?;
-                if let Some(asked) = self.asked.remove(&number) {
-                    asked.answer(&Answer::Value(value), out);
+                if let Some(request) = self.requests.remove(&number) {
+                    request.reply_to_client(&Answer::Value(value), out);
                 }
             }
             "change" => {
                 let (key, value) = (body.field("key")?, body.field("value")?);
-                self.change(src, number, &key, value, now, out);
+                self.replicate_change(src, number, &key, value, now, out);
             }
             "put" => {
                 let (key, value) = (body.field("key")?, body.field("value")?);
-                self.take(body.field("stamp")?, &key, value, now);
+                self.apply_change(body.field("stamp")?, &key, value, now);
                 out.send(src, MessageBody::new("put_ok").with("number", number));
             }
             "put_ok" => {
                 if let Some(change) = self.changes.get_mut(&number) {
                     change.missing.remove(src);
                 }
-                self.settle(number, out);
+                self.reply_if_replicated(number, out);
             }
-            "changed" => self.changed(number, out),
+            "changed" => self.complete_write(number, out),
             _ => {}
         }
         Ok(())
@@ -308,7 +321,7 @@ impl CacheNode {
 }
 
 impl ForwardedRequest {
-    fn answer(&self, answer: &Answer, out: &mut Outbox) {
+    fn reply_to_client(&self, answer: &Answer, out: &mut Outbox) {
         let reply = operation::reply(&self.operation, answer);
         out.send(&self.client, reply.in_reply(self.msg_id));
     }
@@ -325,12 +338,14 @@ impl Machine for CacheNode {
         match input {
             Input::Start => {
                 self.starts += 1;
+                // The restart count in the high bits keeps new stamps above all earlier ones.
                 self.next = self.starts << 40;
                 out.persist(&CacheLogRecord::Started);
             }
             Input::Message(message) => {
                 let is_peer = self.nodes.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
             Input::Link { peer, up: true } => drop(self.linked.insert(peer)),
             Input::Link { peer, up: false } => drop(self.linked.remove(&peer)),
@@ -339,17 +354,22 @@ impl Machine for CacheNode {
     }
 
     fn status(&self, _now: Nanos) -> Status {
-        let (bytes, capacity) = (self.entries.bytes(), self.entries.capacity);
+        let (bytes, capacity) = (self.entries.actual_bytes(), self.entries.capacity);
         let ready = self.linked.len() + 1 == self.nodes.len();
-        Status::new(ready, "replica", format!("{bytes} of {capacity} bytes"))
+        Status::new(
+            ready,
+            "replica",
+            format!("{bytes} of {capacity} bytes used"),
+        )
     }
 }
 
-const POINTS: u32 = 16;
+const VIRTUAL_NODES: u32 = 16;
 
 /// The owners of each key, by consistent hashing (Karger et al., STOC 1997).
 ///
-/// Each node has many points on a ring. The next nodes after a key's point own it.
+/// Each node has several points (virtual nodes) on a ring. A key belongs to the first nodes
+/// clockwise from its hash.
 #[derive(Debug, Default)]
 pub(super) struct HashRing {
     points: BTreeMap<u64, NodeId>,
@@ -358,11 +378,11 @@ pub(super) struct HashRing {
 }
 
 impl HashRing {
-    /// A ring on which each key has `replicas` replicas, as far as there are nodes.
+    /// Creates a ring with `replicas` owners per key, or fewer if there are not enough nodes.
     pub(super) fn new(nodes: &[NodeId], replicas: usize, bug: Option<Bug>) -> Self {
         let points = nodes.iter().flat_map(|node| {
-            let point = move |n| (hash(&format!("{node}/{n}")), node.clone());
-            (0..POINTS).map(point)
+            let point = move |n| (ring_position(&format!("{node}/{n}")), node.clone());
+            (0..VIRTUAL_NODES).map(point)
         });
         Self {
             points: points.collect(),
@@ -371,17 +391,20 @@ impl HashRing {
         }
     }
 
+    /// The nodes that store a key, in ring order. The first one orders the key's writes.
     pub(super) fn owners(&self, key: &Scalar) -> Vec<NodeId> {
-        let at = hash(&key.to_string());
-        let mut around: Vec<&NodeId> = self.points.range(at..).map(|point| point.1).collect();
+        let position = ring_position(&key.to_string());
+        let mut clockwise: Vec<&NodeId> =
+            self.points.range(position..).map(|point| point.1).collect();
         if self.bug != Some(Bug::RingNoWrap) {
-            around.extend(self.points.range(..at).map(|point| point.1));
+            // Wrap around from the largest hash to the smallest.
+            clockwise.extend(self.points.range(..position).map(|point| point.1));
         }
         let mut owners: Vec<NodeId> = Vec::new();
-        for node in around {
-            // Several points of one node are only one replica.
-            let again = owners.contains(node) && self.bug != Some(Bug::ReplicasCollapse);
-            if !again && owners.len() < self.replicas {
+        for node in clockwise {
+            // Several virtual nodes of one node count as one replica.
+            let is_duplicate = owners.contains(node) && self.bug != Some(Bug::ReplicasCollapse);
+            if !is_duplicate && owners.len() < self.replicas {
                 owners.push(node.clone());
             }
         }
@@ -389,8 +412,8 @@ impl HashRing {
     }
 }
 
-/// FNV-1a with the finalizer of MurmurHash3, which parts similar short texts.
-fn hash(text: &str) -> u64 {
+/// FNV-1a followed by the MurmurHash3 finalizer, which spreads similar short strings apart.
+fn ring_position(text: &str) -> u64 {
     let hash = fnv1a_hash_str_64(text);
     let hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     let hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
@@ -410,24 +433,24 @@ mod tests {
     }
 
     #[test]
-    fn each_key_has_its_replicas_on_different_nodes_and_each_node_its_share() {
+    fn replicas_are_on_distinct_nodes_and_evenly_spread() {
         let ring = HashRing::new(&nodes(5), 2, None);
-        let mut kept: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let mut key_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
         for key in keys() {
             let owners = ring.owners(&key);
             assert!(owners.len() == 2 && owners[0] != owners[1], "{key}");
             owners
                 .into_iter()
-                .for_each(|node| *kept.entry(node).or_default() += 1);
+                .for_each(|node| *key_counts.entry(node).or_default() += 1);
         }
         assert!(
-            kept.len() == 5 && kept.values().all(|n| *n > 300),
-            "{kept:?}"
+            key_counts.len() == 5 && key_counts.values().all(|n| *n > 300),
+            "{key_counts:?}"
         );
     }
 
     #[test]
-    fn a_node_more_takes_keys_from_others_and_moves_no_others() {
+    fn adding_a_node_moves_keys_only_to_that_node() {
         let (few, more) = (
             HashRing::new(&nodes(4), 1, None),
             HashRing::new(&nodes(5), 1, None),
@@ -441,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_nodes_than_replicas_keep_everything() {
+    fn with_fewer_nodes_than_replicas_every_node_owns_every_key() {
         let ring = HashRing::new(&nodes(2), 3, None);
         assert!(keys().all(|key| ring.owners(&key).len() == 2));
     }

@@ -1,4 +1,4 @@
-//! A distributed cache: each key is on a few nodes, for a limited time and within a limited size.
+//! A distributed cache: each key is replicated on a few nodes, with limits on age and size.
 //!
 //! A consistent-hash ring with virtual nodes determines the owners of a key (Karger et al.,
 //! "Consistent hashing and random trees", STOC 1997). Clients may use any node, which forwards
@@ -7,10 +7,10 @@
 //! overwritten value is gone when the answer arrives. Entries expire after a time to live (TTL). If
 //! there is no room, the least recently used entries are evicted.
 //!
-//! It is a cache: a missing key may have expired or been evicted, a node that restarts has lost all
-//! entries, and the keys of an unreachable owner cannot be written. But every value that it returns
-//! was written, not deleted since, and is no older than the TTL. Nodes remember the number of the
-//! last write of each key, so that a delayed message on an old connection cannot restore an old
+//! A key may be missing because it expired, was evicted, or its node restarted and lost all
+//! entries. The keys of an unreachable owner cannot be written. But every returned value was
+//! written, has not been deleted since, and is no older than the TTL. Nodes remember the stamp of
+//! each key's last write, so that a delayed message on an old connection cannot restore an old
 //! value.
 //!
 //! | message | fields | meaning |
@@ -41,13 +41,13 @@ use tribunal_results::options::OptionError;
 
 use self::machine::CacheNode;
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
-use crate::reference::target::{CRASHES, UNLIMITED, planted_bugs, within};
+use crate::reference::target::{CRASHES, UNLIMITED, int_in_range, planted_bugs};
 
-/// The cache, as a row of the catalogue.
+/// The `cache` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "cache",
     about: "consistent-hash ring with virtual nodes, replicas, TTL, and LRU by bytes",
-    claims: "no unwritten, deleted or expired value is returned; each key has all its replicas; \
+    claims: "no unwritten, deleted or expired value is returned; every key is fully replicated; \
              capacity is never exceeded; the least recently used entry is evicted first",
     operations: &[Read, Write, Custom],
     survives: CRASHES,
@@ -61,13 +61,13 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 #[serde(default, deny_unknown_fields)]
 struct Options {
     /// How long an entry is kept, in milliseconds.
-    #[serde(deserialize_with = "within::<1, UNLIMITED, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<1, UNLIMITED, _, _>")]
     ttl_ms: u64,
-    /// How many bytes the entries of one node may take.
-    #[serde(deserialize_with = "within::<1, UNLIMITED, _, _>")]
+    /// The capacity of each node, in bytes.
+    #[serde(deserialize_with = "int_in_range::<1, UNLIMITED, _, _>")]
     capacity: usize,
-    /// On how many nodes each key is kept.
-    #[serde(deserialize_with = "within::<1, UNLIMITED, _, _>")]
+    /// The number of nodes that store each key.
+    #[serde(deserialize_with = "int_in_range::<1, UNLIMITED, _, _>")]
     replicas: usize,
 }
 
@@ -85,7 +85,7 @@ planted_bugs! {
     { workload: "cache", anomalies: &["too-few-replicas"] }
     RingNoWrap {
         name: "ring-no-wrap",
-        about: "keys after the last point of the ring do not wrap around to the first",
+        about: "keys that hash past the ring's last virtual node do not wrap around to the first",
     }
     ReplicasCollapse {
         name: "replicas-collapse",
@@ -108,7 +108,7 @@ planted_bugs! {
     }
     SizeLeak {
         name: "size-leak",
-        about: "overwriting an entry does not update the size in use",
+        about: "the size of a value that overwrites an entry is not counted towards the capacity",
         anomalies: &["over-capacity"],
     }
 }
@@ -120,6 +120,7 @@ impl NodeOptions for Options {
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());
-        Ok(Box::new(CacheNode::new(id, nodes, *self, Bug::of(spec))))
+        let node = CacheNode::new(id, nodes, *self, Bug::from_spec(spec));
+        Ok(Box::new(node))
     }
 }

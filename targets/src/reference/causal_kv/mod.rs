@@ -3,10 +3,10 @@
 //!
 //! Causal+ consistency after Lloyd, Freedman, Kaminsky and Andersen, "Don't settle for eventual:
 //! scalable causal consistency for wide-area storage with COPS" (SOSP 2011). A write carries its
-//! dependencies as a vector clock: all that its session had read or written before. Each node
-//! numbers its own writes and sends them to all others. A node holds back a write of another node
-//! until all its dependencies are visible. Of concurrent writes to one register, the one with the
-//! later hybrid logical clock wins on every node.
+//! dependencies as a vector clock: everything that its session had read or written before. Each
+//! node numbers its own writes and sends them to all others. A node buffers a remote write until
+//! all its dependencies are visible. Among concurrent writes to a register, the one with the latest
+//! hybrid logical clock wins on every node.
 //!
 //! Each answer returns the dependencies of the session as `context`, and each request carries them.
 //! So a session may move to another node. That node waits until it has everything that the session
@@ -16,7 +16,7 @@
 //! Simplifications: each node is a full replica, without sharding; dependencies are vectors, not
 //! lists of the nearest ones; there are no read-only transactions. Writes are sent again until they
 //! are acknowledged, so messages may be lost, duplicated or reordered. If a node never comes back,
-//! the others keep the writes that it lacks, and in the end refuse more.
+//! the others keep the writes that it lacks, and eventually reject new writes.
 //!
 //! | message | fields | meaning |
 //! |---|---|---|
@@ -27,23 +27,23 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribunal_results::message::HybridTimestamp;
+use tribunal_results::history::message::HybridTimestamp;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Answer, NodeId, Operation, OperationKind, Scalar};
 
 use crate::node::wire::{Message, MessageBody, WireError, operation};
 use crate::node::{
-    Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox, ReferenceTarget, Status,
-    TopologyShape, configure, deliver,
+    HandlerResult, Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox,
+    ReferenceTarget, Status, TopologyShape, configure, deliver,
 };
 use crate::reference::client::CONTEXT;
 use crate::reference::clock::{HybridClock, VectorClock};
 use crate::reference::target::{CRASHES_AND_LOST_MESSAGES, planted_bugs};
 
-/// The causally consistent store, as a row of the catalogue.
+/// The `causal-kv` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "causal-kv",
-    about: "registers with vector clocks and dependency waiting; the last writer wins",
+    about: "last-writer-wins registers; vector clocks track causal dependencies",
     claims: "causal consistency, even for sessions that change nodes; replicas converge; a \
              session that stays at one node is always served",
     operations: &[OperationKind::Read, OperationKind::Write],
@@ -61,7 +61,7 @@ struct Options {}
 planted_bugs! {
     { workload: "causal",
       anomalies: &["write-co-read", "write-co-init-read", "lost-own-write", "non-monotonic-read"] }
-    // Shows if writes of different nodes have different delays.
+    // Only visible if writes from different nodes have different delays.
     IgnoreDependencies {
         name: "ignore-dependencies",
         about: "neither writes nor sessions wait for their dependencies",
@@ -84,25 +84,27 @@ planted_bugs! {
 impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, peers) = (spec.id.clone(), spec.others());
-        Ok(Box::new(CausalKvNode::new(id, peers, Bug::of(spec))))
+        Ok(Box::new(CausalKvNode::new(id, peers, Bug::from_spec(spec))))
     }
 }
 
-/// The interval at which unacknowledged writes are sent again, and waiting sessions are checked.
-const TICK_EVERY: Nanos = 25 * MILLISECOND;
+/// How often unacknowledged writes are retransmitted and waiting requests are checked for timeouts.
+const TICK_INTERVAL: Nanos = 25 * MILLISECOND;
 /// How long a session may wait for its dependencies.
 const WAIT_MAX: Nanos = 150 * MILLISECOND;
 const WAITING_MAX: usize = 10_000;
-/// The most writes in one message, and its approximate maximum size in bytes.
+/// The maximum number of writes in one replication message.
 const WRITES_PER_MESSAGE: usize = 200;
+/// The approximate maximum size of one replication message, in bytes.
 const BYTES_PER_MESSAGE: usize = 256 << 10;
-/// How far writes of one origin may be ahead of the visible ones to be kept.
+/// A remote write is buffered only if its sequence number exceeds that of the latest visible write
+/// from the same node by at most this much.
 const AHEAD_MAX: u64 = 1_000;
-/// The most own writes that a node keeps for others. Then it refuses more.
-const OWN_MAX: usize = 100_000;
+/// The maximum number of unacknowledged local writes. Beyond it, new writes are rejected.
+const UNACKED_MAX: usize = 100_000;
 const KEYS_MAX: usize = 1_000_000;
 const SCALAR_BYTES_MAX: usize = 32 << 10;
-/// The log is compacted when it has this many records in addition to four for each write kept.
+/// The log is compacted when it has more than `4 * live writes + LOG_SLACK` records.
 const LOG_SLACK: usize = 10_000;
 
 #[derive(Serialize, Deserialize)]
@@ -110,10 +112,10 @@ const LOG_SLACK: usize = 10_000;
 enum CausalKvLogRecord {
     /// A write became visible.
     Shown { origin: NodeId, write: CausalWrite },
-    /// Replaces all earlier records: up to where writes are visible. The registers follow, and the
-    /// writes that other nodes may lack.
+    /// The first record of a compacted log. `shown` is the vector clock of the writes that are
+    /// visible. Records for the registers and for the unacknowledged local writes follow.
     Whole { shown: VectorClock },
-    /// A write of the node itself that other nodes may lack.
+    /// A local write that some peer has not acknowledged.
     Kept { write: CausalWrite },
 }
 
@@ -122,7 +124,7 @@ enum CausalKvLogRecord {
 struct DeferredRequest {
     client: NodeId,
     msg_id: Option<u64>,
-    asked: Operation,
+    operation: Operation,
     context: VectorClock,
     until: Nanos,
 }
@@ -136,14 +138,14 @@ struct CausalKvNode {
     clock: HybridClock,
     /// The physical time when the node started.
     epoch: Nanos,
-    /// Its own writes that some peer has not acknowledged.
-    own: BTreeMap<u64, CausalWrite>,
-    /// For each peer, the number up to which it has applied them.
+    /// Local writes that some peer has not acknowledged, by number.
+    unacked: BTreeMap<u64, CausalWrite>,
+    /// For each peer, the highest sequence number of a local write that the peer has acknowledged.
     acked: BTreeMap<NodeId, u64>,
-    /// Writes of others that are not visible yet.
-    held: BTreeMap<NodeId, BTreeMap<u64, CausalWrite>>,
+    /// Remote writes that wait for their dependencies, by origin and number.
+    buffered: BTreeMap<NodeId, BTreeMap<u64, CausalWrite>>,
     waiting: Vec<DeferredRequest>,
-    records: usize,
+    log_length: usize,
 }
 
 impl CausalKvNode {
@@ -157,66 +159,71 @@ impl CausalKvNode {
         }
     }
 
-    /// Whether all of these writes are visible here. The node's own writes always are.
-    fn shows(&self, past: &VectorClock) -> bool {
-        let shown = &self.store.shown;
-        let mut others = past.entries().filter(|(node, _)| **node != self.id);
-        self.bug == Some(Bug::IgnoreDependencies) || others.all(|(node, n)| shown.get(node) >= n)
+    /// Whether all writes in `dependencies` are visible at this node. Writes that originated at
+    /// this node always count as visible.
+    fn has_applied_all(&self, dependencies: &VectorClock) -> bool {
+        let visible = &self.store.visible;
+        let mut others = dependencies.entries().filter(|(node, _)| **node != self.id);
+        self.bug == Some(Bug::IgnoreDependencies) || others.all(|(node, n)| visible.get(node) >= n)
     }
 
-    fn persist(&mut self, record: &CausalKvLogRecord, out: &mut Outbox) {
-        self.records += 1;
+    /// Logs a record, and compacts the log if most of its records are obsolete.
+    fn persist_and_compact(&mut self, record: &CausalKvLogRecord, out: &mut Outbox) {
+        self.log_length += 1;
         out.persist(record);
-        let kept = self.store.registers.len() + self.own.len();
-        if self.records > kept * 4 + LOG_SLACK {
-            let shown = self.store.shown.clone();
+        let live_writes = self.store.registers.len() + self.unacked.len();
+        if self.log_length > live_writes * 4 + LOG_SLACK {
+            let shown = self.store.visible.clone();
             let registers = self.store.registers.values().cloned();
             let registers =
                 registers.map(|(origin, write)| CausalKvLogRecord::Shown { origin, write });
-            let own = self.own.values().cloned();
-            let own = own.map(|write| CausalKvLogRecord::Kept { write });
-            let whole = std::iter::once(CausalKvLogRecord::Whole { shown });
-            let records: Vec<CausalKvLogRecord> = whole.chain(registers).chain(own).collect();
-            self.records = records.len();
+            let unacked = self.unacked.values().cloned();
+            let unacked = unacked.map(|write| CausalKvLogRecord::Kept { write });
+            let header = std::iter::once(CausalKvLogRecord::Whole { shown });
+            let records: Vec<CausalKvLogRecord> = header.chain(registers).chain(unacked).collect();
+            self.log_length = records.len();
             out.compact(records);
         }
     }
 
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        let asked = operation::parse(body)?;
-        if !matches!(asked, Operation::Read { .. } | Operation::Write { .. }) {
+        let operation = operation::parse(body)?;
+        if !matches!(operation, Operation::Read { .. } | Operation::Write { .. }) {
             return Err(WireError::not_supported(body.kind()));
         }
-        operation::check_size(&asked, SCALAR_BYTES_MAX)?;
+        operation::check_size(&operation, SCALAR_BYTES_MAX)?;
         let context: Option<VectorClock> = body.field(CONTEXT)?;
         let mut context = context.unwrap_or_default();
         context.retain(|node| *node == self.id || self.peers.contains(node));
-        let waiting = DeferredRequest {
+        let request = DeferredRequest {
             client: src.clone(),
             msg_id: body.msg_id(),
-            asked,
+            operation,
             context,
             until: now + WAIT_MAX,
         };
-        if self.shows(&waiting.context) {
-            self.answer(waiting, now, out);
+        // A session that moved here may have seen writes that this node lacks. Serving it now would
+        // break read-your-writes and monotonic reads, so it waits.
+        if self.has_applied_all(&request.context) {
+            self.execute_request(request, now, out);
         } else if self.waiting.len() >= WAITING_MAX {
-            return Err(behind());
+            return Err(replica_behind_error());
         } else {
-            self.waiting.push(waiting);
+            self.waiting.push(request);
         }
         Ok(())
     }
 
-    fn answer(&mut self, waiting: DeferredRequest, now: Nanos, out: &mut Outbox) {
-        let mut past = waiting.context;
-        let answer = match &waiting.asked {
-            Operation::Write { .. } if self.is_full() => {
-                Err(WireError::unavailable("too many keys, or writes to send"))
-            }
+    /// Executes a request whose dependencies are visible, and replies with the session's new context.
+    fn execute_request(&mut self, request: DeferredRequest, now: Nanos, out: &mut Outbox) {
+        let mut past = request.context;
+        let answer = match &request.operation {
+            Operation::Write { .. } if self.is_full() => Err(WireError::unavailable(
+                "write rejected: the limit on keys or on unreplicated writes is reached",
+            )),
             Operation::Write { key, value } => {
-                let number = self.store.shown.get(&self.id).saturating_add(1);
+                let number = self.store.visible.get(&self.id).saturating_add(1);
                 let write = CausalWrite {
                     number,
                     after: past.clone(),
@@ -224,12 +231,14 @@ impl CausalKvNode {
                     value: value.clone(),
                     at: self.clock.tick(self.epoch.saturating_add(now)),
                 };
-                self.write(write, out);
+                self.commit_write(write, out);
                 past.raise(&self.id, number);
                 Ok(Answer::Done)
             }
             other => {
                 let version = other.key().and_then(|key| self.store.registers.get(key));
+                // Reading a value makes the session depend on that write and, transitively, on its
+                // dependencies.
                 if let Some((origin, write)) = version {
                     past.merge(&write.after);
                     past.raise(origin, write.number);
@@ -238,162 +247,180 @@ impl CausalKvNode {
             }
         };
         let answer = match answer {
-            Ok(answer) => operation::reply(&waiting.asked, &answer),
+            Ok(answer) => operation::reply(&request.operation, &answer),
             Err(error) => error.body(),
         };
         let answer = answer.with(CONTEXT, json!(past));
-        out.send(&waiting.client, answer.in_reply(waiting.msg_id));
+        out.send(&request.client, answer.in_reply(request.msg_id));
     }
 
     fn is_full(&self) -> bool {
-        self.own.len() >= OWN_MAX || self.store.registers.len() >= KEYS_MAX
+        self.unacked.len() >= UNACKED_MAX || self.store.registers.len() >= KEYS_MAX
     }
 
-    /// Makes a write at this node: it is durable and visible here at once, and sent to all others.
-    fn write(&mut self, write: CausalWrite, out: &mut Outbox) {
+    /// Commits a local write: logs it, makes it visible at once, and sends it to all peers.
+    fn commit_write(&mut self, write: CausalWrite, out: &mut Outbox) {
         for peer in &self.peers {
-            out.send(peer, writes(std::slice::from_ref(&write)));
+            out.send(peer, writes_message(std::slice::from_ref(&write)));
         }
         if !self.peers.is_empty() {
-            self.own.insert(write.number, write.clone());
+            self.unacked.insert(write.number, write.clone());
         }
-        self.show(&self.id.clone(), write, out);
+        self.apply_write(&self.id.clone(), write, out);
     }
 
-    fn show(&mut self, origin: &NodeId, write: CausalWrite, out: &mut Outbox) {
+    fn apply_write(&mut self, origin: &NodeId, write: CausalWrite, out: &mut Outbox) {
+        // Later local writes must get larger timestamps, so that last-writer-wins never prefers a
+        // cause to its effect.
         self.clock.observe(write.at, 0);
-        self.store.show(origin, &write);
+        self.store.apply_write(origin, &write);
         let origin = origin.clone();
-        self.persist(&CausalKvLogRecord::Shown { origin, write }, out);
+        self.persist_and_compact(&CausalKvLogRecord::Shown { origin, write }, out);
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
             "writes" => {
                 for write in body.field::<Vec<CausalWrite>>("writes")? {
-                    self.hold(src, write);
+                    self.buffer_write(src, write);
                 }
-                self.show_all(now, out);
-                let until = self.store.shown.get(src);
+                self.apply_ready_writes(now, out);
+                // The acknowledgement is cumulative and covers only writes that are applied and
+                // logged.
+                let until = self.store.visible.get(src);
                 out.send(src, MessageBody::new("ack").with("until", until));
             }
-            "ack" => self.acknowledged(src, body.field("until")?),
+            "ack" => self.handle_ack(src, body.field("until")?),
             _ => {}
         }
         Ok(())
     }
 
-    /// Keeps a write until all its dependencies are visible.
-    fn hold(&mut self, origin: &NodeId, mut write: CausalWrite) {
-        let shown = self.store.shown.get(origin);
-        let ahead = shown.saturating_add(1)..=shown.saturating_add(AHEAD_MAX);
-        if ahead.contains(&write.number) {
+    /// Buffers a remote write until its dependencies are visible. Ignores writes that are already
+    /// applied.
+    fn buffer_write(&mut self, origin: &NodeId, mut write: CausalWrite) {
+        let visible = self.store.visible.get(origin);
+        let window = visible.saturating_add(1)..=visible.saturating_add(AHEAD_MAX);
+        if window.contains(&write.number) {
             let known = |node: &NodeId| *node == self.id || self.peers.contains(node);
             write.after.retain(known);
-            let held = self.held.entry(origin.clone()).or_default();
-            held.insert(write.number, write);
+            let buffered = self.buffered.entry(origin.clone()).or_default();
+            buffered.insert(write.number, write);
         }
     }
 
-    /// Applies all held writes whose dependencies are visible, then answers who waited.
-    fn show_all(&mut self, now: Nanos, out: &mut Outbox) {
-        let mut any = false;
-        while let Some((origin, write)) = self.next_held() {
-            self.show(&origin, write, out);
-            any = true;
+    /// Applies all buffered writes whose dependencies are visible, then serves the requests that
+    /// waited for them.
+    fn apply_ready_writes(&mut self, now: Nanos, out: &mut Outbox) {
+        let mut has_applied = false;
+        while let Some((origin, write)) = self.take_ready_write() {
+            self.apply_write(&origin, write, out);
+            has_applied = true;
         }
-        if any {
+        if has_applied {
             let waiting = std::mem::take(&mut self.waiting);
-            for one in waiting {
-                match self.shows(&one.context) {
-                    true => self.answer(one, now, out),
-                    false => self.waiting.push(one),
+            for request in waiting {
+                match self.has_applied_all(&request.context) {
+                    true => self.execute_request(request, now, out),
+                    false => self.waiting.push(request),
                 }
             }
         }
     }
 
-    /// Removes and returns a held write that can be applied now.
-    fn next_held(&mut self) -> Option<(NodeId, CausalWrite)> {
-        let ready = self.held.iter().find_map(|(origin, held)| {
-            let next = self.store.shown.get(origin).saturating_add(1);
-            let write = held.get(&next)?;
-            self.shows(&write.after).then(|| (origin.clone(), next))
+    /// Removes and returns a buffered write that can be applied now.
+    fn take_ready_write(&mut self) -> Option<(NodeId, CausalWrite)> {
+        let ready = self.buffered.iter().find_map(|(origin, buffered)| {
+            // The causal delivery condition: the write is the next one from its origin, and
+            // everything that it depends on is visible.
+            let next = self.store.visible.get(origin).saturating_add(1);
+            let write = buffered.get(&next)?;
+            self.has_applied_all(&write.after)
+                .then(|| (origin.clone(), next))
         });
         let (origin, number) = ready?;
-        let held = self.held.get_mut(&origin)?;
-        let write = held.remove(&number)?;
+        let buffered = self.buffered.get_mut(&origin)?;
+        let write = buffered.remove(&number)?;
         Some((origin, write))
     }
 
-    fn acknowledged(&mut self, peer: &NodeId, until: u64) {
+    /// Records that `peer` has all local writes up to `until`, and drops those that every peer has.
+    fn handle_ack(&mut self, peer: &NodeId, until: u64) {
         if let Some(acked) = self.acked.get_mut(peer) {
             *acked = until.max(*acked);
         }
-        let all = self.acked.values().min().copied().unwrap_or(u64::MAX);
-        self.own = self.own.split_off(&all.saturating_add(1));
+        let acked_by_all = self.acked.values().min().copied().unwrap_or(u64::MAX);
+        self.unacked = self.unacked.split_off(&acked_by_all.saturating_add(1));
     }
 
-    fn send_again(&self, peer: &NodeId, out: &mut Outbox) {
+    fn resend_unacked_writes(&self, peer: &NodeId, out: &mut Outbox) {
         let acked = self.acked.get(peer).copied().unwrap_or(0);
-        let mut room = BYTES_PER_MESSAGE;
+        let mut bytes_left = BYTES_PER_MESSAGE;
         let mut batch: Vec<CausalWrite> = Vec::new();
-        for write in self.own.range(acked.saturating_add(1)..).map(|own| own.1) {
+        for write in self
+            .unacked
+            .range(acked.saturating_add(1)..)
+            .map(|(_, w)| w)
+        {
             let size = serde_json::to_string(write).map_or(0, |text| text.len());
-            if room < size || batch.len() >= WRITES_PER_MESSAGE {
+            if bytes_left < size || batch.len() >= WRITES_PER_MESSAGE {
                 break;
             }
-            room -= size;
+            bytes_left -= size;
             batch.push(write.clone());
         }
         if !batch.is_empty() {
-            out.send(peer, writes(&batch));
+            out.send(peer, writes_message(&batch));
         }
     }
 
-    fn tick(&mut self, now: Nanos, out: &mut Outbox) {
-        out.timer(now + TICK_EVERY, 0);
+    /// Resends unacknowledged writes, and rejects the requests that have waited too long.
+    fn resend_and_expire(&mut self, now: Nanos, out: &mut Outbox) {
+        out.timer(now + TICK_INTERVAL, 0);
         for peer in &self.peers {
-            self.send_again(peer, out);
+            self.resend_unacked_writes(peer, out);
         }
-        let (late, waiting) = std::mem::take(&mut self.waiting)
+        let (expired, waiting) = std::mem::take(&mut self.waiting)
             .into_iter()
-            .partition(|one| one.until <= now);
+            .partition(|request| request.until <= now);
         self.waiting = waiting;
-        let late: Vec<DeferredRequest> = late;
-        for one in late {
-            out.send(&one.client, behind().body().in_reply(one.msg_id));
+        let expired: Vec<DeferredRequest> = expired;
+        for request in expired {
+            out.send(
+                &request.client,
+                replica_behind_error().body().in_reply(request.msg_id),
+            );
         }
     }
 }
 
-fn writes(writes: &[CausalWrite]) -> MessageBody {
+fn writes_message(writes: &[CausalWrite]) -> MessageBody {
     MessageBody::new("writes").with("writes", json!(writes))
 }
 
-fn behind() -> WireError {
-    WireError::unavailable("this node does not have everything yet that the session has seen")
+fn replica_behind_error() -> WireError {
+    WireError::unavailable("this node has not yet received all writes that the session has seen")
 }
 
 impl Machine for CausalKvNode {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
-        self.records += 1;
+        self.log_length += 1;
         let (origin, write) = match serde_json::from_slice(record)? {
             CausalKvLogRecord::Whole { shown } => {
-                self.store.shown.merge(&shown);
+                self.store.visible.merge(&shown);
                 return Ok(());
             }
             CausalKvLogRecord::Kept { write } => {
-                self.own.insert(write.number, write);
+                self.unacked.insert(write.number, write);
                 return Ok(());
             }
             CausalKvLogRecord::Shown { origin, write } => (origin, write),
         };
         self.clock.observe(write.at, 0);
-        self.store.show(&origin, &write);
+        self.store.apply_write(&origin, &write);
         if origin == self.id && !self.peers.is_empty() {
-            self.own.insert(write.number, write);
+            self.unacked.insert(write.number, write);
         }
         Ok(())
     }
@@ -403,54 +430,62 @@ impl Machine for CausalKvNode {
             Input::Start => {
                 if self.bug == Some(Bug::LostClock) {
                     self.clock = HybridClock::new();
-                    self.store.shown.retain(|node| *node != self.id);
-                    self.own.clear();
+                    self.store.visible.retain(|node| *node != self.id);
+                    self.unacked.clear();
                 }
+                // The monotonic clock restarts at 0, so continue from the latest logged timestamp.
                 self.epoch = self.clock.latest().wall;
-                self.tick(now, out);
+                self.resend_and_expire(now, out);
             }
             Input::Message(message) => {
                 let is_peer = self.peers.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
-            Input::Timer(_) => self.tick(now, out),
-            Input::Link { peer, up: true } => self.send_again(&peer, out),
+            Input::Timer(_) => self.resend_and_expire(now, out),
+            Input::Link { peer, up: true } => self.resend_unacked_writes(&peer, out),
             Input::Link { up: false, .. } => {}
         }
     }
 
     fn status(&self, _now: Nanos) -> Status {
-        let held: usize = self.held.values().map(BTreeMap::len).sum();
-        let detail = format!("{held} writes and {} sessions wait", self.waiting.len());
+        let buffered: usize = self.buffered.values().map(BTreeMap::len).sum();
+        let detail = format!(
+            "{buffered} writes and {} sessions await their dependencies",
+            self.waiting.len()
+        );
         Status::new(true, "replica", detail)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct CausalWrite {
-    /// Its number among the writes of its origin, from 1.
+    /// The write's sequence number at its origin, starting at 1.
     number: u64,
-    /// Its dependencies: all that its session had seen.
+    /// The write's causal dependencies: all writes that its session had read or made before it.
     after: VectorClock,
     key: Scalar,
     value: Scalar,
-    /// Its place among concurrent writes.
+    /// The timestamp that orders concurrent writes.
     at: HybridTimestamp,
 }
 
 #[derive(Debug, Default)]
 struct CausalStore {
     registers: BTreeMap<Scalar, (NodeId, CausalWrite)>,
-    /// For each origin, all writes up to this number are visible.
-    shown: VectorClock,
+    /// For each origin node, the sequence number up to which all of that node's writes are visible
+    /// here.
+    visible: VectorClock,
 }
 
 impl CausalStore {
-    /// Applies a write, unless the register has a later one: by clock, then by origin.
-    fn show(&mut self, origin: &NodeId, write: &CausalWrite) {
-        self.shown.raise(origin, write.number);
+    /// Applies a write. The last writer wins: by timestamp, with ties broken by origin.
+    fn apply_write(&mut self, origin: &NodeId, write: &CausalWrite) {
+        self.visible.raise(origin, write.number);
         let known = self.registers.get(&write.key);
-        if known.is_none_or(|(of, own)| (own.at, of) < (write.at, origin)) {
+        if known.is_none_or(|(current_origin, current)| {
+            (current.at, current_origin) < (write.at, origin)
+        }) {
             let version = (origin.clone(), write.clone());
             self.registers.insert(write.key.clone(), version);
         }

@@ -1,21 +1,22 @@
 //! Hybrid logical clocks: Kulkarni, Demirbas, Madappa, Avva and Leone, "Logical physical clocks"
 //! (OPODIS 2014).
 //!
-//! A timestamp is the largest known physical time, with a counter for events at the same time. An
-//! effect has a larger timestamp than its cause, even if the physical clocks differ. A timestamp is
-//! no further from physical time than the physical clocks are from each other.
+//! A timestamp consists of the largest physical time that the node knows of, and a counter that
+//! orders events with the same physical time. An effect has a larger timestamp than its cause, even
+//! if the physical clocks differ. The distance between a timestamp and physical time is bounded by
+//! the skew between the nodes' physical clocks.
 
 use tribunal_results::Nanos;
-use tribunal_results::message::HybridTimestamp;
+use tribunal_results::history::message::HybridTimestamp;
 
-/// The clock of one node.
+/// The hybrid logical clock of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HybridClock {
     latest: HybridTimestamp,
 }
 
 impl HybridClock {
-    /// A clock without events.
+    /// Creates a clock at time zero.
     pub const fn new() -> Self {
         let latest = HybridTimestamp {
             wall: 0,
@@ -29,23 +30,25 @@ impl HybridClock {
         self.latest
     }
 
-    /// The timestamp of a local event at a physical time: larger than all before.
+    /// Returns the timestamp for a local event, which is larger than all earlier ones.
     pub fn tick(&mut self, physical: Nanos) -> HybridTimestamp {
-        self.advance(self.latest, physical)
+        self.advance_past(self.latest, physical)
     }
 
-    /// The timestamp for the receipt of a message from `remote`: larger than that, too.
+    /// Returns the timestamp for the receipt of a message, which is larger than `remote` and all
+    /// earlier ones.
     pub fn observe(&mut self, remote: HybridTimestamp, physical: Nanos) -> HybridTimestamp {
-        self.advance(self.latest.max(remote), physical)
+        self.advance_past(self.latest.max(remote), physical)
     }
 
-    /// The smallest timestamp that is larger than `last` and not before the physical time.
-    fn advance(&mut self, last: HybridTimestamp, physical: Nanos) -> HybridTimestamp {
+    /// Advances to the smallest timestamp that is larger than `last` and not before `physical`.
+    fn advance_past(&mut self, last: HybridTimestamp, physical: Nanos) -> HybridTimestamp {
         let fresh = HybridTimestamp {
             wall: physical,
             logical: 0,
         };
-        // A full counter is carried over. Only a peer that sends wrong timestamps can fill it.
+        // If the logical counter overflows, carry into the wall time. Only a faulty peer's
+        // timestamp can cause such an overflow.
         let next = match last.logical.checked_add(1) {
             Some(logical) => HybridTimestamp { logical, ..last },
             None => HybridTimestamp {
@@ -53,6 +56,8 @@ impl HybridClock {
                 logical: 0,
             },
         };
+        // Use physical time if it is ahead of the last timestamp. If the physical clock has stalled
+        // or gone back, increment the logical counter instead.
         self.latest = if physical > last.wall { fresh } else { next };
         self.latest
     }
@@ -73,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_physical_time_and_counts_when_that_stands_still_or_goes_back() {
+    fn the_counter_advances_when_physical_time_stalls_or_goes_back() {
         let mut clock = HybridClock::new();
         assert_eq!(clock.tick(10), stamp(10, 0));
         assert_eq!(clock.tick(10), stamp(10, 1));
@@ -93,12 +98,12 @@ mod tests {
             carried = clock.tick(physical);
             assert!(carried > received);
         }
-        // Once physical time has caught up, nothing of the detour is left.
+        // Once physical time has caught up, the logical counter resets.
         assert_eq!(clocks[3].tick(12), stamp(12, 0));
     }
 
     #[test]
-    fn a_receipt_is_later_than_both_what_was_known_and_what_was_carried() {
+    fn a_receipt_is_later_than_the_local_and_remote_timestamps() {
         let mut clock = HybridClock::new();
         clock.observe(stamp(20, 5), 1);
         assert_eq!(clock.latest(), stamp(20, 6));
@@ -108,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_that_a_peer_has_filled_is_carried_over() {
+    fn counter_overflow_carries_into_the_wall_time() {
         let mut clock = HybridClock::new();
         let full = stamp(7, u64::MAX);
         assert!(clock.observe(full, 0) > full);

@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum of a clock, so that a single wrong message cannot exhaust it.
+/// The maximum clock value. The cap prevents a huge time in a faulty peer's message from
+/// overflowing the clock.
 pub const TIME_MAX: u64 = 1 << 53;
 
 /// A counter that increases with every event of its process.
@@ -16,7 +17,7 @@ pub struct LamportClock {
 }
 
 impl LamportClock {
-    /// A clock that starts at a time: 0 for a new process, or the time that survived a crash.
+    /// Creates a clock at `time`: 0 for a new process, or the time recovered after a crash.
     pub const fn at(time: u64) -> Self {
         Self { time }
     }
@@ -26,44 +27,48 @@ impl LamportClock {
         self.time
     }
 
-    /// The time of a new local event, or of a message to send.
+    /// Advances the clock for a local event or a send, and returns the new time.
     pub fn tick(&mut self) -> u64 {
         self.time = self.time.saturating_add(1).min(TIME_MAX);
         self.time
     }
 
-    /// Merges a received time without an event of its own. Later events get later times.
-    pub const fn observe(&mut self, told: u64) {
-        let told = if told < TIME_MAX { told } else { TIME_MAX };
-        if self.time < told {
-            self.time = told;
+    /// Raises the clock to at least the `remote` time, without incrementing it. Later local events
+    /// get times above `remote`.
+    pub const fn observe(&mut self, remote: u64) {
+        let remote = if remote < TIME_MAX { remote } else { TIME_MAX };
+        if self.time < remote {
+            self.time = remote;
         }
     }
 
-    /// The time at which a message from `sent` is received: later than all before.
+    /// Advances the clock for the receipt of a message stamped `sent`. Returns the new time, which
+    /// is later than `sent` and all earlier events.
     pub fn witness(&mut self, sent: u64) -> u64 {
         self.observe(sent);
         self.tick()
     }
 }
 
-/// The time of an event with its process, which orders events of equal time.
+/// A Lamport time plus a process number, which breaks ties and makes the order total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LamportTimestamp {
-    /// The time at the process.
+    /// The value of the process's Lamport clock.
     pub time: u64,
     /// The number of the process, from 0.
     pub process: u64,
 }
 
 impl LamportTimestamp {
-    /// The timestamp as one number in the same order; `None` if it would overflow.
+    /// Encodes the timestamp as one integer, preserving the order of timestamps. `processes` is the
+    /// total number of processes. Returns `None` on overflow, or if this timestamp's process number
+    /// is not below `processes`.
     pub fn to_number(self, processes: u64) -> Option<u64> {
         let base = self.time.checked_mul(processes)?;
         (self.process < processes).then(|| base.checked_add(self.process))?
     }
 
-    /// The timestamp of a number from [`to_number`](Self::to_number).
+    /// Decodes a number made by [`to_number`](Self::to_number).
     pub fn from_number(number: u64, processes: u64) -> Option<Self> {
         Some(Self {
             time: number.checked_div(processes)?,
@@ -83,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_arrives_later_than_it_was_sent_and_than_all_before() {
+    fn a_receipt_is_later_than_its_send_and_all_earlier_events() {
         let mut clock = LamportClock::at(5);
         assert_eq!(clock.witness(3), 6);
         assert_eq!(clock.witness(9), 10);
@@ -91,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_observed_is_earlier_than_what_comes_next() {
+    fn the_next_tick_is_later_than_an_observed_time() {
         let mut clock = LamportClock::at(5);
         clock.observe(3);
         assert_eq!(clock.time(), 5);
@@ -100,22 +105,24 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_lies_does_not_overflow() {
+    fn a_huge_remote_time_does_not_overflow_the_clock() {
         let mut clock = LamportClock::default();
         assert_eq!(clock.witness(u64::MAX), TIME_MAX);
         assert_eq!(clock.tick(), TIME_MAX);
     }
 
-    /// The cause comes before the effect whatever way messages take, and no two stamps are equal.
+    /// Causes precede their effects for any pattern of messages, and no two stamps are equal.
     #[test]
-    fn stamps_order_all_events_as_causes_do() {
+    fn timestamps_are_unique_and_respect_causality() {
         const PROCESSES: u64 = 4;
         let mut clocks = [LamportClock::default(); PROCESSES as usize];
         let mut stamps = Vec::new();
-        let mut draw = 1_u64;
+        let mut random = 1_u64;
         for _ in 0..2_000 {
-            draw = draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let (from, to) = ((draw >> 33) % PROCESSES, (draw >> 43) % PROCESSES);
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            let (from, to) = ((random >> 33) % PROCESSES, (random >> 43) % PROCESSES);
             let sent = clocks[from as usize].tick();
             stamps.push((sent, from));
             if from != to {
@@ -140,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_number_says_so() {
+    fn timestamps_that_cannot_be_encoded_give_none() {
         let stamp = |time, process| LamportTimestamp { time, process };
         assert_eq!(stamp(u64::MAX, 0).to_number(3), None);
         assert_eq!(stamp(1, 3).to_number(3), None);

@@ -1,9 +1,9 @@
 //! Vector clocks: Fidge, "Timestamps in message-passing systems that preserve the partial
 //! ordering" (1988); Mattern, "Virtual time and global states of distributed systems" (1989).
 //!
-//! There is one counter for each node: how many of its events are known. An event is a cause of
-//! another if and only if its clock is smaller. Used for the updates that a replica has, such
-//! vectors are called version vectors.
+//! The clock has one counter per node: the number of that node's events that are known. An event
+//! happened before another if and only if its clock is smaller. When the counters track the updates
+//! that a replica has applied, the clock is called a version vector.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -17,29 +17,29 @@ use tribunal_results::NodeId;
 pub struct VectorClock(BTreeMap<NodeId, u64>);
 
 impl VectorClock {
-    /// A clock without events.
+    /// Creates a clock with all counters at zero.
     pub const fn new() -> Self {
         Self(BTreeMap::new())
     }
 
-    /// How many events of a node are known.
+    /// The number of known events of `node`.
     pub fn get(&self, node: &NodeId) -> u64 {
         self.0.get(node).copied().unwrap_or(0)
     }
 
-    /// Every node of which an event is known, with their number, in order.
+    /// The non-zero counters, ordered by node.
     pub fn entries(&self) -> impl Iterator<Item = (&NodeId, u64)> {
         self.0.iter().map(|(node, count)| (node, *count))
     }
 
-    /// Adds an event of a node, and returns its number.
+    /// Increments the counter of `node` for a new event, and returns the new count.
     pub fn tick(&mut self, node: &NodeId) -> u64 {
         let next = self.get(node).saturating_add(1);
         self.raise(node, next);
         next
     }
 
-    /// Records that at least this many events of a node are known.
+    /// Raises the counter of `node` to at least `count`.
     pub fn raise(&mut self, node: &NodeId, count: u64) {
         if count > self.get(node) {
             self.0.insert(node.clone(), count);
@@ -53,7 +53,7 @@ impl VectorClock {
         }
     }
 
-    /// Whether this clock includes everything in the other one, which is then equal or smaller.
+    /// Whether every counter is at least as large as in `other`.
     pub fn covers(&self, other: &Self) -> bool {
         other.entries().all(|(node, count)| self.get(node) >= count)
     }
@@ -65,7 +65,7 @@ impl VectorClock {
 }
 
 impl PartialOrd for VectorClock {
-    /// Smaller if it is a cause; `None` if the two are concurrent.
+    /// The happened-before order. `None` means that the clocks are concurrent.
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         match (other.covers(self), self.covers(other)) {
             (true, true) => Some(Ordering::Equal),
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn an_effect_is_greater_than_its_cause_and_what_is_neither_is_concurrent() {
+    fn clocks_order_causal_events_but_not_concurrent_ones() {
         let (a, b) = (node("a"), node("b"));
         let mut at_a = VectorClock::new();
         let mut at_b = VectorClock::new();
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn merging_is_commutative_associative_and_idempotent() {
-        let of = |counts: [u64; 3]| {
+        let clock_of = |counts: [u64; 3]| {
             let mut clock = VectorClock::new();
             for (name, count) in ["a", "b", "c"].into_iter().zip(counts) {
                 clock.raise(&node(name), count);
@@ -116,15 +116,19 @@ mod tests {
             both.merge(y);
             both
         };
-        let (x, y, z) = (of([1, 0, 5]), of([2, 3, 0]), of([0, 4, 4]));
+        let (x, y, z) = (
+            clock_of([1, 0, 5]),
+            clock_of([2, 3, 0]),
+            clock_of([0, 4, 4]),
+        );
         assert_eq!(join(&x, &y), join(&y, &x));
         assert_eq!(join(&join(&x, &y), &z), join(&x, &join(&y, &z)));
         assert_eq!(join(&x, &x), x);
-        assert_eq!(join(&x, &y), of([2, 3, 5]));
+        assert_eq!(join(&x, &y), clock_of([2, 3, 5]));
     }
 
     #[test]
-    fn a_zero_is_as_good_as_no_entry() {
+    fn a_zero_counter_equals_a_missing_entry() {
         let mut zero = VectorClock::new();
         zero.raise(&node("a"), 0);
         assert_eq!(zero, VectorClock::new());
@@ -132,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_as_an_object_of_counts() {
+    fn a_clock_serializes_as_an_object_of_counts() {
         let mut clock = VectorClock::new();
         clock.tick(&node("n1"));
         let text = serde_json::to_string(&clock).unwrap();

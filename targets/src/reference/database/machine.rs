@@ -1,44 +1,48 @@
-//! A node: runs its clients' transactions on its own copy. The first node is the primary as well.
+//! A database node. It runs its clients' transactions on its own replica; the first node is also
+//! the primary.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribunal_results::{Answer, NodeId, Operation, ReadObservation};
+use tribunal_results::{Answer, NodeId, Operation};
 
 use super::front::LocalTransactions;
 use super::primary::{CommitDecision, CommitRequest, DatabasePrimary, WriteSet};
 use super::{Bug, Options};
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
 use crate::node::wire::{ErrorCode, Message, MessageBody, WireError, operation};
-use crate::node::{Input, MILLISECOND, Machine, Nanos, Outbox, Status, deliver};
+use crate::node::{HandlerResult, Input, MILLISECOND, Machine, Nanos, Outbox, Status, deliver};
 use crate::reference::transaction::to_json;
 
 /// How often a node asks the primary for commits that it may have missed.
-const SYNC_EVERY: Nanos = 40 * MILLISECOND;
-/// The timer for this. The timers of transactions have the numbers of the transactions.
+const SYNC_INTERVAL: Nanos = 40 * MILLISECOND;
+/// The id of the sync timer. A transaction's timer has the transaction's number as its id.
 const SYNC_TIMER: u64 = u64::MAX - 1;
-/// The primary's log is compacted after this many refusals.
+/// The primary compacts its log after it has logged this many aborted transactions.
 const REFUSALS_MAX: usize = 20_000;
 
-/// At the primary the whole database, at other nodes only the number of starts.
+/// A log record. The primary logs the whole database. Other nodes log only how often they have
+/// started.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
 enum DatabaseLogRecord {
     Started {
         times: u64,
     },
-    /// Primary: the members of the database.
+    /// Written by the primary: the nodes that are members of the database.
     Members {
         nodes: BTreeSet<NodeId>,
     },
-    /// Primary: the transaction of that node made the next version.
+    /// Written by the primary: this transaction of `node` committed, and created the next database
+    /// version.
     Committed {
         node: NodeId,
         txn: u64,
         writes: WriteSet,
     },
-    /// Primary: the transaction of that node was refused for good.
+    /// Written by the primary: this transaction of `node` was aborted, so a retransmitted commit
+    /// request for it must be rejected too.
     Refused {
         node: NodeId,
         txn: u64,
@@ -54,11 +58,12 @@ pub(super) struct DatabaseNode {
     front: LocalTransactions,
     heartbeat: Heartbeat,
     starts: u64,
-    /// Whether this node is a member of the database, if the primary has said so.
-    joined: Option<bool>,
-    /// The primary's version when it first answered after the last start. Until the copy has
-    /// reached it, the copy may be older than what clients of this node have seen.
-    catch_up: Option<u64>,
+    /// Whether this node is a member of the database; `None` until the primary has answered.
+    is_member: Option<bool>,
+    /// The database version that the primary reported in its first reply after this node started.
+    /// This node serves no clients until its replica reaches that version, since they may already
+    /// have seen newer data.
+    catch_up_to: Option<u64>,
     refusals: usize,
 }
 
@@ -76,49 +81,52 @@ impl DatabaseNode {
             leader,
             primary,
             starts: 0,
-            joined: is_primary.then_some(true),
-            catch_up: is_primary.then_some(0),
+            is_member: is_primary.then_some(true),
+            catch_up_to: is_primary.then_some(0),
             refusals: 0,
         }
     }
 
-    fn reaches_primary(&self, now: Nanos) -> bool {
+    fn can_reach_primary(&self, now: Nanos) -> bool {
         self.primary.is_some() || self.heartbeat.is_alive(&self.leader, now)
     }
 
-    fn serves(&self) -> bool {
+    fn is_caught_up_member(&self) -> bool {
         let newest = self.front.versions.newest;
-        self.joined == Some(true) && self.catch_up.is_some_and(|version| version <= newest)
+        self.is_member == Some(true) && self.catch_up_to.is_some_and(|version| version <= newest)
     }
 
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
-            "custom" => self.administer(src, body, out),
-            _ => self.begin(src, body, now, out),
+            "custom" => self.change_membership(src, body, out),
+            _ => self.begin_transaction(src, body, now, out),
         }
     }
 
-    fn begin(
+    fn begin_transaction(
         &mut self,
         client: &NodeId,
         body: &MessageBody,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<(), WireError> {
-        if !self.serves() {
-            let text = format!("{} does not belong to the database, or not yet", self.id);
+        if !self.is_caught_up_member() {
+            let text = format!(
+                "{} is not a database member, or is still catching up",
+                self.id
+            );
             return Err(WireError::unavailable(text));
         }
-        let number = self
-            .front
-            .begin(client, body, self.reaches_primary(now), now)?;
-        self.advance(number, now, out);
+        let number =
+            self.front
+                .begin_transaction(client, body, self.can_reach_primary(now), now)?;
+        self.advance_transaction(number, now, out);
         Ok(())
     }
 
-    fn advance(&mut self, number: u64, now: Nanos, out: &mut Outbox) {
-        if let Some(request) = self.front.advance(number, now, out) {
+    fn advance_transaction(&mut self, txn_number: u64, now: Nanos, out: &mut Outbox) {
+        if let Some(request) = self.front.run_next_step(txn_number, now, out) {
             let body = MessageBody::new("certify")
                 .with("txn", request.txn)
                 .with("unchanged", to_json(&request.unchanged))
@@ -127,7 +135,7 @@ impl DatabaseNode {
         }
     }
 
-    fn hear(&mut self, message: &Message, _: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, _: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
             "certify" if self.primary.is_some() => {
@@ -136,23 +144,26 @@ impl DatabaseNode {
                     unchanged: body.field("unchanged")?,
                     steps: body.field("steps")?,
                 };
-                self.certify(src, &request, out);
+                self.certify_and_reply(src, &request, out);
             }
-            "fetch" => self.fetched(src, body.field("after")?, body.field("life")?, out),
+            "fetch" => self.handle_fetch(src, body.field("after")?, body.field("life")?, out),
             "certified" if *src == self.leader => {
                 let (number, version) = (body.field("txn")?, body.field("version")?);
-                self.front.committed(number, version, out);
+                self.front.mark_committed(number, version, out);
             }
             "refused" if *src == self.leader => {
                 let code = ErrorCode::from_number(body.field("code")?).unwrap_or(ErrorCode::Abort);
                 let error = WireError::new(code, body.field::<String>("text")?);
-                self.front.refused(body.field("txn")?, &error, out);
+                self.front
+                    .abort_transaction(body.field("txn")?, &error, out);
             }
             "commits" if *src == self.leader && self.primary.is_none() => {
                 let newest = body.field("newest")?;
+                // Only a reply to a fetch since the last restart shows how far to catch up. A
+                // delayed reply from before the restart could report too old a version.
                 if body.field::<Option<u64>>("life")? == Some(self.starts) {
-                    self.joined = Some(true);
-                    self.catch_up.get_or_insert(newest);
+                    self.is_member = Some(true);
+                    self.catch_up_to.get_or_insert(newest);
                 }
                 let commits: Vec<WriteSet> = body.field("commits")?;
                 if self
@@ -160,58 +171,62 @@ impl DatabaseNode {
                     .apply_commits(body.field("after")?, &commits, out)
                     < newest
                 {
-                    self.fetch(out);
+                    self.send_fetch(out);
                 }
             }
-            "outsider" if *src == self.leader => self.joined = Some(false),
+            "outsider" if *src == self.leader => self.is_member = Some(false),
             _ => {}
         }
         Ok(())
     }
 
-    fn fetch(&self, out: &mut Outbox) {
+    fn send_fetch(&self, out: &mut Outbox) {
         let body = MessageBody::new("fetch").with("after", self.front.versions.newest);
         out.send(&self.leader, body.with("life", self.starts));
     }
 
-    /// Primary: sends new commits to a member; tells other nodes that they are no members.
-    fn fetched(&self, node: &NodeId, after: u64, life: u64, out: &mut Outbox) {
+    /// On the primary, sends `node` the commits that follow version `after`. If `node` is not a
+    /// member of the database, replies with an `outsider` message instead.
+    fn handle_fetch(&self, node: &NodeId, after: u64, incarnation: u64, out: &mut Outbox) {
         let Some(primary) = &self.primary else {
             return;
         };
         let body = match primary.members.contains(node) {
             false => MessageBody::new("outsider"),
             true => self
-                .commits(after, &primary.after(after))
-                .with("life", life),
+                .commits_message(after, &primary.commits_after(after))
+                .with("life", incarnation),
         };
         out.send(node, body);
     }
 
-    fn commits(&self, after: u64, commits: &[WriteSet]) -> MessageBody {
+    fn commits_message(&self, after: u64, commits: &[WriteSet]) -> MessageBody {
         MessageBody::new("commits")
             .with("after", after)
             .with("commits", to_json(&commits))
             .with("newest", self.front.versions.newest)
     }
 
-    fn certify(&mut self, node: &NodeId, request: &CommitRequest, out: &mut Outbox) {
+    /// On the primary, decides on a commit request from `node`, logs the decision if necessary, and
+    /// replies.
+    fn certify_and_reply(&mut self, node: &NodeId, request: &CommitRequest, out: &mut Outbox) {
         let Some(primary) = &mut self.primary else {
             return;
         };
-        let answer = match primary.rule(node, request, &self.front.versions) {
+        let answer = match primary.certify_request(node, request, &self.front.versions) {
+            // The transaction may have committed long ago, so no definite reply is safe.
             CommitDecision::Forgotten => return,
             CommitDecision::Committed(version) => {
                 MessageBody::new("certified").with("version", version)
             }
-            CommitDecision::Refused(error, record) => {
+            CommitDecision::Refused(error, must_persist) => {
                 let (node, txn) = (node.clone(), request.txn);
-                if record {
+                if must_persist {
                     out.persist(&DatabaseLogRecord::Refused {
                         node: node.clone(),
                         txn,
                     });
-                    primary.refused(node, txn);
+                    primary.record_refusal(node, txn);
                     self.refusals += 1;
                 }
                 MessageBody::new("refused")
@@ -220,31 +235,34 @@ impl DatabaseNode {
             }
             CommitDecision::Commits(writes) => {
                 let (node, txn) = (node.clone(), request.txn);
-                let version = primary.committed(node.clone(), txn, writes.clone());
+                let version = primary.record_commit(node.clone(), txn, writes.clone());
+                // The commit point: this record is durable before any replica or client learns of
+                // the commit.
                 out.persist(&DatabaseLogRecord::Committed {
                     node,
                     txn,
                     writes: writes.clone(),
                 });
-                self.publish(version, writes, out);
+                self.publish_commit(version, writes, out);
                 MessageBody::new("certified").with("version", version)
             }
         };
         out.send(node, answer.with("txn", request.txn));
     }
 
-    /// Primary: a new version for its own copy and those of all members.
-    fn publish(&mut self, version: u64, writes: WriteSet, out: &mut Outbox) {
+    /// On the primary, applies a newly committed version to the local replica and sends it to all
+    /// members.
+    fn publish_commit(&mut self, version: u64, writes: WriteSet, out: &mut Outbox) {
         let (after, writes) = (version.saturating_sub(1), [writes]);
         self.front.apply_commits(after, &writes, out);
-        let body = self.commits(after, &writes);
+        let body = self.commits_message(after, &writes);
         let members = self.primary.iter().flat_map(|primary| &primary.members);
         for member in members.filter(|member| **member != self.id) {
             out.send(member, body.clone());
         }
     }
 
-    fn administer(
+    fn change_membership(
         &mut self,
         client: &NodeId,
         body: &MessageBody,
@@ -255,12 +273,13 @@ impl DatabaseNode {
             return Err(WireError::not_supported(body.kind()));
         };
         let Some(primary) = &mut self.primary else {
-            let text = format!("ask {}, the primary", self.leader);
+            let text = format!("send membership changes to the primary, {}", self.leader);
             return Err(WireError::unavailable(text));
         };
         let node = value.get("node").and_then(|node| node.as_str());
         let node = self.nodes.iter().find(|known| Some(&***known) == node);
-        let node = node.ok_or_else(|| WireError::malformed("`node` is none of the nodes"))?;
+        let node =
+            node.ok_or_else(|| WireError::malformed("`node` must name a node of the cluster"))?;
         match name.as_str() {
             "add-node" => drop(primary.members.insert(node.clone())),
             "remove-node" if *node == self.id => {
@@ -277,21 +296,24 @@ impl DatabaseNode {
         Ok(())
     }
 
-    fn start(&mut self, now: Nanos, out: &mut Outbox) {
+    fn start_node(&mut self, now: Nanos, out: &mut Outbox) {
         self.starts += 1;
         out.persist(&DatabaseLogRecord::Started { times: self.starts });
-        self.front.start(self.starts << 40);
-        self.sync(now, out);
+        // The primary deduplicates by transaction number, so numbers must not repeat after a restart.
+        self.front.set_next_number(self.starts << 40);
+        self.poll_primary(now, out);
     }
 
-    fn sync(&self, now: Nanos, out: &mut Outbox) {
+    /// Asks the primary for missing commits, and schedules the next poll. Does nothing on the
+    /// primary.
+    fn poll_primary(&self, now: Nanos, out: &mut Outbox) {
         if self.primary.is_none() {
-            self.fetch(out);
-            out.timer(now + SYNC_EVERY, SYNC_TIMER);
+            self.send_fetch(out);
+            out.timer(now + SYNC_INTERVAL, SYNC_TIMER);
         }
     }
 
-    fn compact_log(&mut self, out: &mut Outbox) {
+    fn compact_log_if_due(&mut self, out: &mut Outbox) {
         let Some(primary) = self
             .primary
             .as_ref()
@@ -301,12 +323,14 @@ impl DatabaseNode {
         };
         let started = DatabaseLogRecord::Started { times: self.starts };
         let nodes = primary.members.clone();
-        let ended = primary.log().map(|(node, txn, writes)| match writes {
-            Some(writes) => DatabaseLogRecord::Committed { node, txn, writes },
-            None => DatabaseLogRecord::Refused { node, txn },
-        });
+        let outcomes = primary
+            .decided_transactions()
+            .map(|(node, txn, writes)| match writes {
+                Some(writes) => DatabaseLogRecord::Committed { node, txn, writes },
+                None => DatabaseLogRecord::Refused { node, txn },
+            });
         let first = [started, DatabaseLogRecord::Members { nodes }];
-        out.compact(first.into_iter().chain(ended));
+        out.compact(first.into_iter().chain(outcomes));
         self.refusals = 0;
     }
 }
@@ -324,12 +348,12 @@ impl Machine for DatabaseNode {
             DatabaseLogRecord::Started { .. } => {}
             DatabaseLogRecord::Members { nodes } => primary.members = nodes,
             DatabaseLogRecord::Refused { node, txn } => {
-                primary.refused(node, txn);
+                primary.record_refusal(node, txn);
                 self.refusals += 1;
             }
             DatabaseLogRecord::Committed { node, txn, writes } => {
-                let version = primary.committed(node, txn, writes.clone());
-                self.front.versions.apply(&writes, version);
+                let version = primary.record_commit(node, txn, writes.clone());
+                self.front.versions.apply_commit(&writes, version);
             }
         }
         Ok(())
@@ -338,36 +362,39 @@ impl Machine for DatabaseNode {
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox) {
         self.heartbeat.step(&input, now, out);
         match input {
-            Input::Start => self.start(now, out),
+            Input::Start => self.start_node(now, out),
             Input::Message(message) => {
                 let is_peer = self.nodes.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
-            Input::Timer(SYNC_TIMER) => self.sync(now, out),
+            Input::Timer(SYNC_TIMER) => self.poll_primary(now, out),
             Input::Timer(HEARTBEAT_TIMER) | Input::Link { .. } => {}
-            Input::Timer(number) => self.advance(number, now, out),
+            Input::Timer(number) => self.advance_transaction(number, now, out),
         }
+        // The primary sends commit requests to itself; deliver them without the network.
         while let Some(message) = out.to_itself(&self.id) {
-            self.hear(&message, now, out).unwrap_or_default();
+            self.handle_peer(&message, now, out).unwrap_or_default();
         }
-        self.compact_log(out);
+        self.compact_log_if_due(out);
     }
 
     fn status(&self, now: Nanos) -> Status {
-        let reached = self.reaches_primary(now);
+        let is_reachable = self.can_reach_primary(now);
         let version = self.front.versions.newest;
         Status {
-            // A node that is no member has nothing to wait for.
-            ready: reached && (self.serves() || self.joined == Some(false)),
-            role: match (&self.primary, self.joined) {
+            // A non-member (role `spare`) has no commits to catch up on, so it is ready as soon as
+            // it can reach the primary.
+            ready: is_reachable && (self.is_caught_up_member() || self.is_member == Some(false)),
+            role: match (&self.primary, self.is_member) {
                 (Some(_), _) => "primary".to_owned(),
                 (None, Some(true)) => "replica".to_owned(),
                 (None, _) => "spare".to_owned(),
             },
             leader: Some(self.leader.clone()),
-            detail: match reached {
+            detail: match is_reachable {
                 true => format!("version {version}"),
-                false => format!("version {version}; {} does not answer", self.leader),
+                false => format!("version {version}; primary {} is unreachable", self.leader),
             },
             members: self
                 .primary
@@ -376,6 +403,3 @@ impl Machine for DatabaseNode {
         }
     }
 }
-
-/// What a step finds: the value, and its version.
-pub(super) type VersionedObservation = (ReadObservation, u64);

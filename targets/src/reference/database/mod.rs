@@ -1,5 +1,5 @@
-//! Versioned records on every node, and transactions at the isolation level of the option `level`.
-//! The first node, the primary, certifies them.
+//! A replicated multi-version database with a configurable isolation level (option `level`). The
+//! first node, the primary, certifies transactions.
 //!
 //! Multi-version concurrency control with optimistic certification: Kung and Robinson, *On
 //! Optimistic Methods for Concurrency Control* (TODS 1981), over replicas as in Elnikety,
@@ -24,12 +24,12 @@
 //! |---|---|---|---|
 //! | `certify` | node, primary | `txn`, `unchanged`, `steps` | commit these steps, if these keys are unchanged |
 //! | `certified` | back | `txn`, `version` | it has committed |
-//! | `refused` | back | `txn`, `code`, `text` | it had no effect and never will |
+//! | `refused` | back | `txn`, `code`, `text` | it was aborted, and will never take effect |
 //! | `commits` | primary, members | `after`, `commits`, `newest`, `life` | the writes of the next versions |
 //! | `fetch` | node, primary | `after`, `life` | request the missing commits |
 //! | `outsider` | back | | the receiver is not a member of the database |
 //!
-//! Nodes can be added and removed at runtime: the last `spares` nodes are no members at first. The
+//! Nodes can be added and removed at runtime. The last `spares` nodes start as non-members. The
 //! primary adds and removes members on the `custom` requests `add-node` and `remove-node`, with
 //! `{"node": …}`. A new member fetches all commits before it serves clients.
 //!
@@ -62,15 +62,15 @@ use crate::node::{
     Machine, MemberChange, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure,
 };
 use crate::reference::target::{
-    CRASHES_AND_LOST_MESSAGES, MEMBER_CHANGES, UNLIMITED, faults, planted_bugs, within,
+    CRASHES_AND_LOST_MESSAGES, MEMBER_CHANGES, UNLIMITED, faults, int_in_range, planted_bugs,
 };
 use crate::reference::transaction::{ACCOUNTS_MAX, Bank};
 
-/// The database, as a row of the catalogue.
+/// The `database` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "database",
-    about: "versioned records on every node; transactions at an isolation level of your choice",
-    claims: "the isolation level set by its option `level`; writes need the first node",
+    about: "replicated multi-version store with a configurable isolation level",
+    claims: "isolation as set by the option `level`; writable while the first node is up",
     operations: &[Read, Write, Cas, Transfer, Balances, Txn, Custom],
     survives: faults!(CRASHES_AND_LOST_MESSAGES, MEMBER_CHANGES),
     shape: TopologyShape::Mesh,
@@ -93,13 +93,13 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 struct Options {
     level: DatabaseIsolation,
     /// How long each step of a transaction takes, in milliseconds.
-    #[serde(deserialize_with = "within::<0, 1_000, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<0, 1_000, _, _>")]
     step_ms: u64,
-    /// How many nodes, the last ones, are no members at first.
+    /// The number of nodes, counted from the end of the list, that start as non-members.
     spares: usize,
-    #[serde(deserialize_with = "within::<1, ACCOUNTS_MAX, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<1, ACCOUNTS_MAX, _, _>")]
     accounts: i64,
-    #[serde(deserialize_with = "within::<0, UNLIMITED, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<0, UNLIMITED, _, _>")]
     balance: i64,
 }
 
@@ -142,7 +142,7 @@ planted_bugs! {
         about: "the primary does not check keys that were only read for conflicts",
         anomalies: &["G2-item", "G2-item-realtime", "G-nonadjacent"],
     }
-    // Does not show at levels that certify read-only transactions.
+    // This bug has no effect at isolation levels where the primary certifies read-only transactions.
     FracturedRead {
         name: "fractured-read",
         about: "a read-only transaction reads the newest version at each step, not one snapshot",
@@ -158,6 +158,7 @@ impl NodeOptions for Options {
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());
-        Ok(Box::new(DatabaseNode::new(id, nodes, self, Bug::of(spec))))
+        let node = DatabaseNode::new(id, nodes, self, Bug::from_spec(spec));
+        Ok(Box::new(node))
     }
 }

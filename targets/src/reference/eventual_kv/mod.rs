@@ -2,8 +2,8 @@
 //! every node by gossip.
 //!
 //! Anti-entropy after Demers et al., "Epidemic algorithms for replicated database maintenance"
-//! (PODC 1987), push and pull: a node sends a digest of its updates to one peer after the other.
-//! Both then send each other the missing updates. The digest is a version vector: each origin
+//! (PODC 1987), push and pull: a node sends a digest of its updates to each peer in turn. The two
+//! then exchange the updates that the other lacks. The digest is a version vector: each origin
 //! numbers its updates, and a node applies them without gaps. So messages may be lost, duplicated
 //! or reordered: missing updates are requested again. The objects are those of Shapiro, Preguiça,
 //! Baquero and Zawirski, "Conflict-free replicated data types" (SSS 2011): last-writer-wins
@@ -16,9 +16,9 @@
 //! without a time of day, the physical clock is monotonic, and continues after a restart from the
 //! latest timestamp that the node knows.
 //!
-//! It guarantees no order: reads may miss updates that were acknowledged elsewhere. Of two
-//! concurrent writes to one register, one is lost, as `convergence` allows. Counters and sets lose
-//! nothing.
+//! The store guarantees no ordering: reads may miss updates that were acknowledged by another node.
+//! Of two concurrent writes to one register, one is lost, which the `convergence` checker allows.
+//! Counters and sets lose no updates.
 //!
 //! | message | fields | meaning |
 //! |---|---|---|
@@ -38,23 +38,23 @@ use serde_json::json;
 use tribunal_results::OperationKind::{
     Add, Contains, Count, Generate, Increment, Members, Read, Remove, Write,
 };
-use tribunal_results::message::HybridTimestamp;
+use tribunal_results::history::message::HybridTimestamp;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use self::store::{Delta, Dot, EventualStore, ObjectChange, Update};
 use crate::node::wire::{Message, MessageBody, WireError, operation};
 use crate::node::{
-    Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox, ReferenceTarget, Status,
-    TopologyShape, configure, deliver,
+    HandlerResult, Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox,
+    ReferenceTarget, Status, TopologyShape, configure, deliver,
 };
 use crate::reference::clock::{HybridClock, VectorClock};
 use crate::reference::target::{CRASHES_AND_LOST_MESSAGES, faults, planted_bugs};
 
-/// The eventually consistent store, as a row of the catalogue.
+/// The `eventual-kv` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "eventual-kv",
-    about: "registers, counters and sets that merge (CRDTs), replicated by gossip",
+    about: "CRDT registers, counters and sets, replicated by gossip",
     claims: "always available; replicas converge once updates stop; no acknowledged addition or \
              increment is lost; identifiers are unique",
     operations: &[
@@ -91,33 +91,38 @@ planted_bugs! {
 impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, peers) = (spec.id.clone(), spec.others());
-        Ok(Box::new(EventualKvNode::new(id, peers, Bug::of(spec))))
+        let node = EventualKvNode::new(id, peers, Bug::from_spec(spec));
+        Ok(Box::new(node))
     }
 }
 
 const GOSSIP_TIMER: u64 = 0;
 /// How often a node sends its digest to one of its peers, each in turn.
-const GOSSIP_EVERY: Nanos = 20 * MILLISECOND;
-/// A peer that was silent for this long counts as lost, until it sends a message again.
-const SILENCE_MAX: Nanos = 350 * MILLISECOND;
-/// The most updates that are kept; beyond it, clients' updates are refused.
+const GOSSIP_INTERVAL: Nanos = 20 * MILLISECOND;
+/// A peer that has been silent for this long counts as unreachable until its next message.
+const PEER_TIMEOUT: Nanos = 350 * MILLISECOND;
+/// The maximum number of live (not yet superseded) updates that a node stores. Beyond it, client
+/// updates are rejected.
 const UPDATES_MAX: usize = 1_000_000;
 const SCALAR_BYTES_MAX: usize = 32 << 10;
-/// The most additions that one removal can take back.
+/// The maximum number of additions of one set element that have not been removed. A removal lists
+/// the tags of all these additions, so the limit bounds its size.
 const TAGS_MAX: usize = 500;
-/// The log is compacted when it has this many records in addition to four for each update kept.
+/// The log is compacted when it has more than `4 * live updates + LOG_SLACK` records.
 const LOG_SLACK: usize = 10_000;
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
 enum EventualKvLogRecord {
-    /// The node started once more: its identifiers contain the number of starts.
+    /// The node started. Generated identifiers contain the number of starts.
     Started,
-    /// An update of the node itself.
+    /// An update made by this node. A compacted log also uses this record for every update that is
+    /// not yet superseded, whichever node made it.
     Made { update: Update },
     /// Updates from a peer.
     Learnt { delta: Delta },
-    /// Replaces all earlier records: the number of starts, and the whole state.
+    /// The first record of a compacted log: the number of starts and the version vector. The live
+    /// updates follow.
     Whole { starts: u64, seen: VectorClock },
 }
 
@@ -129,15 +134,16 @@ struct EventualKvNode {
     bug: Option<Bug>,
     store: EventualStore,
     clock: HybridClock,
-    /// The physical time when the node started. Its monotonic clock begins at 0 at each start.
+    /// The physical time when the node started. It is added to the monotonic clock, which restarts
+    /// at 0 with each process.
     epoch: Nanos,
-    /// The time of day, if it is known.
+    /// The wall-clock time, if known.
     wall: Option<Nanos>,
     starts: u64,
     generated: u64,
-    /// How many digests it sent.
+    /// The number of gossip rounds so far.
     rounds: u64,
-    heard: BTreeMap<NodeId, Nanos>,
+    last_contact: BTreeMap<NodeId, Nanos>,
     /// Peers that never get gossip again. Only the planted bug uses this.
     abandoned: BTreeSet<NodeId>,
     records: usize,
@@ -153,99 +159,110 @@ impl EventualKvNode {
         }
     }
 
-    /// The time of day, or the monotonic clock if it is not known.
-    fn physical(&self, now: Nanos) -> Nanos {
+    /// The wall-clock time, or the monotonic clock if that is unknown.
+    fn physical_time(&self, now: Nanos) -> Nanos {
         self.wall.unwrap_or(self.epoch.saturating_add(now))
     }
 
-    fn persist(&mut self, record: &EventualKvLogRecord, out: &mut Outbox) {
+    /// Logs a record, and compacts the log if most of its records are obsolete.
+    fn persist_and_compact(&mut self, record: &EventualKvLogRecord, out: &mut Outbox) {
         self.records += 1;
         out.persist(record);
         if self.records > self.store.count * 4 + LOG_SLACK {
-            let whole = EventualKvLogRecord::Whole {
+            let header = EventualKvLogRecord::Whole {
                 starts: self.starts,
                 seen: self.store.seen.clone(),
             };
-            let updates = self.store.updates();
-            let made = updates.map(|update| EventualKvLogRecord::Made { update });
-            let records: Vec<EventualKvLogRecord> = std::iter::once(whole).chain(made).collect();
+            let updates = self.store.live_updates();
+            let updates_made = updates.map(|update| EventualKvLogRecord::Made { update });
+            let records: Vec<EventualKvLogRecord> =
+                std::iter::once(header).chain(updates_made).collect();
             self.records = records.len();
             out.compact(records);
         }
     }
 
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        let answer = self.answer(&operation::parse(body)?, now, out)?;
+        let answer = self.execute_operation(&operation::parse(body)?, now, out)?;
         out.send(src, answer.in_reply(body.msg_id()));
         Ok(())
     }
 
-    fn answer(
+    fn execute_operation(
         &mut self,
-        asked: &Operation,
+        operation: &Operation,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<MessageBody, WireError> {
         let objects = &self.store.objects;
-        let answer = match asked {
-            Operation::Read { key } => Answer::Value(objects.read(key).cloned()),
-            Operation::Count { key } => Answer::Value(Some(Scalar::Int(objects.count(key)))),
-            Operation::Members { key } => Answer::Values(objects.members(key)),
-            Operation::Contains { key, value } => {
-                Answer::Flag(!objects.tags(key, value).is_empty())
+        let answer = match operation {
+            Operation::Read { key } => Answer::Value(objects.register_value(key).cloned()),
+            Operation::Count { key } => {
+                Answer::Value(Some(Scalar::Int(objects.counter_value(key))))
             }
-            Operation::Generate { .. } => self.generate(),
-            _ => match self.change(asked, now)? {
+            Operation::Members { key } => Answer::Values(objects.set_members(key)),
+            Operation::Contains { key, value } => {
+                Answer::Flag(!objects.live_tags(key, value).is_empty())
+            }
+            Operation::Generate { .. } => self.generate_id(),
+            _ => match self.operation_to_change(operation, now)? {
                 // Nothing to remove.
                 ObjectChange::Remove { tags, .. } if tags.is_empty() => Answer::Flag(false),
-                change => self.make(change, out),
+                change => self.apply_local_change(change, out),
             },
         };
-        Ok(operation::reply(asked, &answer))
+        Ok(operation::reply(operation, &answer))
     }
 
-    /// An identifier that is unique over all nodes and restarts.
-    fn generate(&mut self) -> Answer {
+    /// Generates an identifier that is unique across nodes and restarts.
+    fn generate_id(&mut self) -> Answer {
         self.generated += 1;
         let id = format!("{}-{}-{}", self.id, self.starts, self.generated);
         Answer::Value(Some(id.into()))
     }
 
-    fn change(&mut self, asked: &Operation, now: Nanos) -> Result<ObjectChange, WireError> {
-        operation::check_size(asked, SCALAR_BYTES_MAX)?;
+    fn operation_to_change(
+        &mut self,
+        operation: &Operation,
+        now: Nanos,
+    ) -> Result<ObjectChange, WireError> {
+        operation::check_size(operation, SCALAR_BYTES_MAX)?;
         if self.store.count >= UPDATES_MAX {
             return Err(WireError::unavailable("the store is full"));
         }
         let objects = &self.store.objects;
-        Ok(match asked.clone() {
+        Ok(match operation.clone() {
             Operation::Write { key, value } => ObjectChange::Write {
                 key,
                 value,
-                at: self.clock.tick(self.physical(now)),
+                at: self.clock.tick(self.physical_time(now)),
             },
             Operation::Increment { key, by } => {
-                let (plus, minus) = objects.share(&key, &self.id);
-                let most = || WireError::precondition("the counter would overflow");
-                let (more, less) = match by < 0 {
+                // PN-counter: each node publishes its own totals, which only grow. Applying the
+                // update twice is therefore harmless.
+                let (plus, minus) = objects.counter_totals(&key, &self.id);
+                let overflow = || WireError::precondition("the counter would overflow");
+                let (added, subtracted) = match by < 0 {
                     true => (0, by.unsigned_abs()),
                     false => (by.unsigned_abs(), 0),
                 };
                 ObjectChange::Increment {
                     key,
-                    plus: plus.checked_add(more).ok_or_else(most)?,
-                    minus: minus.checked_add(less).ok_or_else(most)?,
+                    plus: plus.checked_add(added).ok_or_else(overflow)?,
+                    minus: minus.checked_add(subtracted).ok_or_else(overflow)?,
                 }
             }
             Operation::Add { key, value } => {
-                if objects.tags(&key, &value).len() >= TAGS_MAX {
-                    let text = "added too often; remove it first";
+                if objects.live_tags(&key, &value).len() >= TAGS_MAX {
+                    let text = "the element was added too many times; remove it first";
                     return Err(WireError::unavailable(text));
                 }
                 ObjectChange::Add { key, value }
             }
+            // Observed-remove set: remove only the additions seen here, so a concurrent add wins.
             Operation::Remove { key, value } => ObjectChange::Remove {
-                tags: objects.tags(&key, &value),
+                tags: objects.live_tags(&key, &value),
                 key,
                 value,
             },
@@ -253,126 +270,135 @@ impl EventualKvNode {
         })
     }
 
-    /// Applies a change of this node. It is durable before any message about it is sent.
-    fn make(&mut self, change: ObjectChange, out: &mut Outbox) -> Answer {
-        let found = matches!(change, ObjectChange::Remove { .. });
+    /// Applies and logs a client's change as this node's next update. Returns the client's result.
+    fn apply_local_change(&mut self, change: ObjectChange, out: &mut Outbox) -> Answer {
+        let is_removal = matches!(change, ObjectChange::Remove { .. });
         let number = self.store.seen.get(&self.id).saturating_add(1);
         let origin = self.id.clone();
         let update = Update {
             dot: Dot { origin, number },
             change,
         };
-        self.store.take(&update);
-        self.persist(&EventualKvLogRecord::Made { update }, out);
-        match found {
+        self.store.apply_update(&update);
+        self.persist_and_compact(&EventualKvLogRecord::Made { update }, out);
+        match is_removal {
             true => Answer::Flag(true),
             false => Answer::Done,
         }
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        if self.is_abandoned(src, now) {
+        if self.abandon_if_silent(src, now) {
             return Ok(());
         }
-        self.heard.insert(src.clone(), now);
+        self.last_contact.insert(src.clone(), now);
         if let Some(stamp) = body.field::<Option<HybridTimestamp>>("clock")? {
-            let physical = self.physical(now);
-            self.clock.observe(stamp, physical);
+            let physical_time = self.physical_time(now);
+            self.clock.observe(stamp, physical_time);
         }
         match body.kind() {
             "digest" => {
                 let mut seen: VectorClock = body.field("seen")?;
-                seen.retain(|node| self.knows(node));
-                if let Some(delta) = self.store.delta(&seen) {
+                seen.retain(|node| self.is_member(node));
+                // Push what the peer lacks.
+                if let Some(delta) = self.store.delta_since(&seen) {
                     let body = MessageBody::new("updates").with("delta", json!(delta));
-                    out.send(src, self.stamped(body));
+                    out.send(src, self.with_clock_field(body));
                 }
+                // If the peer has updates that this node lacks, pull them by replying with this
+                // node's digest. That reply requests no digest in return, which ends the exchange.
                 if body.field("asks")? && !self.store.seen.covers(&seen) {
                     self.send_digest(src, false, out);
                 }
             }
-            "updates" => self.learn(body.field("delta")?, out),
+            "updates" => self.handle_delta(body.field("delta")?, out),
             _ => {}
         }
         Ok(())
     }
 
-    fn knows(&self, node: &NodeId) -> bool {
+    fn is_member(&self, node: &NodeId) -> bool {
         *node == self.id || self.peers.contains(node)
     }
 
     /// Applies updates from a peer, if no earlier ones are missing.
-    fn learn(&mut self, mut delta: Delta, out: &mut Outbox) {
-        // A node never needs its own updates from others.
-        let foreign = |node: &NodeId| self.peers.contains(node);
-        delta.until.retain(foreign);
-        delta.updates.retain(|update| foreign(&update.dot.origin));
+    fn handle_delta(&mut self, mut delta: Delta, out: &mut Outbox) {
+        // Keep only the parts of the delta that originate at peers: this node already has all of
+        // its own updates.
+        let is_peer = |node: &NodeId| self.peers.contains(node);
+        delta.until.retain(is_peer);
+        delta.updates.retain(|update| is_peer(&update.dot.origin));
         let seen = &self.store.seen;
-        delta.since.retain(foreign);
+        delta.since.retain(is_peer);
+        // Drop a delta that would leave a gap, or that has nothing new. After a gap, the version
+        // vector would claim updates that never arrived.
         if !seen.covers(&delta.since) || seen.covers(&delta.until) {
             return;
         }
         if self.bug == Some(Bug::KeepMine) {
             delta.updates.retain(|update| match &update.change {
-                ObjectChange::Write { key, .. } => self.store.objects.read(key).is_none(),
+                ObjectChange::Write { key, .. } => self.store.objects.register_value(key).is_none(),
                 _ => true,
             });
         }
-        self.take(&delta);
-        self.persist(&EventualKvLogRecord::Learnt { delta }, out);
+        self.apply_delta(&delta);
+        self.persist_and_compact(&EventualKvLogRecord::Learnt { delta }, out);
     }
 
-    fn take(&mut self, delta: &Delta) {
+    fn apply_delta(&mut self, delta: &Delta) {
         for update in &delta.updates {
-            self.take_one(update);
+            self.apply_update(update);
         }
-        // Obsolete updates never arrive.
+        // Obsolete updates are never sent, so advance the version vector past them.
         self.store.seen.merge(&delta.until);
     }
 
-    fn take_one(&mut self, update: &Update) {
+    fn apply_update(&mut self, update: &Update) {
+        // A later local write must win over every write that this node has seen.
         if let ObjectChange::Write { at, .. } = &update.change {
             self.clock.observe(*at, 0);
         }
-        self.store.take(update);
+        self.store.apply_update(update);
     }
 
-    fn stamped(&mut self, body: MessageBody) -> MessageBody {
+    fn with_clock_field(&mut self, body: MessageBody) -> MessageBody {
         body.with("clock", json!(self.clock.latest()))
     }
 
-    /// Sends a digest to a peer. `asks` requests its digest if that peer has more.
-    fn send_digest(&mut self, peer: &NodeId, asks: bool, out: &mut Outbox) {
+    /// Sends the version vector to a peer. With `wants_reply`, a peer that lacks updates replies
+    /// with its own version vector.
+    fn send_digest(&mut self, peer: &NodeId, wants_reply: bool, out: &mut Outbox) {
         let body = MessageBody::new("digest")
             .with("seen", json!(self.store.seen))
-            .with("asks", asks);
-        let body = self.stamped(body);
+            .with("asks", wants_reply);
+        let body = self.with_clock_field(body);
         out.send(peer, body);
     }
 
     /// Sends a digest to the peer whose turn it is.
-    fn gossip(&mut self, now: Nanos, out: &mut Outbox) {
-        out.timer(now + GOSSIP_EVERY, GOSSIP_TIMER);
+    fn gossip_with_next_peer(&mut self, now: Nanos, out: &mut Outbox) {
+        out.timer(now + GOSSIP_INTERVAL, GOSSIP_TIMER);
         self.rounds += 1;
         let turn = self.rounds % self.peers.len().max(1) as u64;
         let peer = usize::try_from(turn).ok().and_then(|i| self.peers.get(i));
         if let Some(peer) = peer.cloned()
-            && !self.is_abandoned(&peer, now)
+            && !self.abandon_if_silent(&peer, now)
         {
             self.send_digest(&peer, true, out);
         }
     }
 
-    fn is_heard(&self, peer: &NodeId, now: Nanos) -> bool {
-        let heard = self.heard.get(peer);
-        heard.is_some_and(|at| now.saturating_sub(*at) < SILENCE_MAX)
+    fn is_alive(&self, peer: &NodeId, now: Nanos) -> bool {
+        let last_contact = self.last_contact.get(peer);
+        last_contact.is_some_and(|at| now.saturating_sub(*at) < PEER_TIMEOUT)
     }
 
-    /// Correct nodes never abandon a peer: they gossip with it even if it is silent.
-    fn is_abandoned(&mut self, peer: &NodeId, now: Nanos) -> bool {
+    /// Returns whether this node has stopped gossiping with `peer`. With the planted bug, a peer
+    /// that has gone silent is abandoned permanently. Without the bug, no peer is ever abandoned.
+    fn abandon_if_silent(&mut self, peer: &NodeId, now: Nanos) -> bool {
         if self.bug == Some(Bug::NoGossipAfterHeal) {
-            let lost = self.heard.contains_key(peer) && !self.is_heard(peer, now);
+            let lost = self.last_contact.contains_key(peer) && !self.is_alive(peer, now);
             if lost {
                 self.abandoned.insert(peer.clone());
             }
@@ -381,8 +407,8 @@ impl EventualKvNode {
         false
     }
 
-    fn link(&mut self, peer: &NodeId, up: bool, out: &mut Outbox) {
-        if self.bug == Some(Bug::NoGossipAfterHeal) && !up && self.heard.contains_key(peer) {
+    fn handle_link_change(&mut self, peer: &NodeId, up: bool, out: &mut Outbox) {
+        if self.bug == Some(Bug::NoGossipAfterHeal) && !up && self.last_contact.contains_key(peer) {
             self.abandoned.insert(peer.clone());
         }
         if up && self.peers.contains(peer) && !self.abandoned.contains(peer) {
@@ -396,8 +422,8 @@ impl Machine for EventualKvNode {
         self.records += 1;
         match serde_json::from_slice(record)? {
             EventualKvLogRecord::Started => self.starts += 1,
-            EventualKvLogRecord::Made { update } => self.take_one(&update),
-            EventualKvLogRecord::Learnt { delta } => self.take(&delta),
+            EventualKvLogRecord::Made { update } => self.apply_update(&update),
+            EventualKvLogRecord::Learnt { delta } => self.apply_delta(&delta),
             EventualKvLogRecord::Whole { starts, seen } => {
                 self.starts = starts;
                 self.store.seen.merge(&seen);
@@ -411,15 +437,16 @@ impl Machine for EventualKvNode {
             Input::Start => {
                 self.epoch = self.clock.latest().wall;
                 self.starts += 1;
-                self.persist(&EventualKvLogRecord::Started, out);
-                self.gossip(now, out);
+                self.persist_and_compact(&EventualKvLogRecord::Started, out);
+                self.gossip_with_next_peer(now, out);
             }
             Input::Message(message) => {
                 let is_peer = self.peers.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
-            Input::Timer(_) => self.gossip(now, out),
-            Input::Link { peer, up } => self.link(&peer, up, out),
+            Input::Timer(_) => self.gossip_with_next_peer(now, out),
+            Input::Link { peer, up } => self.handle_link_change(&peer, up, out),
         }
     }
 
@@ -428,8 +455,12 @@ impl Machine for EventualKvNode {
     }
 
     fn status(&self, now: Nanos) -> Status {
-        let heard = self.peers.iter().filter(|peer| self.is_heard(peer, now));
-        let detail = format!("{} of {} peers heard of", heard.count(), self.peers.len());
+        let alive = self.peers.iter().filter(|peer| self.is_alive(peer, now));
+        let detail = format!(
+            "{} of {} peers are reachable",
+            alive.count(),
+            self.peers.len()
+        );
         Status::new(true, "replica", detail)
     }
 }

@@ -1,18 +1,17 @@
-//! The state of one node: its objects, the updates behind them, and which updates of each node it
-//! has applied.
+//! The state of one node: its objects, the updates that produced them, and its version vector.
 //!
-//! Obsolete updates are dropped, so that a node that was away gets only the relevant ones, not the
-//! whole history.
+//! Obsolete (superseded) updates are dropped, so that a node that was disconnected receives only
+//! the updates that still affect the state, not the whole history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::message::HybridTimestamp;
+use tribunal_results::history::message::HybridTimestamp;
 use tribunal_results::{NodeId, Scalar};
 
 use crate::reference::clock::VectorClock;
 
-/// The number of an update: its origin, and how many updates that one had made.
+/// Identifies an update: its origin, and its sequence number there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Dot {
     pub(super) origin: NodeId,
@@ -28,11 +27,12 @@ pub(super) enum ObjectChange {
         value: Scalar,
         at: HybridTimestamp,
     },
-    /// A counter was changed: what its origin has added and subtracted so far.
+    /// A counter was changed. `plus` and `minus` are the origin's running totals.
     Increment { key: Scalar, plus: u64, minus: u64 },
-    /// An element was added to a set. The update's dot is the tag of the addition.
+    /// An element was added to a set. The update's identifier (its [`Dot`]) serves as the unique
+    /// tag of this addition.
     Add { key: Scalar, value: Scalar },
-    /// An element was removed from a set: the additions that the origin had seen.
+    /// An element was removed from a set. `tags` are the additions that the origin had observed.
     Remove {
         key: Scalar,
         value: Scalar,
@@ -62,7 +62,8 @@ struct CounterShare {
     minus: u64,
 }
 
-/// One element of an observed-remove set: it is in the set while an addition of it is not removed.
+/// An element of an observed-remove set. It is present while at least one of its additions has not
+/// been removed.
 #[derive(Debug, Default)]
 struct OrSetElement {
     added: BTreeSet<Dot>,
@@ -79,11 +80,11 @@ pub(super) struct CrdtObjects {
 }
 
 impl CrdtObjects {
-    pub(super) fn read(&self, key: &Scalar) -> Option<&Scalar> {
+    pub(super) fn register_value(&self, key: &Scalar) -> Option<&Scalar> {
         self.registers.get(key).map(|register| &register.value)
     }
 
-    pub(super) fn count(&self, key: &Scalar) -> i64 {
+    pub(super) fn counter_value(&self, key: &Scalar) -> i64 {
         let shares = self.counters.get(key).into_iter();
         let shares = shares.flat_map(BTreeMap::values);
         let sum: i128 = shares
@@ -93,37 +94,39 @@ impl CrdtObjects {
         i64::try_from(bounded).unwrap_or_default()
     }
 
-    /// The total that a node has added to a counter, and subtracted from it.
-    pub(super) fn share(&self, key: &Scalar, node: &NodeId) -> (u64, u64) {
+    /// The totals that `node` has added to and subtracted from a counter, as `(plus, minus)`.
+    pub(super) fn counter_totals(&self, key: &Scalar, node: &NodeId) -> (u64, u64) {
         let share = self.counters.get(key).and_then(|shares| shares.get(node));
         share.map_or((0, 0), |share| (share.plus, share.minus))
     }
 
-    pub(super) fn members(&self, key: &Scalar) -> Vec<Scalar> {
+    pub(super) fn set_members(&self, key: &Scalar) -> Vec<Scalar> {
         let elements = self.sets.get(key).into_iter().flatten();
         let present = elements.filter(|(_, element)| !element.added.is_empty());
         present.map(|(value, _)| value.clone()).collect()
     }
 
-    /// The additions that keep an element in a set; empty if it is not in the set.
-    pub(super) fn tags(&self, key: &Scalar, value: &Scalar) -> Vec<Dot> {
+    /// The tags of an element's additions that have not been removed. Empty if it is not in the set.
+    pub(super) fn live_tags(&self, key: &Scalar, value: &Scalar) -> Vec<Dot> {
         let element = self.sets.get(key).and_then(|set| set.get(value));
         element.map_or_else(Vec::new, |element| element.added.iter().cloned().collect())
     }
 
-    /// Applies an update, and returns the updates that it makes obsolete; `None` if it is obsolete
-    /// itself, so that no node needs it any more.
-    pub(super) fn take(&mut self, update: &Update) -> Option<Vec<Dot>> {
+    /// Applies an update, and returns the earlier updates that it makes obsolete. Returns `None` if
+    /// the update itself is obsolete, so that no node needs it any more.
+    pub(super) fn apply_update(&mut self, update: &Update) -> Option<Vec<Dot>> {
         let dot = &update.dot;
         match &update.change {
-            ObjectChange::Write { key, value, at } => self.write(dot, key, value, *at),
-            ObjectChange::Increment { key, plus, minus } => self.increment(dot, key, *plus, *minus),
-            ObjectChange::Add { key, value } => self.add(dot, key, value),
-            ObjectChange::Remove { key, value, tags } => self.remove(key, value, tags),
+            ObjectChange::Write { key, value, at } => self.write_register(dot, key, value, *at),
+            ObjectChange::Increment { key, plus, minus } => {
+                self.update_counter(dot, key, *plus, *minus)
+            }
+            ObjectChange::Add { key, value } => self.add_element(dot, key, value),
+            ObjectChange::Remove { key, value, tags } => self.remove_element(key, value, tags),
         }
     }
 
-    fn write(
+    fn write_register(
         &mut self,
         dot: &Dot,
         key: &Scalar,
@@ -135,8 +138,9 @@ impl CrdtObjects {
             value: value.clone(),
             dot: dot.clone(),
         };
+        // Every replica keeps the maximum of (timestamp, origin), whatever the order of arrival.
         match self.registers.get(key) {
-            Some(own) if own.at >= register.at => None,
+            Some(current) if current.at >= register.at => None,
             _ => {
                 let old = self.registers.insert(key.clone(), register);
                 Some(old.map(|old| old.dot).into_iter().collect())
@@ -144,15 +148,22 @@ impl CrdtObjects {
         }
     }
 
-    fn increment(&mut self, dot: &Dot, key: &Scalar, plus: u64, minus: u64) -> Option<Vec<Dot>> {
+    fn update_counter(
+        &mut self,
+        dot: &Dot,
+        key: &Scalar,
+        plus: u64,
+        minus: u64,
+    ) -> Option<Vec<Dot>> {
         let shares = self.counters.entry(key.clone()).or_default();
         let share = CounterShare {
             number: dot.number,
             plus,
             minus,
         };
+        // The totals are cumulative, so an origin's latest update supersedes its earlier ones.
         match shares.get(&dot.origin) {
-            Some(own) if own.number >= dot.number => None,
+            Some(current) if current.number >= dot.number => None,
             _ => {
                 let old = shares.insert(dot.origin.clone(), share);
                 let older = |old: CounterShare| Dot {
@@ -164,46 +175,50 @@ impl CrdtObjects {
         }
     }
 
-    fn element(&mut self, key: &Scalar, value: &Scalar) -> &mut OrSetElement {
+    fn element_entry(&mut self, key: &Scalar, value: &Scalar) -> &mut OrSetElement {
         let set = self.sets.entry(key.clone()).or_default();
         set.entry(value.clone()).or_default()
     }
 
-    fn add(&mut self, dot: &Dot, key: &Scalar, value: &Scalar) -> Option<Vec<Dot>> {
-        let element = self.element(key, value);
+    fn add_element(&mut self, dot: &Dot, key: &Scalar, value: &Scalar) -> Option<Vec<Dot>> {
+        let element = self.element_entry(key, value);
+        // A tag that was already removed stays removed, so the order of arrival is irrelevant.
         match element.removed.contains(dot) || !element.added.insert(dot.clone()) {
             true => None,
             false => Some(Vec::new()),
         }
     }
 
-    /// Removed additions are remembered, since they may arrive after their removal.
-    fn remove(&mut self, key: &Scalar, value: &Scalar, tags: &[Dot]) -> Option<Vec<Dot>> {
-        let element = self.element(key, value);
-        let news = tags.iter().filter(|tag| !element.removed.contains(*tag));
-        let news: Vec<Dot> = news.cloned().collect();
-        for tag in &news {
+    /// Removes the additions with these tags, and keeps the tags as tombstones, since an addition
+    /// may arrive after its removal. Returns the newly removed tags, or `None` if there are none.
+    fn remove_element(&mut self, key: &Scalar, value: &Scalar, tags: &[Dot]) -> Option<Vec<Dot>> {
+        let element = self.element_entry(key, value);
+        let new_tags = tags.iter().filter(|tag| !element.removed.contains(*tag));
+        let new_tags: Vec<Dot> = new_tags.cloned().collect();
+        for tag in &new_tags {
             element.added.remove(tag);
             element.removed.insert(tag.clone());
         }
-        match news.is_empty() {
-            // It may repeat the removal of another node. Both are equivalent.
+        match new_tags.is_empty() {
+            // Another node already removed the same tags, so this update adds nothing.
             true => None,
-            false => Some(news),
+            false => Some(new_tags),
         }
     }
 }
 
-/// The most updates of one message, and about how many bytes they may have.
+/// The maximum number of updates in one gossip message.
 const UPDATES_PER_DELTA: usize = 500;
+/// The approximate maximum size of one gossip message, in bytes.
 const BYTES_PER_DELTA: usize = 256 << 10;
 
-/// Updates in the order of their numbers, origin by origin.
+/// The updates that a peer lacks, ordered by origin and sequence number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Delta {
-    /// The updates that the receiver must have applied before.
+    /// The receiver must already have applied all updates up to this vector.
     pub(super) since: VectorClock,
-    /// The updates that it has applied afterwards. All relevant ones up to here are included.
+    /// The receiver's version vector after it applies the delta. The delta contains every
+    /// non-obsolete update between `since` and this vector.
     pub(super) until: VectorClock,
     pub(super) updates: Vec<Update>,
 }
@@ -211,39 +226,43 @@ pub(super) struct Delta {
 #[derive(Debug, Default)]
 pub(super) struct EventualStore {
     pub(super) objects: CrdtObjects,
-    /// For each origin, all updates up to this number are applied: the digest for gossip.
+    /// The version vector: for each origin node, the sequence number up to which all its updates
+    /// are applied. Gossip sends it as the digest.
     pub(super) seen: VectorClock,
+    /// The updates that are not obsolete, by origin and sequence number.
     live: BTreeMap<NodeId, BTreeMap<u64, ObjectChange>>,
     pub(super) count: usize,
 }
 
 impl EventualStore {
-    pub(super) fn take(&mut self, update: &Update) {
+    pub(super) fn apply_update(&mut self, update: &Update) {
+        // Even an obsolete update advances the version vector, so that it is not requested again.
         self.seen.raise(&update.dot.origin, update.dot.number);
-        let Some(needless) = self.objects.take(update) else {
+        let Some(obsolete) = self.objects.apply_update(update) else {
             return;
         };
-        for dot in needless {
-            self.forget(&dot);
+        for dot in obsolete {
+            self.drop_obsolete_update(&dot);
         }
-        let of_origin = self.live.entry(update.dot.origin.clone()).or_default();
-        let before = of_origin.insert(update.dot.number, update.change.clone());
-        self.count += usize::from(before.is_none());
+        let changes = self.live.entry(update.dot.origin.clone()).or_default();
+        let previous = changes.insert(update.dot.number, update.change.clone());
+        self.count += usize::from(previous.is_none());
     }
 
-    fn forget(&mut self, dot: &Dot) {
-        let of_origin = self.live.get_mut(&dot.origin);
-        let gone = of_origin.and_then(|of_origin| of_origin.remove(&dot.number));
-        self.count -= usize::from(gone.is_some());
+    fn drop_obsolete_update(&mut self, dot: &Dot) {
+        let changes = self.live.get_mut(&dot.origin);
+        let removed = changes.and_then(|changes| changes.remove(&dot.number));
+        self.count -= usize::from(removed.is_some());
     }
 
-    /// What a node with the digest `seen` lacks, as much as fits into one message.
-    pub(super) fn delta(&self, seen: &VectorClock) -> Option<Delta> {
+    /// The updates that a node with the digest `seen` lacks, as many as fit into one message.
+    /// `None` if it is up to date.
+    pub(super) fn delta_since(&self, seen: &VectorClock) -> Option<Delta> {
         let mut delta = Delta {
             since: seen.clone(),
             ..Delta::default()
         };
-        let mut room = BYTES_PER_DELTA;
+        let mut bytes_left = BYTES_PER_DELTA;
         for (origin, last) in self.seen.entries() {
             let first = seen.get(origin).saturating_add(1);
             if first > last {
@@ -252,10 +271,12 @@ impl EventualStore {
             let live = self.live.get(origin).into_iter();
             for (number, change) in live.flat_map(|live| live.range(first..=last)) {
                 let size = serde_json::to_string(change).map_or(0, |text| text.len());
-                if room < size || delta.updates.len() >= UPDATES_PER_DELTA {
+                if bytes_left < size || delta.updates.len() >= UPDATES_PER_DELTA {
+                    // The message is full. `until` covers only the updates included so far, so the
+                    // next gossip round sends the rest.
                     return Some(delta);
                 }
-                room -= size;
+                bytes_left -= size;
                 delta.until.raise(origin, *number);
                 let (origin, number) = (origin.clone(), *number);
                 delta.updates.push(Update {
@@ -269,7 +290,7 @@ impl EventualStore {
     }
 
     /// All updates that are not obsolete.
-    pub(super) fn updates(&self) -> impl Iterator<Item = Update> {
+    pub(super) fn live_updates(&self) -> impl Iterator<Item = Update> {
         self.live.iter().flat_map(|(origin, live)| {
             live.iter().map(|(number, change)| Update {
                 dot: Dot {

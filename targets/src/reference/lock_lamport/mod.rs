@@ -5,33 +5,35 @@
 //! networks", CACM 1981) over the clock of Lamport (1978). A request has a timestamp of the clock's
 //! time and the node's number, and is sent to all others. Each node replies at once, unless it
 //! holds the lock or has an earlier request of its own: then it defers its reply until it has
-//! released the lock. A node holds the lock when it has all replies to its earliest request. A
-//! reply means: I have no earlier request, and will never make one, since my clock is later than
-//! yours. So the lock is granted in the order of the timestamps, and a timestamp as one number is a
-//! valid fencing token: each grant has a higher one.
+//! released the lock. A node holds the lock when all peers have replied to its earliest request. A
+//! reply promises that the sender has no earlier request and will never make one, since its clock
+//! has passed the request's timestamp. So the lock is granted in timestamp order, and the
+//! timestamp, encoded as one number, is a valid fencing token: each grant has a higher one.
 //!
-//! As in the paper, only requests advance the clock; other messages are only merged. There are four
-//! differences. A node makes one request for each of its clients, and need not wait for one to end
-//! before the next. A node that defers its reply says so (`later`): a client's request is
-//! acknowledged when every node has seen it, so that later requests come after it in real time, too
-//! (as in Lamport's own algorithm). Unanswered requests are sent again, so messages may be lost,
-//! duplicated and reordered. The holder's node ends a hold when its lease expires by its own clock,
-//! so that a client that disappeared does not block the lock forever.
+//! As in the paper, only requests increment the clock; other messages only merge their clock into
+//! the receiver's. There are four differences from the paper:
+//!
+//! - A node makes one request for each of its clients, and may have several outstanding.
+//! - A node that defers its reply says so (`later`). A client's request is acknowledged once every
+//!   node has seen it, so that requests made later in real time get later timestamps (as in
+//!   Lamport's own algorithm).
+//! - Unanswered requests are sent again, so messages may be lost, duplicated and reordered.
+//! - The holder's node releases the lock when the lease expires by that node's clock, so that a
+//!   client that disappeared does not block the lock forever.
 //!
 //! All messages between nodes contain `lock`, `time` (the timestamp of the request) and `clock`
 //! (the sender's clock, which the receiver merges):
 //!
 //! | message | meaning |
 //! |---|---|
-//! | `claim` | my request has this time |
-//! | `reply` | yours goes first, for all that I know and will do |
-//! | `later` | I have seen it; the reply follows |
+//! | `claim` | the sender requests the lock with this timestamp |
+//! | `reply` | the request precedes all current and future requests of the sender |
+//! | `later` | the sender has seen the request and defers its reply |
 //!
-//! Every grant needs a reply from every node. So one node that is down or partitioned stops all
-//! others until it is back; the paper does not solve this, either. It never makes the result wrong:
-//! the log of a node contains the holds of its clients, and an upper bound of its clock, from which
-//! it continues after a crash. So it never makes a request with an earlier timestamp than one that
-//! it replied to.
+//! Every grant needs a reply from every node, so one node that is down or partitioned blocks all
+//! others until it is back. The paper has the same limit. Safety does not depend on it: a node logs
+//! its clients' holds and an upper bound of its clock, and resumes from that bound after a crash.
+//! So it never makes a request that is earlier than one that it has replied to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,17 +46,17 @@ use tribunal_results::{NodeId, Scalar};
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
 use crate::node::wire::{ErrorCode, Message, MessageBody, WireError};
 use crate::node::{
-    Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox, ReferenceTarget, Status,
-    TopologyShape, configure, deliver,
+    HandlerResult, Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox,
+    ReferenceTarget, Status, TopologyShape, configure, deliver,
 };
 use crate::reference::clock::lamport::{LamportClock, LamportTimestamp, TIME_MAX};
 use crate::reference::locks::{
     ClaimedLock, LOCKS_MAX, LeaseOptions, LockAction, LockRules, LockServiceRequest, LockTable,
-    RequestOrigin, ticket_of,
+    RequestOrigin, ticket_reply,
 };
 use crate::reference::target::{CRASHES_AND_LOST_MESSAGES, planted_bugs};
 
-/// The lock of Ricart and Agrawala, as a row of the catalogue.
+/// The `lock-lamport` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "lock-lamport",
     about: "Ricart-Agrawala locks with Lamport clocks, without a coordinator",
@@ -87,35 +89,33 @@ struct Options(LeaseOptions);
 
 impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
-        let (lease, bug) = (self.0.lease(), Bug::of(spec));
-        Ok(Box::new(LockLamportNode::new(
-            &spec.id,
-            &spec.nodes,
-            lease,
-            bug,
-        )))
+        let (lease, bug) = (self.0.lease(), Bug::from_spec(spec));
+        let node = LockLamportNode::new(&spec.id, &spec.nodes, lease, bug);
+        Ok(Box::new(node))
     }
 }
 
-/// The number of the timer for repeated requests. The timers of locks have smaller numbers.
-const ASK_TIMER: u64 = LOCKS_MAX as u64;
-/// How often peers that have not replied are asked again.
-const ASK_EVERY: Nanos = 60 * MILLISECOND;
-/// A request that not all peers have seen by then is withdrawn.
-const SEEN_WITHIN: Nanos = 400 * MILLISECOND;
-/// How many clock values the log reserves at once.
-const TIMES_AT_ONCE: u64 = 1_000;
+/// The id of the retransmission timer. The timers of locks have smaller ids.
+const RETRY_TIMER: u64 = LOCKS_MAX as u64;
+/// How often a request is sent again to peers that have not replied.
+const RETRY_INTERVAL: Nanos = 60 * MILLISECOND;
+/// A request is withdrawn if some peer has not acknowledged it within this time.
+const ACK_TIMEOUT: Nanos = 400 * MILLISECOND;
+/// How far ahead of the Lamport clock its logged upper bound is set. The bound is logged only once
+/// per this many clock ticks.
+const CLOCK_RESERVATION: u64 = 1_000;
 
-/// A record of the log, without requests: a restart drops them and their tickets.
+/// A log record. Requests are not logged, so a restart drops them and their tickets.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
 enum LockLamportLogRecord {
-    /// The current hold of the lock by a client of this node, or none.
+    /// Which client of this node holds `lock`. `claim` is `None` if no client of this node does.
     Claim {
         lock: Scalar,
         claim: Option<ClaimedLock>,
     },
-    /// The clock stays below this value until the log has a higher one.
+    /// An upper bound on the Lamport clock. The clock stays below this value until a higher bound
+    /// is logged.
     Clock { below: u64 },
 }
 
@@ -124,13 +124,13 @@ enum LockLamportLogRecord {
 struct LockLamportNode {
     nodes: Vec<NodeId>,
     peers: Vec<NodeId>,
-    number: u64,
+    process: u64,
     bug: Option<Bug>,
     locks: LockTable,
     claims: BTreeMap<Scalar, LockRequestQueue>,
     heartbeat: Heartbeat,
     clock: LamportClock,
-    below: u64,
+    clock_limit: u64,
 }
 
 impl LockLamportNode {
@@ -138,12 +138,12 @@ impl LockLamportNode {
         let peers: Vec<NodeId> = nodes.iter().filter(|node| *node != id).cloned().collect();
         let rules = LockRules {
             lease,
-            grants_by_itself: false,
+            auto_grant: false,
             bug: None,
         };
         Self {
             nodes: nodes.to_vec(),
-            number: nodes.iter().position(|node| node == id).unwrap_or_default() as u64,
+            process: nodes.iter().position(|node| node == id).unwrap_or_default() as u64,
             bug,
             locks: LockTable::new(rules, |lock, claim, out| {
                 let lock = lock.clone();
@@ -153,95 +153,101 @@ impl LockLamportNode {
             heartbeat: Heartbeat::among(id, nodes),
             peers,
             clock: LamportClock::default(),
-            below: 0,
+            clock_limit: 0,
         }
     }
 
-    /// The clock advanced. Its new upper bound is durable before anything is sent.
-    fn keep_clock(&mut self, out: &mut Outbox) {
-        if self.clock.time() >= self.below {
-            self.below = self.clock.time().saturating_add(TIMES_AT_ONCE);
-            out.persist(&LockLamportLogRecord::Clock { below: self.below });
+    /// Logs a new upper bound for the Lamport clock when the clock reaches the current bound. The
+    /// bound is durable before any message is sent, so the clock never goes back after a crash.
+    fn reserve_clock_range(&mut self, out: &mut Outbox) {
+        if self.clock.time() >= self.clock_limit {
+            self.clock_limit = self.clock.time().saturating_add(CLOCK_RESERVATION);
+            out.persist(&LockLamportLogRecord::Clock {
+                below: self.clock_limit,
+            });
         }
     }
 
-    fn number_of(&self, time: u64, process: u64) -> Option<u64> {
+    fn encode_timestamp(&self, time: u64, process: u64) -> Option<u64> {
         LamportTimestamp { time, process }.to_number(self.nodes.len() as u64)
     }
 
-    fn time_of(&self, number: u64) -> u64 {
-        number / self.nodes.len().max(1) as u64
+    fn lamport_time_of(&self, timestamp: u64) -> u64 {
+        timestamp / self.nodes.len().max(1) as u64
     }
 
-    fn send_message(
+    fn send_lock_message(
         &self,
         peer: &NodeId,
         kind: &str,
         lock: &Scalar,
-        number: u64,
+        timestamp: u64,
         out: &mut Outbox,
     ) {
         let body = MessageBody::new(kind)
             .with("lock", json!(lock))
-            .with("time", self.time_of(number))
+            .with("time", self.lamport_time_of(timestamp))
             .with("clock", self.clock.time());
         out.send(peer, body);
     }
 
-    /// Executes a client's request; answers at once unless it has to wait.
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    /// Executes a client's lock request, and replies at once unless the client has to wait.
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        let (lock, action) = LockServiceRequest::of_queued(body)?;
+        let (lock, action) = LockServiceRequest::parse_basic_action(body)?;
         let origin = RequestOrigin::new(src.clone(), None, body);
         if action == LockAction::Request {
-            return self.ask(&lock, &origin, now, out);
+            return self.request_lock(&lock, &origin, now, out);
         }
-        let answer = self.locks.act(&lock, action, 0, &origin, now, out);
-        self.advance(&lock, now, out);
+        let answer = self
+            .locks
+            .execute_action(&lock, action, 0, &origin, now, out);
+        self.advance_lock(&lock, now, out);
         if let Some(answer) = answer? {
-            origin.answer(answer, out);
+            origin.send_reply(answer, out);
         }
         Ok(())
     }
 
-    /// Makes a request for a client: it is queued here and sent to all peers.
-    fn ask(
+    /// Timestamps a client's request, queues it locally, and sends it to all peers as a `claim`.
+    fn request_lock(
         &mut self,
         lock: &Scalar,
         origin: &RequestOrigin,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<(), WireError> {
-        self.locks.check_room(lock)?;
-        let gone = |peer: &&NodeId| !self.heartbeat.is_alive(peer, now);
-        if let Some(peer) = self.peers.iter().find(gone) {
+        self.locks.check_capacity(lock)?;
+        // A grant needs every peer, so fail fast if one is suspected to be down.
+        let is_down = |peer: &&NodeId| !self.heartbeat.is_alive(peer, now);
+        if let Some(peer) = self.peers.iter().find(is_down) {
             return Err(WireError::new(
                 ErrorCode::Abort,
                 format!("{peer} does not answer"),
             ));
         }
         let time = self.clock.tick();
-        self.keep_clock(out);
+        self.reserve_clock_range(out);
         let number = self
-            .number_of(time, self.number)
-            .ok_or_else(|| WireError::new(ErrorCode::Abort, "the clock has run out"))?;
+            .encode_timestamp(time, self.process)
+            .ok_or_else(|| WireError::new(ErrorCode::Abort, "the Lamport timestamp overflowed"))?;
         let owner = origin.client.clone();
         self.locks
-            .change(lock, now, out, |it| it.request(number, owner))?;
+            .update_lock(lock, now, out, |state| state.enqueue_ticket(number, owner))?;
         for peer in &self.peers {
-            self.send_message(peer, "claim", lock, number, out);
+            self.send_lock_message(peer, "claim", lock, number, out);
         }
         let claims = self.claims.entry(lock.clone()).or_default();
-        let until = now.saturating_add(SEEN_WITHIN);
-        claims.ask(number, &self.peers, (origin.clone(), until));
-        if let Some(origin) = claims.acknowledged(number) {
-            origin.answer(ticket_of(number), out);
+        let until = now.saturating_add(ACK_TIMEOUT);
+        claims.add_request(number, &self.peers, (origin.clone(), until));
+        if let Some(origin) = claims.take_client_if_acked(number) {
+            origin.send_reply(ticket_reply(number), out);
         }
-        self.advance(lock, now, out);
+        self.advance_lock(lock, now, out);
         Ok(())
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
             "claim" | "reply" | "later" => {}
@@ -252,107 +258,141 @@ impl LockLamportNode {
             body.field("time")?,
             body.field("clock")?,
         );
+        // Ignore a message with a time at or above the clock's maximum. Only a faulty peer sends
+        // one, and merging it would leave no later timestamps.
         if time.max(sent) >= TIME_MAX {
             return Ok(());
         }
+        // Advance the clock before replying. This backs the reply's promise that every future local
+        // request gets a later timestamp.
         if self.bug != Some(Bug::StaleClock) {
             self.clock.observe(sent.max(time));
-            self.keep_clock(out);
+            self.reserve_clock_range(out);
         }
         let process = self.nodes.iter().position(|node| node == src);
         let process = process.unwrap_or_default();
-        let whose = if body.kind() == "claim" {
+        // Find the node that made the lock request: the sender for a `claim` message, and this node
+        // for a `reply` or `later`.
+        let requester = if body.kind() == "claim" {
             process as u64
         } else {
-            self.number
+            self.process
         };
-        let Some(number) = self.number_of(time, whose) else {
+        let Some(number) = self.encode_timestamp(time, requester) else {
             return Ok(());
         };
         match body.kind() {
-            "claim" => self.claimed(src, &lock, number, now, out),
+            "claim" => self.reply_or_defer(src, &lock, number, now, out),
             kind => {
                 let claims = self.claims.get_mut(&lock);
-                let seen = claims.and_then(|claims| claims.heard(number, src, kind == "reply"));
+                let seen =
+                    claims.and_then(|claims| claims.record_ack(number, src, kind == "reply"));
                 if let Some(origin) = seen {
-                    origin.answer(ticket_of(number), out);
+                    origin.send_reply(ticket_reply(number), out);
                 }
-                self.advance(&lock, now, out);
+                self.advance_lock(&lock, now, out);
             }
         }
         Ok(())
     }
 
-    fn claimed(&mut self, src: &NodeId, lock: &Scalar, number: u64, now: Nanos, out: &mut Outbox) {
-        // A hold may have expired.
-        self.advance(lock, now, out);
-        match self.goes_first(lock, number) {
+    fn reply_or_defer(
+        &mut self,
+        src: &NodeId,
+        lock: &Scalar,
+        timestamp: u64,
+        now: Nanos,
+        out: &mut Outbox,
+    ) {
+        // First release the lock if its lease has expired, so that an expired holder does not cause
+        // the reply to be deferred.
+        self.advance_lock(lock, now, out);
+        // The Ricart-Agrawala rule: defer the reply while this node holds the lock or has an
+        // earlier request. Of two competing requests, only the earlier gets all replies.
+        match self.has_priority(lock, timestamp) {
             true => {
                 self.claims
                     .entry(lock.clone())
                     .or_default()
-                    .defer(number, src);
-                self.send_message(src, "later", lock, number, out);
+                    .defer_reply(timestamp, src);
+                self.send_lock_message(src, "later", lock, timestamp, out);
             }
-            false => self.send_message(src, "reply", lock, number, out),
+            false => self.send_lock_message(src, "reply", lock, timestamp, out),
         }
     }
 
-    /// Whether this node holds the lock, or has a request earlier than that one.
-    fn goes_first(&self, lock: &Scalar, number: u64) -> bool {
+    /// Whether this node holds the lock, or has a request that is earlier than the encoded
+    /// `timestamp`.
+    fn has_priority(&self, lock: &Scalar, timestamp: u64) -> bool {
+        // Equal times are ordered by process number. Without this tie-break, both nodes would reply
+        // and both would enter the critical section.
         let earlier = |own: u64| match self.bug {
-            Some(Bug::NoTiebreak) => self.time_of(own) < self.time_of(number),
-            _ => own < number,
+            Some(Bug::NoTiebreak) => self.lamport_time_of(own) < self.lamport_time_of(timestamp),
+            _ => own < timestamp,
         };
         let lock = self.locks.get(lock);
-        lock.is_some_and(|it| it.held_under().is_some() || it.tickets().any(earlier))
+        lock.is_some_and(|state| {
+            state.current_token().is_some() || state.queued_tickets().any(earlier)
+        })
     }
 
-    /// Updates a lock: ends an expired hold, grants the lock to the earliest request of this node
-    /// if that has all replies, and replies to the requests that need not wait any more.
-    fn advance(&mut self, lock: &Scalar, now: Nanos, out: &mut Outbox) {
+    /// Updates a lock's state: releases the lock if its lease has expired, grants it to the
+    /// earliest local request once all peers have replied to that request, and sends the deferred
+    /// replies that are no longer blocked.
+    fn advance_lock(&mut self, lock: &Scalar, now: Nanos, out: &mut Outbox) {
         if self.locks.get(lock).is_none() {
             return;
         }
-        let (head, live) = self.locks.change(lock, now, out, |it| {
-            let free = it.held_under().is_none();
-            let live: Vec<u64> = it.tickets().chain(it.held_under()).collect();
+        let (head, live) = self.locks.update_lock(lock, now, out, |state| {
+            let free = state.current_token().is_none();
+            let live: Vec<u64> = state
+                .queued_tickets()
+                .chain(state.current_token())
+                .collect();
             (live.first().copied().filter(|_| free), live)
         });
         if let Some(claims) = self.claims.get_mut(lock) {
             claims.own.retain(|number, _| live.contains(number));
-            if let Some(head) = head.filter(|head| claims.is_due(*head)) {
-                self.locks.change(lock, now, out, |it| it.admit(head, head));
+            // Enter the critical section only with a reply from every peer.
+            if let Some(head) = head.filter(|head| claims.has_all_replies(*head)) {
+                self.locks
+                    .update_lock(lock, now, out, |state| state.admit_ticket(head, head));
             }
         }
         let Some(mut claims) = self.claims.remove(lock) else {
             return;
         };
-        for (number, peer) in claims.take_deferred(|number| self.goes_first(lock, number)) {
-            self.send_message(&peer, "reply", lock, number, out);
+        // Leaving the critical section, or withdrawing a request, releases the deferred replies.
+        for (number, peer) in claims.take_unblocked(|number| self.has_priority(lock, number)) {
+            self.send_lock_message(&peer, "reply", lock, number, out);
         }
         self.claims.insert(lock.clone(), claims);
     }
 
-    /// Repeats requests to silent peers, and withdraws those that not all have seen.
-    fn ask_again(&mut self, now: Nanos, out: &mut Outbox) {
-        out.timer(now.saturating_add(ASK_EVERY), ASK_TIMER);
+    /// Withdraws requests that were not acknowledged in time, and resends the others to peers that
+    /// have not replied.
+    fn retry_requests(&mut self, now: Nanos, out: &mut Outbox) {
+        out.timer(now.saturating_add(RETRY_INTERVAL), RETRY_TIMER);
         let mut withdrawn = Vec::new();
         for (lock, claims) in &mut self.claims {
-            for (number, origin) in claims.overdue(now) {
-                let error = WireError::new(ErrorCode::Abort, "not every node has seen the request");
-                origin.answer(error.body(), out);
+            for (number, origin) in claims.take_timed_out_clients(now) {
+                let error = WireError::new(
+                    ErrorCode::Abort,
+                    "timed out waiting for all nodes to acknowledge",
+                );
+                origin.send_reply(error.body(), out);
                 withdrawn.push((lock.clone(), number));
             }
         }
         for (lock, number) in withdrawn {
-            self.locks.change(&lock, now, out, |it| it.forget(number));
-            self.advance(&lock, now, out);
+            self.locks
+                .update_lock(&lock, now, out, |state| state.remove_ticket(number));
+            self.advance_lock(&lock, now, out);
         }
         for (lock, claims) in &self.claims {
             for (number, own) in &claims.own {
-                for peer in &own.missing {
-                    self.send_message(peer, "claim", lock, *number, out);
+                for peer in &own.awaiting_reply {
+                    self.send_lock_message(peer, "claim", lock, *number, out);
                 }
             }
         }
@@ -362,9 +402,10 @@ impl LockLamportNode {
 impl Machine for LockLamportNode {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
         match serde_json::from_slice(record)? {
-            LockLamportLogRecord::Claim { lock, claim } => self.locks.recover(&lock, claim),
+            LockLamportLogRecord::Claim { lock, claim } => self.locks.restore_hold(&lock, claim),
             LockLamportLogRecord::Clock { below } => {
-                self.below = below;
+                self.clock_limit = below;
+                // Resume from the logged bound, which is above every time used or seen before.
                 self.clock = LamportClock::at(below);
             }
         }
@@ -375,20 +416,21 @@ impl Machine for LockLamportNode {
         self.heartbeat.step(&input, now, out);
         match input {
             Input::Start => {
-                self.keep_clock(out);
-                self.locks.start(now, out);
-                out.timer(now.saturating_add(ASK_EVERY), ASK_TIMER);
+                self.reserve_clock_range(out);
+                self.locks.restart_leases(now, out);
+                out.timer(now.saturating_add(RETRY_INTERVAL), RETRY_TIMER);
             }
             Input::Message(message) => {
                 let is_peer = self.nodes.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
-            Input::Timer(ASK_TIMER) => self.ask_again(now, out),
+            Input::Timer(RETRY_TIMER) => self.retry_requests(now, out),
             Input::Timer(HEARTBEAT_TIMER) | Input::Link { .. } => {}
             Input::Timer(timer) => {
-                self.locks.timer(timer, now, out);
-                if let Some(lock) = self.locks.of_timer(timer).cloned() {
-                    self.advance(&lock, now, out);
+                self.locks.handle_timer(timer, now, out);
+                if let Some(lock) = self.locks.lock_name_for_timer(timer).cloned() {
+                    self.advance_lock(&lock, now, out);
                 }
             }
         }
@@ -396,88 +438,98 @@ impl Machine for LockLamportNode {
 
     fn status(&self, now: Nanos) -> Status {
         let alive = self.heartbeat.alive(now);
-        let detail = format!("{alive} of {} peers answer", self.peers.len());
+        let detail = format!("{alive} of {} peers are reachable", self.peers.len());
         Status::new(alive == self.peers.len(), "peer", detail)
     }
 }
 
-/// The most deferred requests. Further ones are dropped, and their nodes send them again.
+/// The maximum number of deferred requests. Further ones are dropped; their senders retransmit them.
 const DEFERRED_MAX: usize = 100_000;
 
 #[derive(Clone, Debug)]
 struct OwnRequest {
     /// The peers that have not replied yet.
-    missing: BTreeSet<NodeId>,
-    /// The peers that have not confirmed that they have seen it.
-    unseen: BTreeSet<NodeId>,
-    /// The client that waits for its ticket, and until when.
-    asking: Option<(RequestOrigin, Nanos)>,
+    awaiting_reply: BTreeSet<NodeId>,
+    /// The peers that have not confirmed that they have seen the request.
+    awaiting_ack: BTreeSet<NodeId>,
+    /// The client that is waiting for its ticket, and the time at which the request is withdrawn
+    /// unless all peers have acknowledged it.
+    client: Option<(RequestOrigin, Nanos)>,
 }
 
-/// The requests for one lock. A timestamp, as one number, is also ticket and token.
+/// The pending requests for one lock, keyed by their Lamport timestamp encoded as an integer. That
+/// integer also serves as the client's ticket and as the fencing token.
 #[derive(Debug, Default)]
 struct LockRequestQueue {
     own: BTreeMap<u64, OwnRequest>,
-    /// Deferred requests of others, with their nodes.
+    /// Remote requests whose reply is deferred, with their senders.
     deferred: BTreeMap<u64, NodeId>,
 }
 
 impl LockRequestQueue {
-    /// A new request of the node itself, which every peer has to reply to.
-    fn ask(&mut self, number: u64, peers: &[NodeId], asking: (RequestOrigin, Nanos)) {
-        let all: BTreeSet<NodeId> = peers.iter().cloned().collect();
+    /// Adds a local request, to which every peer must reply.
+    fn add_request(&mut self, timestamp: u64, peers: &[NodeId], client: (RequestOrigin, Nanos)) {
+        let peer_set: BTreeSet<NodeId> = peers.iter().cloned().collect();
         let own = OwnRequest {
-            missing: all.clone(),
-            unseen: all,
-            asking: Some(asking),
+            awaiting_reply: peer_set.clone(),
+            awaiting_ack: peer_set,
+            client: Some(client),
         };
-        self.own.insert(number, own);
+        self.own.insert(timestamp, own);
     }
 
-    /// A peer has seen a request, and perhaps replied to it. Returns the client that gets its
-    /// ticket now, if all peers have seen the request.
-    fn heard(&mut self, number: u64, peer: &NodeId, replied: bool) -> Option<RequestOrigin> {
-        let own = self.own.get_mut(&number)?;
-        own.unseen.remove(peer);
+    /// Records that a peer has seen a request, and whether it replied. Returns the waiting client
+    /// once all peers have seen the request.
+    fn record_ack(
+        &mut self,
+        timestamp: u64,
+        peer: &NodeId,
+        replied: bool,
+    ) -> Option<RequestOrigin> {
+        let own = self.own.get_mut(&timestamp)?;
+        own.awaiting_ack.remove(peer);
         if replied {
-            own.missing.remove(peer);
+            own.awaiting_reply.remove(peer);
         }
-        self.acknowledged(number)
+        self.take_client_if_acked(timestamp)
     }
 
-    /// The client that gets the ticket of a request that all peers have seen. It is returned once.
-    fn acknowledged(&mut self, number: u64) -> Option<RequestOrigin> {
-        let own = self.own.get_mut(&number)?;
-        let asking = own.asking.take_if(|_| own.unseen.is_empty());
-        asking.map(|(origin, _)| origin)
+    /// Takes the waiting client of a request, if all peers have seen the request.
+    fn take_client_if_acked(&mut self, timestamp: u64) -> Option<RequestOrigin> {
+        let own = self.own.get_mut(&timestamp)?;
+        // The client gets its ticket only once every peer's clock has passed the request. Any
+        // request made after that is ordered behind it.
+        let client = own.client.take_if(|_| own.awaiting_ack.is_empty());
+        client.map(|(origin, _)| origin)
     }
 
-    /// The requests that not all peers have seen in time, with their clients.
-    fn overdue(&mut self, now: Nanos) -> Vec<(u64, RequestOrigin)> {
-        let mut overdue = Vec::new();
-        for (number, own) in &mut self.own {
-            if let Some((origin, _)) = own.asking.take_if(|(_, until)| *until <= now) {
-                overdue.push((*number, origin));
+    /// Takes the waiting clients of requests that were not acknowledged in time.
+    fn take_timed_out_clients(&mut self, now: Nanos) -> Vec<(u64, RequestOrigin)> {
+        let mut expired = Vec::new();
+        for (timestamp, own) in &mut self.own {
+            if let Some((origin, _)) = own.client.take_if(|(_, until)| *until <= now) {
+                expired.push((*timestamp, origin));
             }
         }
-        overdue
+        expired
     }
 
-    fn is_due(&self, number: u64) -> bool {
-        let own = self.own.get(&number);
-        own.is_some_and(|own| own.missing.is_empty())
+    fn has_all_replies(&self, timestamp: u64) -> bool {
+        let own = self.own.get(&timestamp);
+        own.is_some_and(|own| own.awaiting_reply.is_empty())
     }
 
-    fn defer(&mut self, number: u64, peer: &NodeId) {
+    fn defer_reply(&mut self, timestamp: u64, peer: &NodeId) {
         if self.deferred.len() < DEFERRED_MAX {
-            self.deferred.insert(number, peer.clone());
+            self.deferred.insert(timestamp, peer.clone());
         }
     }
 
     /// Removes and returns the deferred requests that need not wait any more.
-    fn take_deferred(&mut self, waits: impl Fn(u64) -> bool) -> Vec<(u64, NodeId)> {
-        let all = std::mem::take(&mut self.deferred).into_iter();
-        let (waiting, free) = all.partition::<BTreeMap<_, _>, _>(|(number, _)| waits(*number));
+    fn take_unblocked(&mut self, must_wait: impl Fn(u64) -> bool) -> Vec<(u64, NodeId)> {
+        let deferred = std::mem::take(&mut self.deferred).into_iter();
+        let (waiting, free) =
+            deferred.partition::<BTreeMap<_, _>, _>(|(timestamp, _)| must_wait(*timestamp));
         self.deferred = waiting;
         free.into_iter().collect()
     }

@@ -1,10 +1,11 @@
 //! A lock service: the first node coordinates, and the others relay requests to it.
 //!
-//! Requests join a first-in-first-out queue. A grant has a fencing token and a lease, and the
-//! holder may re-enter the lock. Holds, tokens and the writes to guarded resources survive a crash
-//! of the coordinator. Its queue does not: old tickets are then refused.
+//! Requests join a first-in-first-out queue, and get a ticket that identifies their place in it. A
+//! grant has a fencing token and a lease, and the holder may re-enter the lock. Lock holders,
+//! tokens and the writes to guarded resources survive a crash of the coordinator. The queue does
+//! not, so tickets issued before the crash are rejected.
 //!
-//! The locks with their planted bugs, requests and relays are in the module `locks`.
+//! The module `locks` has the locks themselves, their planted bugs, the requests and the relays.
 
 #[cfg(test)]
 mod tests;
@@ -23,11 +24,11 @@ use crate::node::{
 };
 use crate::reference::locks::{
     Bug, ClaimedLock, LOCKS_MAX, LeaseOptions, LockAction, LockRules, LockServiceRequest,
-    LockTable, RelayNode, RequestOrigin, request_in,
+    LockTable, RelayNode, RequestOrigin, extract_request,
 };
 use crate::reference::target::{CRASHES, faults};
 
-/// The lock manager, as a row of the catalogue.
+/// The `lock-manager` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "lock-manager",
     about: "locks granted by a coordinator, with a FIFO queue, leases and fencing tokens",
@@ -47,22 +48,24 @@ impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let rules = LockRules {
             lease: self.0.lease(),
-            grants_by_itself: true,
-            bug: Bug::of(spec),
+            auto_grant: true,
+            bug: Bug::from_spec(spec),
         };
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());
-        Ok(match RelayNode::of(spec) {
+        Ok(match RelayNode::from_spec(spec) {
             Some(relay) => Box::new(relay),
             None => Box::new(LockCoordinator::new(id, nodes, rules)),
         })
     }
 }
 
-/// How many ticket numbers the log reserves at once.
-const TICKETS_AT_ONCE: u64 = 1_000;
+/// How many ticket numbers are reserved with one log record, so that not every ticket needs a log
+/// write.
+const TICKET_RESERVATION: u64 = 1_000;
 
-/// A record of the log. It does not contain the queue and unclaimed grants: no client relies on
-/// them. A restart drops them, and their tickets are refused.
+/// A log record. The queue is not logged, and neither are grants that their client has not been
+/// told about, since no client relies on them. A restart drops both, and their tickets are then
+/// rejected.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
 enum LockManagerLogRecord {
@@ -84,7 +87,7 @@ pub(super) struct LockCoordinator {
     /// The highest token that each guarded resource has accepted.
     accepted: BTreeMap<Scalar, u64>,
     next_ticket: u64,
-    tickets_below: u64,
+    ticket_limit: u64,
 }
 
 impl LockCoordinator {
@@ -98,58 +101,69 @@ impl LockCoordinator {
             }),
             accepted: BTreeMap::new(),
             next_ticket: 1,
-            tickets_below: 1,
+            ticket_limit: 1,
         }
     }
 
-    fn serve(&mut self, origin: &RequestOrigin, body: &MessageBody, now: Nanos, out: &mut Outbox) {
+    fn serve_request(
+        &mut self,
+        origin: &RequestOrigin,
+        body: &MessageBody,
+        now: Nanos,
+        out: &mut Outbox,
+    ) {
         let answer = LockServiceRequest::parse(body).and_then(|request| match request {
             LockServiceRequest::Lock(name, action) => {
                 let ticket = match action {
-                    LockAction::Request => self.take_ticket(out),
+                    LockAction::Request => self.allocate_ticket(out),
                     _ => 0,
                 };
-                self.locks.act(&name, action, ticket, origin, now, out)
+                self.locks
+                    .execute_action(&name, action, ticket, origin, now, out)
             }
             LockServiceRequest::GuardedWrite { key, token } => {
-                self.guarded_write(key, token, out).map(Some)
+                self.handle_guarded_write(key, token, out).map(Some)
             }
         });
         match answer {
-            Ok(Some(body)) => origin.answer(body, out),
+            Ok(Some(body)) => origin.send_reply(body, out),
             Ok(None) => {}
-            Err(error) => origin.answer(error.body(), out),
+            Err(error) => origin.send_reply(error.body(), out),
         }
     }
 
-    /// The number for a new ticket. It was never used before, not even before a crash, so that an
-    /// old ticket cannot be mistaken for a new one.
-    fn take_ticket(&mut self, out: &mut Outbox) -> u64 {
+    /// Allocates a ticket number. Numbers never repeat, even after a crash, so an old ticket cannot
+    /// be mistaken for a new one.
+    fn allocate_ticket(&mut self, out: &mut Outbox) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        if ticket >= self.tickets_below {
-            self.tickets_below = ticket + TICKETS_AT_ONCE;
+        // Reserve a block of numbers, so that most tickets need no log write.
+        if ticket >= self.ticket_limit {
+            self.ticket_limit = ticket + TICKET_RESERVATION;
             out.persist(&LockManagerLogRecord::Tickets {
-                below: self.tickets_below,
+                below: self.ticket_limit,
             });
         }
         ticket
     }
 
-    /// Accepts a write unless a higher token was accepted before.
-    fn guarded_write(
+    /// Handles a write to the guarded resource `key`, and returns the reply. Rejects the write if
+    /// the resource has already accepted a higher fencing token.
+    fn handle_guarded_write(
         &mut self,
         key: Scalar,
         token: u64,
         out: &mut Outbox,
     ) -> Result<MessageBody, WireError> {
+        // Fencing: a client whose lease expired may still believe that it holds the lock. The
+        // resource rejects it once a later holder, with a higher token, has written.
         let highest = self.accepted.get(&key).copied();
         if highest.is_some_and(|highest| token < highest) {
             return Err(WireError::precondition(format!("token {token} is stale")));
         }
         if highest.is_none() && self.accepted.len() >= LOCKS_MAX {
             return Err(WireError::unavailable(format!(
-                "{LOCKS_MAX} resources exist already"
+                "too many guarded resources (max {LOCKS_MAX})"
             )));
         }
         if highest != Some(token) {
@@ -163,13 +177,13 @@ impl LockCoordinator {
 impl Machine for LockCoordinator {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
         match serde_json::from_slice(record)? {
-            LockManagerLogRecord::Claim { lock, claim } => self.locks.recover(&lock, claim),
+            LockManagerLogRecord::Claim { lock, claim } => self.locks.restore_hold(&lock, claim),
             LockManagerLogRecord::Accepted { key, token } => {
                 self.accepted.insert(key, token);
             }
             LockManagerLogRecord::Tickets { below } => {
                 self.next_ticket = below;
-                self.tickets_below = below;
+                self.ticket_limit = below;
             }
         }
         Ok(())
@@ -177,13 +191,13 @@ impl Machine for LockCoordinator {
 
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox) {
         match input {
-            Input::Start => self.locks.start(now, out),
+            Input::Start => self.locks.restart_leases(now, out),
             Input::Message(message) => {
-                if let Some((origin, body)) = request_in(message, &self.nodes, out) {
-                    self.serve(&origin, &body, now, out);
+                if let Some((origin, body)) = extract_request(message, &self.nodes, out) {
+                    self.serve_request(&origin, &body, now, out);
                 }
             }
-            Input::Timer(timer) => self.locks.timer(timer, now, out),
+            Input::Timer(timer) => self.locks.handle_timer(timer, now, out),
             Input::Link { .. } => {}
         }
     }

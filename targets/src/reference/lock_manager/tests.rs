@@ -5,9 +5,9 @@ use crate::node::wire::MessageBody;
 use crate::node::{MILLISECOND, Machine};
 use crate::reference::locks::{Bug, LockRules, stage};
 
-/// A client's request: `acquire TICKET WAIT_MS`, `acquire` to enter again, `renew TOKEN`, `release
-/// TOKEN`, `guarded_write TOKEN`; and `request` and `try_acquire`.
-fn ask(kind: &str, numbers: &[u64]) -> MessageBody {
+/// Builds a client's request: `acquire TICKET WAIT_MS`, `acquire` (to re-enter), `renew TOKEN`,
+/// `release TOKEN`, `guarded_write TOKEN`, `request` or `try_acquire`.
+fn request(kind: &str, numbers: &[u64]) -> MessageBody {
     let number = numbers.first().copied();
     let body = MessageBody::new(kind).with("lock", "a");
     match kind {
@@ -23,17 +23,17 @@ fn check(bug: Option<Bug>, scripts: &str) {
     let coordinator = || -> Box<dyn Machine> {
         let rules = LockRules {
             lease: 1_000 * MILLISECOND,
-            grants_by_itself: true,
+            auto_grant: true,
             bug,
         };
         let nodes = vec!["n1".into(), "n2".into()];
         Box::new(LockCoordinator::new("n1".into(), nodes, rules))
     };
-    stage::check(&coordinator, ask, scripts);
+    stage::check(&coordinator, request, scripts);
 }
 
 #[test]
-fn locks_are_granted_in_turn_to_those_who_asked_and_only_for_their_lease() {
+fn locks_are_granted_in_fifo_order_and_expire_with_their_lease() {
     check(None, SCRIPTS);
 }
 
@@ -58,7 +58,7 @@ const SCRIPTS: &str = "
     0 c2 request     -> c2:ticket 4
     0 c2 request     -> c2:error 22
 
-    # A hold lapses at the end of its lease and not before
+    # A hold expires at the end of its lease, and not before
     0 c1 try_acquire       -> c1:token 1
     5 c2 request           -> c2:ticket 1
     6 c2 acquire 1 5000    ->
@@ -67,7 +67,7 @@ const SCRIPTS: &str = "
     1999.999999 c1 renew 1 -> c2:token 2 c1:error 22
     2000 c1 release 1      -> c1:error 22
 
-    # A grant that nobody claims lapses and its ticket with it
+    # An unclaimed grant expires, and so does its ticket
     0 c1 request         -> c1:ticket 1
     0 c2 request         -> c2:ticket 2
     1 c2 acquire 2 5000  ->
@@ -75,12 +75,12 @@ const SCRIPTS: &str = "
     1000 wait            -> c2:token 2
     1001 c1 acquire 1 10 -> c1:error 22
 
-    # Claiming starts the lease anew
+    # Claiming restarts the lease
     0 c1 request        -> c1:ticket 1
     900 c1 acquire 1 10 -> c1:token 1
     1800 c1 renew 1     -> c1:token 1
 
-    # A ticket is withdrawn when its wait is over
+    # A ticket is withdrawn when its wait times out
     0 c1 try_acquire     -> c1:token 1
     0 c2 request         -> c2:ticket 1
     0 c2 acquire 1 300   ->
@@ -91,14 +91,14 @@ const SCRIPTS: &str = "
     302 c2 acquire 1 300 -> c2:error 22
     303 c3 try_acquire   -> c3:token 2
 
-    # A ticket is of use to its owner only and only once
+    # Only its owner can use a ticket, and only once
     0 c1 request      -> c1:ticket 1
     0 c2 acquire 1 10 -> c2:error 22
     0 c1 acquire 1 10 -> c1:token 1
     0 c1 acquire 1 10 -> c1:error 22
     0 c1 acquire 7 10 -> c1:error 22
 
-    # A holder may enter again and must leave as often
+    # A holder may re-enter, and must release once per entry
     0 c1 acquire        -> c1:error 22
     0 c1 try_acquire    -> c1:token 1
     900 c1 acquire      -> c1:token 1
@@ -124,7 +124,7 @@ const SCRIPTS: &str = "
     2 c3 try_acquire  -> c3:error 11
     3 c2 acquire 1 10 -> c2:token 2
 
-    # Only owner and token together renew or release
+    # Renewing or releasing needs the right owner and token
     0 c1 try_acquire -> c1:token 1
     0 c2 renew 1     -> c2:error 22
     0 c2 release 1   -> c2:error 22
@@ -155,7 +155,7 @@ const SCRIPTS: &str = "
     1903 crash                ->
     1904 c3 try_acquire       -> c3:token 3
 
-    # A lapsed hold stays lapsed after a crash
+    # An expired hold stays expired after a crash
     0 c1 try_acquire    -> c1:token 1
     1000 wait           ->
     1001 crash          ->
@@ -164,14 +164,14 @@ const SCRIPTS: &str = "
 ";
 
 #[test]
-fn each_planted_bug_shows() {
-    for (bug, script, right, wrong) in BUGS {
-        check(None, &format!("# No bug\n{script} {right}"));
-        check(Some(bug), &format!("# {bug:?}\n{script} {wrong}"));
+fn each_planted_bug_changes_a_reply() {
+    for (bug, script, correct, buggy) in BUGS {
+        check(None, &format!("# No bug\n{script} {correct}"));
+        check(Some(bug), &format!("# {bug:?}\n{script} {buggy}"));
     }
 }
 
-/// A script that shows a bug in its last line, and the answers without it and with it.
+/// For each bug: a script whose last line exposes it, the correct replies, and the buggy ones.
 const BUGS: [(Bug, &str, &str, &str); 7] = [
     (
         Bug::DoubleGrant,

@@ -14,14 +14,14 @@
 //! | `lease_ok {lock, value, round, granted}` | whether it is granted |
 //! | `unlease {lock, value}` | release the lease |
 //!
-//! It is safe as long as no node is slow or loses its memory, and no clock jumps. A lease expires
-//! by the time of day of the node that granted it, as keys in Redis do. But the client relies on
-//! the answer that it got with the lock: that it holds it for `lease_ms`. If its node is paused or
-//! partitioned for longer than `ttl_ms`, the leases expire, another node gets them, and two clients
-//! hold the lock. The same happens if a node is killed, since leases are not in the log. The values
-//! are unique, but not ordered: they are no fencing tokens, so a resource cannot detect a late
-//! write. Increasing tokens would need agreement between the nodes, which this algorithm avoids. So
-//! the target guarantees nothing under any fault.
+//! It is safe only while no node is slow or loses its memory, and no clock jumps. A lease expires
+//! by the wall clock of the node that granted it, as keys in Redis do. But the client relies on the
+//! grant, which promises it the lock for `lease_ms`. If its node is paused or partitioned for
+//! longer than `ttl_ms`, the leases expire, another node gets them, and two clients hold the lock.
+//! The same happens if a node is killed, since leases are not logged. The values are unique but not
+//! ordered, so they cannot serve as fencing tokens, and a resource cannot detect a late write.
+//! Increasing tokens would need consensus, which this algorithm avoids. So the target guarantees
+//! nothing under any fault.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,17 +32,17 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, Scalar};
 
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
-use crate::node::wire::{Message, MessageBody, WireError};
+use crate::node::wire::{Message, MessageBody};
 use crate::node::{
-    Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox, PlantedBug, ReferenceTarget,
-    Status, TopologyShape, configure, deliver,
+    HandlerResult, Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox, PlantedBug,
+    ReferenceTarget, Status, TopologyShape, configure, deliver,
 };
 use crate::reference::locks::{
     LOCKS_MAX, LockAction, LockRules, LockServiceRequest, LockTable, RequestOrigin,
 };
-use crate::reference::target::{DAY_MS, within};
+use crate::reference::target::{DAY_MS, int_in_range};
 
-/// Redlock, as a row of the catalogue.
+/// The `lock-quorum` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "lock-quorum",
     about: "Redlock: locks by leases on a majority of independent instances",
@@ -52,7 +52,7 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     shape: TopologyShape::Mesh,
     bugs: &[PlantedBug {
         name: "no-majority",
-        about: "a single lease is enough for a grant",
+        about: "a lock is granted with a lease from one instance instead of a majority",
         workload: "mutex",
         faults: &[],
         anomalies: &["double-hold"],
@@ -66,10 +66,11 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 struct Options {
     /// How long an instance's lease lasts unless it is extended, in milliseconds. Messages must be
     /// much faster than this, so that it can be extended in time.
-    #[serde(deserialize_with = "within::<20, DAY_MS, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<20, DAY_MS, _, _>")]
     ttl_ms: u64,
-    /// How long a client is told that it holds a lock unless it renews, in milliseconds.
-    #[serde(deserialize_with = "within::<1, DAY_MS, _, _>")]
+    /// The lease promised to a client: how long the client may hold a lock without renewing it, in
+    /// milliseconds.
+    #[serde(deserialize_with = "int_in_range::<1, DAY_MS, _, _>")]
     lease_ms: u64,
 }
 
@@ -84,18 +85,19 @@ impl Default for Options {
 
 impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
-        let terms = LockQuorumOptions {
+        let options = LockQuorumOptions {
             ttl: self.ttl_ms * MILLISECOND,
             lease: self.lease_ms * MILLISECOND,
             no_majority: spec.bug.is_some(),
         };
-        Ok(Box::new(LockQuorumNode::new(&spec.id, &spec.nodes, terms)))
+        let node = LockQuorumNode::new(&spec.id, &spec.nodes, options);
+        Ok(Box::new(node))
     }
 }
 
 const LEASES_MAX: usize = 100_000;
 
-/// Leases in memory; a restart forgets them.
+/// One instance's leases. They are kept only in memory, so a restart loses them.
 #[derive(Debug, Default)]
 struct LeaseInstance {
     leases: BTreeMap<Scalar, Lease>,
@@ -104,27 +106,30 @@ struct LeaseInstance {
 #[derive(Debug)]
 struct Lease {
     value: u64,
-    ends: Nanos,
+    expires_at: Nanos,
 }
 
 impl LeaseInstance {
-    /// Grants a lease until `ends` if the lock is free, or leased under the same value.
-    fn lease(&mut self, lock: &Scalar, value: u64, ends: Nanos, now: Nanos) -> bool {
+    /// Grants a lease until `expires_at` if the lock is free or already leased under the same
+    /// value. Returns whether the lease was granted.
+    fn try_lease(&mut self, lock: &Scalar, value: u64, expires_at: Nanos, now: Nanos) -> bool {
         if self.leases.len() >= LEASES_MAX {
-            self.leases.retain(|_, lease| lease.ends > now);
+            self.leases.retain(|_, lease| lease.expires_at > now);
         }
         let full = self.leases.len() >= LEASES_MAX;
         let granted = match self.leases.get(lock) {
-            Some(lease) => lease.value == value || lease.ends <= now,
+            Some(lease) => lease.value == value || lease.expires_at <= now,
             None => !full,
         };
         if granted {
-            self.leases.insert(lock.clone(), Lease { value, ends });
+            self.leases
+                .insert(lock.clone(), Lease { value, expires_at });
         }
         granted
     }
 
-    fn unlease(&mut self, lock: &Scalar, value: u64) {
+    fn release_lease(&mut self, lock: &Scalar, value: u64) {
+        // Compare the value, so that a late release cannot remove another client's lease.
         if self
             .leases
             .get(lock)
@@ -135,23 +140,25 @@ impl LeaseInstance {
     }
 }
 
-/// The number of latest rounds whose answers count.
+/// How many of the most recent rounds of lease requests are remembered. Responses to older rounds
+/// are ignored.
 const ROUNDS_MAX: usize = 4;
 
 #[derive(Clone, Debug)]
 struct QuorumAttempt {
-    /// The ticket of the client, which is also the value of the leases and the token.
+    /// The unique value under which the leases are requested. It is also the client's ticket, and
+    /// the token returned with the grant.
     value: u64,
-    /// Until when a majority has granted leases; `None` if it has not.
+    /// When the leases granted by a majority expire; `None` until a majority has granted them.
     valid_until: Option<Nanos>,
-    /// The latest rounds of questions, the last one at the end.
+    /// The most recent rounds of lease requests, oldest first.
     rounds: VecDeque<QuorumRound>,
 }
 
 #[derive(Clone, Debug)]
 struct QuorumRound {
     number: u64,
-    began: Nanos,
+    started_at: Nanos,
     answers: BTreeMap<NodeId, bool>,
 }
 
@@ -164,26 +171,26 @@ impl QuorumAttempt {
         }
     }
 
-    /// Begins a new round, which also extends granted leases.
-    fn begin(&mut self, number: u64, now: Nanos) {
+    /// Starts a new round of lease requests, and forgets the oldest round beyond [`ROUNDS_MAX`].
+    fn begin_round(&mut self, number: u64, now: Nanos) {
         if self.rounds.len() >= ROUNDS_MAX {
             self.rounds.pop_front();
         }
         self.rounds.push_back(QuorumRound {
             number,
-            began: now,
+            started_at: now,
             answers: BTreeMap::new(),
         });
     }
 
-    /// Records the answer of an instance in a round. If that makes `enough` leases of `ttl`, they
-    /// are valid from the beginning of the round. Returns whether the round is known.
-    fn answered(
+    /// Records an instance's response in round `number`, and extends the validity if a quorum has
+    /// granted the lease. Returns false if the round is unknown.
+    fn record_response(
         &mut self,
         number: u64,
         from: &NodeId,
         granted: bool,
-        enough: usize,
+        quorum: usize,
         ttl: Nanos,
     ) -> bool {
         let mut rounds = self.rounds.iter_mut();
@@ -191,40 +198,44 @@ impl QuorumAttempt {
             return false;
         };
         round.answers.insert(from.clone(), granted);
-        if round.count(true) >= enough {
-            let until = Some(round.began.saturating_add(ttl));
+        if round.count_responses(true) >= quorum {
+            // Count validity from the start of the round: no instance can have started its lease
+            // earlier than that.
+            let until = Some(round.started_at.saturating_add(ttl));
             self.valid_until = self.valid_until.max(until);
         }
         true
     }
 
-    fn refused(&self) -> usize {
-        self.rounds.back().map_or(0, |round| round.count(false))
+    fn latest_round_denials(&self) -> usize {
+        self.rounds
+            .back()
+            .map_or(0, |round| round.count_responses(false))
     }
 
-    fn age(&self, now: Nanos) -> Nanos {
-        let began = self.rounds.back().map_or(0, |round| round.began);
-        now.saturating_sub(began)
+    fn latest_round_age(&self, now: Nanos) -> Nanos {
+        let started_at = self.rounds.back().map_or(0, |round| round.started_at);
+        now.saturating_sub(started_at)
     }
 
-    fn is_valid(&self, now: Nanos) -> bool {
+    fn has_valid_leases(&self, now: Nanos) -> bool {
         self.valid_until.is_some_and(|until| now < until)
     }
 }
 
 impl QuorumRound {
-    fn count(&self, granted: bool) -> usize {
+    fn count_responses(&self, granted: bool) -> usize {
         let answers = self.answers.values();
-        answers.filter(|said| **said == granted).count()
+        answers.filter(|answer| **answer == granted).count()
     }
 }
 
-/// The number of the timer for attempts. The timers of locks have smaller numbers.
-const ROUND_TIMER: u64 = LOCKS_MAX as u64;
-const ROUND_EVERY: Nanos = 5 * MILLISECOND;
-/// The unit of the random delay after a failed attempt, and its largest number of units.
-const PAUSE_STEP: Nanos = 3 * MILLISECOND;
-const PAUSE_STEPS: u64 = 8;
+/// The id of the periodic timer. The timers of locks have smaller ids.
+const TICK_TIMER: u64 = LOCKS_MAX as u64;
+const TICK_INTERVAL: Nanos = 5 * MILLISECOND;
+/// The back-off after a failed attempt is a pseudo-random multiple of this unit.
+const BACKOFF_UNIT: Nanos = 3 * MILLISECOND;
+const BACKOFF_UNITS_MAX: u64 = 8;
 
 #[derive(Clone, Copy, Debug)]
 struct LockQuorumOptions {
@@ -235,49 +246,52 @@ struct LockQuorumOptions {
     no_majority: bool,
 }
 
-/// The only record of the log: values must be unique, even after restarts.
+/// The only log record: how often the node has started. That count keeps lease values unique across
+/// restarts.
 #[derive(Serialize, Deserialize)]
 struct LockQuorumLogRecord {
     starts: u64,
 }
 
-/// A node: one instance, and the client of all instances on behalf of its own clients.
+/// A node. It is one Redlock instance, and also acquires leases from all instances for its clients.
 #[derive(Debug)]
 struct LockQuorumNode {
     id: NodeId,
     nodes: Vec<NodeId>,
     number: u64,
-    terms: LockQuorumOptions,
+    options: LockQuorumOptions,
     instance: LeaseInstance,
     locks: LockTable,
     attempts: BTreeMap<Scalar, QuorumAttempt>,
-    /// The earliest time of the next attempt for each lock.
-    pauses: BTreeMap<Scalar, Nanos>,
+    /// For each lock, the earliest time of the next attempt.
+    backoffs: BTreeMap<Scalar, Nanos>,
     heartbeat: Heartbeat,
     starts: u64,
     rounds: u64,
     values: u64,
-    /// The time of day, if it is known: the leases of an instance expire by it.
+    /// The wall-clock time, if known. The leases that this instance grants expire according to this
+    /// clock.
     wall: Option<Nanos>,
 }
 
 impl LockQuorumNode {
-    fn new(id: &NodeId, nodes: &[NodeId], terms: LockQuorumOptions) -> Self {
+    fn new(id: &NodeId, nodes: &[NodeId], options: LockQuorumOptions) -> Self {
         let rules = LockRules {
-            lease: terms.lease,
-            grants_by_itself: false,
+            lease: options.lease,
+            auto_grant: false,
             bug: None,
         };
         Self {
             id: id.clone(),
             nodes: nodes.to_vec(),
             number: nodes.iter().position(|node| node == id).unwrap_or_default() as u64,
-            terms,
+            options,
             instance: LeaseInstance::default(),
-            // Holds are not durable.
+            // Redlock keeps locks only in memory, so the callback that persists a lock's holder
+            // does nothing.
             locks: LockTable::new(rules, |_, _, _| {}),
             attempts: BTreeMap::new(),
-            pauses: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             heartbeat: Heartbeat::among(id, nodes),
             starts: 0,
             rounds: 0,
@@ -286,38 +300,41 @@ impl LockQuorumNode {
         }
     }
 
-    fn enough(&self) -> usize {
-        match self.terms.no_majority {
+    fn quorum_size(&self) -> usize {
+        match self.options.no_majority {
             true => 1,
             false => self.nodes.len() / 2 + 1,
         }
     }
 
-    /// A value that is unique over all nodes and restarts.
-    fn next_value(&mut self) -> u64 {
+    /// Returns a lease value that is unique across nodes and restarts.
+    fn next_lease_value(&mut self) -> u64 {
         self.values += 1;
-        let own = (self.starts << 32) | (self.values & 0xffff_ffff);
-        own.saturating_mul(self.nodes.len() as u64)
+        let local = (self.starts << 32) | (self.values & 0xffff_ffff);
+        local
+            .saturating_mul(self.nodes.len() as u64)
             .saturating_add(self.number)
     }
 
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        let (lock, action) = LockServiceRequest::of_queued(body)?;
+        let (lock, action) = LockServiceRequest::parse_basic_action(body)?;
         let origin = RequestOrigin::new(src.clone(), None, body);
         let ticket = match action {
-            LockAction::Request => self.next_value(),
+            LockAction::Request => self.next_lease_value(),
             _ => 0,
         };
-        let answer = self.locks.act(&lock, action, ticket, &origin, now, out)?;
-        self.advance(&lock, now, out);
+        let answer = self
+            .locks
+            .execute_action(&lock, action, ticket, &origin, now, out)?;
+        self.advance_lock(&lock, now, out);
         if let Some(answer) = answer {
-            origin.answer(answer, out);
+            origin.send_reply(answer, out);
         }
         Ok(())
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
             "lease" => {
@@ -328,30 +345,34 @@ impl LockQuorumNode {
                 );
                 let ttl = ttl_ms
                     .saturating_mul(MILLISECOND)
-                    .min(self.terms.lease.max(self.terms.ttl));
+                    .min(self.options.lease.max(self.options.ttl));
+                // Expiry uses the wall clock, so a forward jump frees a lease that is still in use.
                 let wall = self.wall.unwrap_or(now);
-                let ends = wall.saturating_add(ttl);
+                let expires_at = wall.saturating_add(ttl);
                 let answer = MessageBody::new("lease_ok")
                     .with("round", body.field::<u64>("round")?)
-                    .with("granted", self.instance.lease(&lock, value, ends, wall))
+                    .with(
+                        "granted",
+                        self.instance.try_lease(&lock, value, expires_at, wall),
+                    )
                     .with("lock", json!(lock))
                     .with("value", value);
                 out.send(src, answer);
             }
             "unlease" => self
                 .instance
-                .unlease(&body.field("lock")?, body.field("value")?),
+                .release_lease(&body.field("lock")?, body.field("value")?),
             "lease_ok" => {
                 let (lock, round, granted): (Scalar, u64, bool) = (
                     body.field("lock")?,
                     body.field("round")?,
                     body.field("granted")?,
                 );
-                let (enough, ttl) = (self.enough(), self.terms.ttl);
+                let (quorum, ttl) = (self.quorum_size(), self.options.ttl);
                 if let Some(attempt) = self.attempts.get_mut(&lock)
-                    && attempt.answered(round, src, granted, enough, ttl)
+                    && attempt.record_response(round, src, granted, quorum, ttl)
                 {
-                    self.advance(&lock, now, out);
+                    self.advance_lock(&lock, now, out);
                 }
             }
             _ => {}
@@ -359,52 +380,63 @@ impl LockQuorumNode {
         Ok(())
     }
 
-    /// Updates a lock: ends an expired hold, and grants the lock if possible.
-    fn advance(&mut self, lock: &Scalar, now: Nanos, out: &mut Outbox) {
-        let (held, head) = self
-            .locks
-            .change(lock, now, out, |it| (it.held_under(), it.tickets().next()));
+    /// Updates a lock's state: releases the lock if it has expired or lost its majority of leases,
+    /// requests leases for the next waiting client, and grants the lock once a majority has leased
+    /// it.
+    fn advance_lock(&mut self, lock: &Scalar, now: Nanos, out: &mut Outbox) {
+        let (held, head) = self.locks.update_lock(lock, now, out, |state| {
+            (state.current_token(), state.queued_tickets().next())
+        });
+        // The node tries to hold leases for the current holder, or else for the head of the queue.
         let wanted = held.or(head);
         if let Some(attempt) = self.attempts.get(lock)
             && Some(attempt.value) != wanted
         {
-            self.abandon(lock, out);
+            self.abandon_attempt(lock, out);
         }
         match (self.attempts.get(lock), wanted) {
             (None, None) => {}
-            // A hold has lost its leases. Its client cannot be notified, but only refused later.
+            // A client still holds the lock, but this node has lost the leases behind it. The
+            // client cannot be notified, and learns of the loss only when its next request is
+            // rejected. This is where mutual exclusion can break.
             (None, Some(_)) if held.is_some() => {
-                self.locks.change(lock, now, out, |it| it.revoke());
+                self.locks
+                    .update_lock(lock, now, out, |state| state.revoke_hold());
             }
             (None, Some(value)) => {
-                let from = self.pauses.get(lock).copied().unwrap_or(0);
-                if now >= from {
-                    self.pauses.remove(lock);
+                let retry_at = self.backoffs.get(lock).copied().unwrap_or(0);
+                if now >= retry_at {
+                    self.backoffs.remove(lock);
                     self.attempts
                         .insert(lock.clone(), QuorumAttempt::new(value));
-                    self.ask(lock, now, out);
+                    self.request_leases(lock, now, out);
                 }
             }
-            (Some(attempt), Some(value)) if held.is_none() && attempt.is_valid(now) => {
+            // Any two majorities share an instance, and an instance leases a lock to one value at a
+            // time. So while the leases last, no other attempt can succeed.
+            (Some(attempt), Some(value)) if held.is_none() && attempt.has_valid_leases(now) => {
                 self.locks
-                    .change(lock, now, out, |it| it.admit(value, value));
+                    .update_lock(lock, now, out, |state| state.admit_ticket(value, value));
             }
             (Some(_), _) => {}
         }
     }
 
-    /// Asks every instance for the leases of a lock's attempt, its own first.
-    fn ask(&mut self, lock: &Scalar, now: Nanos, out: &mut Outbox) {
-        let (enough, ttl) = (self.enough(), self.terms.ttl);
+    /// Requests or extends the leases for a lock's attempt from every instance, starting with the
+    /// local one.
+    fn request_leases(&mut self, lock: &Scalar, now: Nanos, out: &mut Outbox) {
+        let (quorum, ttl) = (self.quorum_size(), self.options.ttl);
         let Some(attempt) = self.attempts.get_mut(lock) else {
             return;
         };
         self.rounds += 1;
-        attempt.begin(self.rounds, now);
+        attempt.begin_round(self.rounds, now);
         let wall = self.wall.unwrap_or(now);
-        let ends = wall.saturating_add(ttl);
-        let granted = self.instance.lease(lock, attempt.value, ends, wall);
-        attempt.answered(self.rounds, &self.id, granted, enough, ttl);
+        let expires_at = wall.saturating_add(ttl);
+        let granted = self
+            .instance
+            .try_lease(lock, attempt.value, expires_at, wall);
+        attempt.record_response(self.rounds, &self.id, granted, quorum, ttl);
         let body = MessageBody::new("lease")
             .with("lock", json!(lock))
             .with("value", attempt.value)
@@ -413,16 +445,23 @@ impl LockQuorumNode {
         for peer in self.nodes.iter().filter(|node| **node != self.id) {
             out.send(peer, body.clone());
         }
-        // The node's own lease may be enough.
-        if !self.locks.is_held(lock) && self.attempts.get(lock).is_some_and(|it| it.is_valid(now)) {
-            self.advance(lock, now, out);
+        // The local instance's lease alone may be a quorum, as in a single-node cluster. In that
+        // case, grant the lock now.
+        if !self.locks.is_held(lock)
+            && self
+                .attempts
+                .get(lock)
+                .is_some_and(|a| a.has_valid_leases(now))
+        {
+            self.advance_lock(lock, now, out);
         }
     }
 
-    /// Ends the attempt for a lock, and all leases that it has.
-    fn abandon(&mut self, lock: &Scalar, out: &mut Outbox) {
+    /// Gives up the attempt to obtain or keep a majority of leases for `lock`, and releases the
+    /// leases at all instances.
+    fn abandon_attempt(&mut self, lock: &Scalar, out: &mut Outbox) {
         if let Some(attempt) = self.attempts.remove(lock) {
-            self.instance.unlease(lock, attempt.value);
+            self.instance.release_lease(lock, attempt.value);
             let body = MessageBody::new("unlease")
                 .with("lock", json!(lock))
                 .with("value", attempt.value);
@@ -432,36 +471,40 @@ impl LockQuorumNode {
         }
     }
 
-    /// Repeats failed attempts, extends successful ones in time, and ends expired ones.
-    fn round(&mut self, now: Nanos, out: &mut Outbox) {
-        out.timer(now.saturating_add(ROUND_EVERY), ROUND_TIMER);
+    /// Retries failed attempts, extends the leases of held locks, and drops expired ones.
+    fn maintain_leases(&mut self, now: Nanos, out: &mut Outbox) {
+        out.timer(now.saturating_add(TICK_INTERVAL), TICK_TIMER);
         let attempts: Vec<Scalar> = self.attempts.keys().cloned().collect();
         for lock in attempts {
             let held = self.locks.is_held(&lock);
             let Some(attempt) = self.attempts.get(&lock) else {
                 continue;
             };
-            let age = attempt.age(now);
-            let refused = attempt.refused() > self.nodes.len() - self.enough();
-            if held && !attempt.is_valid(now) {
-                self.abandon(&lock, out);
-            } else if held && age >= self.terms.ttl / 3 {
-                self.ask(&lock, now, out);
-            } else if !held && (refused || age >= self.terms.ttl / 3) {
-                self.abandon(&lock, out);
-                let steps =
-                    (self.rounds.wrapping_mul(7) ^ self.number.wrapping_mul(5)) % PAUSE_STEPS;
-                let until = now.saturating_add(PAUSE_STEP * (steps + 1));
-                self.pauses.insert(lock.clone(), until);
+            let age = attempt.latest_round_age(now);
+            // The attempt has failed if so many instances denied the lease that the rest cannot
+            // form a majority.
+            let has_failed = attempt.latest_round_denials() > self.nodes.len() - self.quorum_size();
+            if held && !attempt.has_valid_leases(now) {
+                self.abandon_attempt(&lock, out);
+            } else if held && age >= self.options.ttl / 3 {
+                self.request_leases(&lock, now, out);
+            } else if !held && (has_failed || age >= self.options.ttl / 3) {
+                self.abandon_attempt(&lock, out);
+                // Competing nodes may each have leased a minority of the instances. Back off for a
+                // delay that differs between nodes, so that they do not collide again.
+                let units =
+                    (self.rounds.wrapping_mul(7) ^ self.number.wrapping_mul(5)) % BACKOFF_UNITS_MAX;
+                let until = now.saturating_add(BACKOFF_UNIT * (units + 1));
+                self.backoffs.insert(lock.clone(), until);
             }
-            self.advance(&lock, now, out);
+            self.advance_lock(&lock, now, out);
         }
-        let over = |until: &Nanos| *until <= now;
-        let pauses = self.pauses.iter().filter(|(_, until)| over(until));
-        let pauses: Vec<Scalar> = pauses.map(|(lock, _)| lock.clone()).collect();
-        for lock in pauses {
-            self.pauses.remove(&lock);
-            self.advance(&lock, now, out);
+        let is_over = |until: &Nanos| *until <= now;
+        let backoffs = self.backoffs.iter().filter(|(_, until)| is_over(until));
+        let backoffs: Vec<Scalar> = backoffs.map(|(lock, _)| lock.clone()).collect();
+        for lock in backoffs {
+            self.backoffs.remove(&lock);
+            self.advance_lock(&lock, now, out);
         }
     }
 }
@@ -480,18 +523,19 @@ impl Machine for LockQuorumNode {
                 out.persist(&LockQuorumLogRecord {
                     starts: self.starts + 1,
                 });
-                self.round(now, out);
+                self.maintain_leases(now, out);
             }
             Input::Message(message) => {
                 let is_peer = self.nodes.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
-            Input::Timer(ROUND_TIMER) => self.round(now, out),
+            Input::Timer(TICK_TIMER) => self.maintain_leases(now, out),
             Input::Timer(HEARTBEAT_TIMER) | Input::Link { .. } => {}
             Input::Timer(timer) => {
-                self.locks.timer(timer, now, out);
-                if let Some(lock) = self.locks.of_timer(timer).cloned() {
-                    self.advance(&lock, now, out);
+                self.locks.handle_timer(timer, now, out);
+                if let Some(lock) = self.locks.lock_name_for_timer(timer).cloned() {
+                    self.advance_lock(&lock, now, out);
                 }
             }
         }
@@ -503,7 +547,7 @@ impl Machine for LockQuorumNode {
 
     fn status(&self, now: Nanos) -> Status {
         let alive = self.heartbeat.alive(now) + 1;
-        let detail = format!("{alive} of {} instances answer", self.nodes.len());
+        let detail = format!("{alive} of {} instances are reachable", self.nodes.len());
         Status::new(alive > self.nodes.len() / 2, "instance", detail)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | this file | planted bugs, the option for leases, requests, and relays |
-//! | `lock` | one lock, as a value |
+//! | this file | planted bugs, the lease option, requests, and relays |
+//! | `lock` | the state of one lock |
 //! | `table` | all locks of a node, with their timers and log records |
 
 mod lock;
@@ -17,10 +17,10 @@ use tribunal_results::{NodeId, Scalar};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::wire::{ErrorCode, Message, MessageBody, WireError};
 use crate::node::{Input, MILLISECOND, Machine, Nanos, NodeSpec, Outbox, Status};
-use crate::reference::target::{DAY_MS, planted_bugs, within};
+use crate::reference::target::{DAY_MS, int_in_range, planted_bugs};
 
 pub(crate) use lock::{ClaimedLock, LockRules, RequestOrigin};
-pub(crate) use table::{LOCKS_MAX, LockTable, ticket_of};
+pub(crate) use table::{LOCKS_MAX, LockTable, ticket_reply};
 
 const WAIT_MS_DEFAULT: u64 = 1_000;
 const WAIT_MS_MAX: u64 = 60_000;
@@ -52,7 +52,7 @@ impl LockServiceRequest {
             "acquire" => match body.field("ticket")? {
                 Some(ticket) => LockAction::Acquire {
                     ticket,
-                    wait: wait_of(body)?,
+                    wait: parse_wait_time(body)?,
                 },
                 None => LockAction::Enter,
             },
@@ -76,8 +76,11 @@ impl LockServiceRequest {
         Ok(Self::Lock(body.field("lock")?, action))
     }
 
-    /// Parses a request to a service that has neither `try_acquire` nor `guarded_write`.
-    pub(crate) fn of_queued(body: &MessageBody) -> Result<(Scalar, LockAction), WireError> {
+    /// Parses a request into its lock and action. Rejects `try_acquire` and `guarded_write` as
+    /// unsupported.
+    pub(crate) fn parse_basic_action(
+        body: &MessageBody,
+    ) -> Result<(Scalar, LockAction), WireError> {
         match Self::parse(body)? {
             Self::Lock(lock, action) if action != LockAction::TryAcquire => Ok((lock, action)),
             _ => Err(WireError::not_supported(body.kind())),
@@ -85,13 +88,13 @@ impl LockServiceRequest {
     }
 }
 
-fn wait_of(body: &MessageBody) -> Result<Nanos, WireError> {
+fn parse_wait_time(body: &MessageBody) -> Result<Nanos, WireError> {
     let wait_ms: Option<u64> = body.field("wait_ms")?;
     Ok(wait_ms.unwrap_or(WAIT_MS_DEFAULT).min(WAIT_MS_MAX) * MILLISECOND)
 }
 
-/// The machine of every node but the coordinator: it forwards requests and answers, stores nothing,
-/// and never repeats a request, which could be executed twice.
+/// The machine of every node except the coordinator. It forwards requests and replies and stores
+/// nothing. It never retries a request, since that could execute it twice.
 #[derive(Debug)]
 pub(crate) struct RelayNode {
     nodes: Vec<NodeId>,
@@ -99,9 +102,9 @@ pub(crate) struct RelayNode {
     heartbeat: Heartbeat,
 }
 
-/// The request of a client in a message to the coordinator, if it has one. It comes from the client
-/// itself or from a relay, whose pings are answered.
-pub(crate) fn request_in(
+/// Extracts the client request from a message to the coordinator, sent directly or through a relay.
+/// Answers pings from relays. Returns `None` if the message is not a request.
+pub(crate) fn extract_request(
     message: Message,
     nodes: &[NodeId],
     out: &mut Outbox,
@@ -124,8 +127,8 @@ pub(crate) fn request_in(
 }
 
 impl RelayNode {
-    /// The relay that a node is. The first node coordinates instead.
-    pub(crate) fn of(spec: &NodeSpec) -> Option<Self> {
+    /// Creates the relay for a node; `None` for the first node, which is the coordinator.
+    pub(crate) fn from_spec(spec: &NodeSpec) -> Option<Self> {
         let first = spec.nodes.first().filter(|first| **first != spec.id)?;
         Some(Self::new(&spec.id, spec.nodes.clone(), first.clone()))
     }
@@ -138,7 +141,7 @@ impl RelayNode {
         }
     }
 
-    fn message(&mut self, message: Message, now: Nanos, out: &mut Outbox) {
+    fn handle_message(&mut self, message: Message, now: Nanos, out: &mut Outbox) {
         let Message { src, body, .. } = message;
         match body.kind() {
             "relay_ok" if src == self.coordinator => {
@@ -148,20 +151,20 @@ impl RelayNode {
             }
             "error" => {}
             _ if self.nodes.contains(&src) => {}
-            _ => self.relay(&src, body, now, out),
+            _ => self.relay_request(&src, body, now, out),
         }
     }
 
-    /// Forwards a request. If nothing could be sent, it refuses the request definitely.
-    fn relay(&self, client: &NodeId, body: MessageBody, now: Nanos, out: &mut Outbox) {
+    /// Forwards a request. If the coordinator is unreachable, rejects it with a definite error.
+    fn relay_request(&self, client: &NodeId, body: MessageBody, now: Nanos, out: &mut Outbox) {
         if self.heartbeat.is_alive(&self.coordinator, now) {
             let relayed = MessageBody::new("relay")
                 .with("client", &**client)
                 .with("body", body);
             return out.send(&self.coordinator, relayed);
         }
-        // This is not "temporarily unavailable", with which the coordinator refuses a lock that is
-        // taken: a request that was never sent says nothing about the lock.
+        // Not "temporarily unavailable": the coordinator uses that code for a lock that is taken,
+        // and a request that was never sent says nothing about the lock.
         let text = format!("no connection to {}", self.coordinator);
         let error = WireError::new(ErrorCode::Abort, text);
         out.send(client, error.body().in_reply(body.msg_id()));
@@ -176,7 +179,7 @@ impl Machine for RelayNode {
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox) {
         self.heartbeat.step(&input, now, out);
         if let Input::Message(message) = input {
-            self.message(message, now, out);
+            self.handle_message(message, now, out);
         }
     }
 
@@ -199,7 +202,7 @@ impl Machine for RelayNode {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct LeaseOptions {
     /// How long a hold lasts unless it is renewed, in milliseconds.
-    #[serde(deserialize_with = "within::<1, DAY_MS, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<1, DAY_MS, _, _>")]
     lease_ms: u64,
 }
 
@@ -226,7 +229,8 @@ planted_bugs! {
         about: "the newest ticket is granted first",
         anomalies: &["overtaking"],
     }
-    // The restart also loses the queue, so there is no order of grants to judge.
+    // A restart also loses the queue, so a workload that checks the order of grants cannot be used
+    // for this bug.
     ForgetOnRestart {
         name: "forget-on-restart",
         about: "a restarted coordinator treats every lock as free",
@@ -249,7 +253,7 @@ planted_bugs! {
     }
     ReentrantLeak {
         name: "reentrant-leak",
-        about: "the first release of a lock that was entered twice frees it",
+        about: "a re-entrant lock that was acquired twice is freed by the first release",
     }
 }
 
@@ -258,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_never_longer_than_the_longest() {
+    fn the_wait_time_is_capped() {
         let body = MessageBody::new("acquire")
             .with("lock", "a")
             .with("ticket", 1)

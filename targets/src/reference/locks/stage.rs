@@ -1,13 +1,14 @@
-//! Test support: scripts for a coordinator.
+//! Test support: runs text scripts of timed client requests and expected replies against a lock or
+//! semaphore coordinator.
 //!
-//! A line is `<ms> <event> -> <answers>`. The answers include those of timers since the line
-//! before, and are shown as `c1:token 4`, `c1:ticket 1`, `c1:ok` or `c1:error 22`.
+//! A line is `<ms> <event> -> <answers>`. The answers include those caused by timers since the
+//! previous line, and are written as `c1:token 4`, `c1:ticket 1`, `c1:ok` or `c1:error 22`.
 //!
 //! | event | what happens |
 //! |---|---|
-//! | `c1 acquire 1 500` | a client asks, with numbers whose meaning the test gives |
-//! | `crash` | the coordinator starts again from its log alone |
-//! | `wait` | nothing but time passes |
+//! | `c1 acquire 1 500` | a client sends a request; the test defines what the numbers mean |
+//! | `crash` | the coordinator restarts from its log |
+//! | `wait` | only time passes |
 
 use std::collections::BTreeSet;
 
@@ -18,8 +19,9 @@ type MakeCoordinator<'a> = &'a dyn Fn() -> Box<dyn Machine>;
 /// Creates a client's request from its name in the script and the numbers after it.
 type ScriptRequest = fn(&str, &[u64]) -> MessageBody;
 
-/// Checks scripts, each on a new coordinator. A script begins with its title after a `#`.
-pub(crate) fn check(make: MakeCoordinator<'_>, ask: ScriptRequest, scripts: &str) {
+/// Runs each script in `scripts` on a new coordinator, and panics if a reply differs from the
+/// expected one. Each script starts with `#` and its title.
+pub(crate) fn check(make: MakeCoordinator<'_>, build_request: ScriptRequest, scripts: &str) {
     for script in scripts.split('#').skip(1) {
         let mut coordinator = ScriptedCoordinator {
             make,
@@ -27,12 +29,12 @@ pub(crate) fn check(make: MakeCoordinator<'_>, ask: ScriptRequest, scripts: &str
             log: Vec::new(),
             timers: BTreeSet::new(),
         };
-        coordinator.step(Input::Start, 0);
+        coordinator.step_and_get_replies(Input::Start, 0);
         let (title, lines) = script.split_once('\n').unwrap();
         for line in lines.lines().filter(|line| !line.trim().is_empty()) {
             let (event, answers) = line.split_once("->").unwrap();
-            let played = coordinator.play(event, ask);
-            assert_eq!(played, answers.trim(), "in {line:?} of{title}");
+            let actual = coordinator.run_script_event(event, build_request);
+            assert_eq!(actual, answers.trim(), "in {line:?} of{title}");
         }
     }
 }
@@ -45,16 +47,16 @@ struct ScriptedCoordinator<'a> {
 }
 
 impl ScriptedCoordinator<'_> {
-    fn play(&mut self, event: &str, ask: ScriptRequest) -> String {
-        let words: Vec<&str> = event.split_whitespace().collect();
-        let ms: f64 = words[0].parse().unwrap();
+    fn run_script_event(&mut self, event: &str, build_request: ScriptRequest) -> String {
+        let parts: Vec<&str> = event.split_whitespace().collect();
+        let ms: f64 = parts[0].parse().unwrap();
         let now = (ms * MILLISECOND as f64).round() as Nanos;
         let mut answers = Vec::new();
         while let Some((at, timer)) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.timers.pop_first();
-            answers.extend(self.step(Input::Timer(timer), at));
+            answers.extend(self.step_and_get_replies(Input::Timer(timer), at));
         }
-        answers.extend(match words[1] {
+        answers.extend(match parts[1] {
             "wait" => Vec::new(),
             "crash" => {
                 self.machine = (self.make)();
@@ -62,31 +64,32 @@ impl ScriptedCoordinator<'_> {
                 for record in &self.log {
                     self.machine.recover(record).unwrap();
                 }
-                self.step(Input::Start, now)
+                self.step_and_get_replies(Input::Start, now)
             }
             client => {
-                let numbers = words[3..].iter().map(|number| number.parse().unwrap());
-                let body = ask(words[2], &numbers.collect::<Vec<u64>>());
+                let numbers = parts[3..].iter().map(|number| number.parse().unwrap());
+                let body = build_request(parts[2], &numbers.collect::<Vec<u64>>());
                 let message = Message::new(client, "n1", body.with("msg_id", 9));
-                self.step(Input::Message(message), now)
+                self.step_and_get_replies(Input::Message(message), now)
             }
         });
         answers.join(" ")
     }
 
-    fn step(&mut self, input: Input, now: Nanos) -> Vec<String> {
+    fn step_and_get_replies(&mut self, input: Input, now: Nanos) -> Vec<String> {
         let mut out = Outbox::default();
         self.machine.step(input, now, &mut out);
         self.log.append(&mut out.records);
         self.timers.extend(out.timers);
         let answers = out.messages.iter();
-        let answers = answers.map(|(client, body)| format!("{client}:{}", shown(body)));
+        let answers = answers.map(|(client, body)| format!("{client}:{}", format_reply(body)));
         answers.collect()
     }
 }
 
-/// The short form of an answer. Every lease in these tests is 1000 ms.
-fn shown(body: &MessageBody) -> String {
+/// Formats a reply in the short form that scripts use, such as `token 4`. Asserts that every grant
+/// has a lease of 1000 ms, as configured in these tests.
+fn format_reply(body: &MessageBody) -> String {
     let number = |name| body.field::<u64>(name).unwrap();
     assert_eq!(body.in_reply_to(), Some(9), "{body:?}");
     match body.kind() {

@@ -11,26 +11,26 @@ use crate::node::{MILLISECOND, Nanos, Outbox};
 
 pub(crate) const LOCKS_MAX: usize = 100_000;
 
-/// Persists the current hold of a lock, or that it is free.
+/// A callback that logs the current holder of the named lock, or `None` if the lock is free.
 type ClaimPersistence = fn(&Scalar, Option<ClaimedLock>, &mut Outbox);
 
-/// The locks of a node. Their timers are numbered from 0, below [`LOCKS_MAX`].
+/// The locks of a node. Each lock has one timer, with an id in `0..LOCKS_MAX`.
 #[derive(Debug)]
 pub(crate) struct LockTable {
     pub(crate) rules: LockRules,
     persist: ClaimPersistence,
     locks: BTreeMap<Scalar, TimedLock>,
-    /// Every lock's name, in the order in which they were first asked for.
+    /// The names of all locks, in order of first use.
     pub(crate) names: Vec<Scalar>,
 }
 
 #[derive(Debug)]
 struct TimedLock {
     lock: QueuedLock,
-    /// The number of its timer: its position in [`LockTable::names`].
+    /// The id of this lock's timer, which equals the lock's index in [`LockTable::names`].
     timer: u64,
-    /// When that timer is due, if it is set.
-    armed: Option<Nanos>,
+    /// When this lock's timer is due, or `None` if the timer is not set.
+    timer_deadline: Option<Nanos>,
 }
 
 impl LockTable {
@@ -47,53 +47,55 @@ impl LockTable {
         self.locks.get(name).map(|entry| &entry.lock)
     }
 
-    /// Whether somebody holds a lock, or may claim it.
+    /// Whether the lock is granted to a client, including a grant that the client has not claimed
+    /// yet.
     pub(crate) fn is_held(&self, name: &Scalar) -> bool {
-        self.get(name).is_some_and(|it| it.held_under().is_some())
+        self.get(name)
+            .is_some_and(|lock| lock.current_token().is_some())
     }
 
-    pub(crate) fn of_timer(&self, timer: u64) -> Option<&Scalar> {
+    pub(crate) fn lock_name_for_timer(&self, timer: u64) -> Option<&Scalar> {
         self.names.get(usize::try_from(timer).ok()?)
     }
 
-    pub(crate) fn recover(&mut self, name: &Scalar, claim: Option<ClaimedLock>) {
-        self.entry(name).lock.recover(claim);
+    pub(crate) fn restore_hold(&mut self, name: &Scalar, claim: Option<ClaimedLock>) {
+        self.get_or_create(name).lock.restore_hold(claim);
     }
 
     /// Gives existing holds a new full lease after a restart.
-    pub(crate) fn start(&mut self, now: Nanos, out: &mut Outbox) {
+    pub(crate) fn restart_leases(&mut self, now: Nanos, out: &mut Outbox) {
         for name in self.names.clone() {
             let rules = self.rules;
-            self.entry(&name).lock.restart_leases(now, &rules);
-            self.change(&name, now, out, |_| {});
+            self.get_or_create(&name).lock.restart_leases(now, &rules);
+            self.update_lock(&name, now, out, |_| {});
         }
     }
 
-    /// Checks that a lock of that name exists, or that there is room for it.
-    pub(crate) fn check_room(&self, name: &Scalar) -> Result<(), WireError> {
+    /// Checks that the lock exists, or that the table has room for it.
+    pub(crate) fn check_capacity(&self, name: &Scalar) -> Result<(), WireError> {
         match self.names.len() >= LOCKS_MAX && !self.locks.contains_key(name) {
             true => Err(WireError::unavailable(format!(
-                "{LOCKS_MAX} locks exist already"
+                "too many locks (max {LOCKS_MAX})"
             ))),
             false => Ok(()),
         }
     }
 
-    /// The lock of that name, which is created at its first use.
-    fn entry(&mut self, name: &Scalar) -> &mut TimedLock {
+    /// Returns the lock with this name, creating it on first use.
+    fn get_or_create(&mut self, name: &Scalar) -> &mut TimedLock {
         self.locks.entry(name.clone()).or_insert_with(|| {
             self.names.push(name.clone());
             TimedLock {
                 lock: QueuedLock::default(),
                 timer: self.names.len() as u64 - 1,
-                armed: None,
+                timer_deadline: None,
             }
         })
     }
 
-    /// Executes a client's request, and returns the answer unless the request has to wait. `ticket`
-    /// is the number of the new ticket, if the request creates one.
-    pub(crate) fn act(
+    /// Executes a client's request. Returns the reply, or `None` if the request has to wait.
+    /// `ticket` is the number of the new ticket, if the request creates one.
+    pub(crate) fn execute_action(
         &mut self,
         name: &Scalar,
         action: LockAction,
@@ -102,93 +104,101 @@ impl LockTable {
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<Option<MessageBody>, WireError> {
-        self.check_room(name)?;
+        self.check_capacity(name)?;
         let (rules, owner) = (self.rules, &origin.client);
-        let granted = |kind: &str, token: u64| Some(grant(kind, token, &rules));
-        self.change(name, now, out, |lock| {
+        let granted = |kind: &str, token: u64| Some(grant_reply(kind, token, &rules));
+        self.update_lock(name, now, out, |lock| {
             Ok(match action {
                 LockAction::Request => {
-                    lock.request(ticket, owner.clone())?;
-                    Some(ticket_of(ticket))
+                    lock.enqueue_ticket(ticket, owner.clone())?;
+                    Some(ticket_reply(ticket))
                 }
                 LockAction::Acquire { ticket, wait } => {
-                    let until = now.saturating_add(wait);
-                    let token = lock.acquire(ticket, origin.clone(), until, now, &rules)?;
+                    let deadline = now.saturating_add(wait);
+                    let token =
+                        lock.claim_or_wait(ticket, origin.clone(), deadline, now, &rules)?;
                     token.and_then(|token| granted("acquire_ok", token))
                 }
-                LockAction::Enter => granted("acquire_ok", lock.enter(owner, now, &rules)?),
+                LockAction::Enter => granted("acquire_ok", lock.reenter_hold(owner, now, &rules)?),
                 LockAction::TryAcquire => {
                     granted("try_acquire_ok", lock.try_acquire(owner, now, &rules)?)
                 }
                 LockAction::Renew { token } => {
-                    granted("renew_ok", lock.renew(owner, token, now, &rules)?)
+                    granted("renew_ok", lock.renew_lease(owner, token, now, &rules)?)
                 }
                 LockAction::Release { token } => {
-                    lock.release(owner, token, &rules)?;
+                    lock.release_hold(owner, token, &rules)?;
                     Some(MessageBody::new("release_ok"))
                 }
             })
         })
     }
 
-    pub(crate) fn timer(&mut self, timer: u64, now: Nanos, out: &mut Outbox) {
-        let Some(name) = self.of_timer(timer).cloned() else {
+    pub(crate) fn handle_timer(&mut self, timer: u64, now: Nanos, out: &mut Outbox) {
+        let Some(name) = self.lock_name_for_timer(timer).cloned() else {
             return;
         };
-        let entry = self.entry(&name);
-        if entry.armed.is_some_and(|armed| armed <= now) {
-            entry.armed = None;
+        let entry = self.get_or_create(&name);
+        if entry.timer_deadline.is_some_and(|due| due <= now) {
+            entry.timer_deadline = None;
         }
-        self.change(&name, now, out, |_| {});
+        self.update_lock(&name, now, out, |_| {});
     }
 
-    /// Changes a lock: handles timeouts, persists a changed hold, and sets the timer.
-    pub(crate) fn change<T>(
+    /// Runs `apply` on the lock `name` and returns its result. Both before and after `apply`,
+    /// handles expired leases and timed-out requests, and grants the lock if it is free. Finally
+    /// logs the holder if it changed, and sets the lock's timer.
+    pub(crate) fn update_lock<T>(
         &mut self,
         name: &Scalar,
         now: Nanos,
         out: &mut Outbox,
-        change: impl FnOnce(&mut QueuedLock) -> T,
+        apply: impl FnOnce(&mut QueuedLock) -> T,
     ) -> T {
         let (rules, persist) = (self.rules, self.persist);
-        let entry = self.entry(name);
-        let before = entry.lock.claim();
-        entry.settle(now, &rules, out);
-        let result = change(&mut entry.lock);
-        entry.settle(now, &rules, out);
-        let claim = entry.lock.claim();
+        let entry = self.get_or_create(name);
+        let before = entry.lock.claimed_hold();
+        entry.expire_and_grant(now, &rules, out);
+        let result = apply(&mut entry.lock);
+        entry.expire_and_grant(now, &rules, out);
+        let claim = entry.lock.claimed_hold();
+        // The runtime syncs this record before it sends the replies above, so a client never relies
+        // on a hold that a crash could lose.
         if claim != before {
             persist(name, claim, out);
         }
-        if let Some(at) = entry.lock.next_deadline()
-            && entry.armed.is_none_or(|armed| at < armed)
+        // Timers cannot be cancelled, so set a new one only for an earlier deadline.
+        if let Some(deadline) = entry.lock.next_deadline()
+            && entry.timer_deadline.is_none_or(|due| deadline < due)
         {
-            entry.armed = Some(at);
-            out.timer(at, entry.timer);
+            entry.timer_deadline = Some(deadline);
+            out.timer(deadline, entry.timer);
         }
         result
     }
 }
 
 impl TimedLock {
-    /// Handles timeouts.
-    fn settle(&mut self, now: Nanos, rules: &LockRules, out: &mut Outbox) {
-        self.lock.lapse(now);
-        for origin in self.lock.withdraw(now) {
-            let error = WireError::unavailable("the wait is over; the ticket is withdrawn");
-            origin.answer(error.body(), out);
+    /// Frees the lock if its lease has expired, rejects the acquire requests that have timed out,
+    /// and then grants the lock if it is free.
+    fn expire_and_grant(&mut self, now: Nanos, rules: &LockRules, out: &mut Outbox) {
+        self.lock.expire_lease(now);
+        for origin in self.lock.withdraw_timed_out(now) {
+            let error =
+                WireError::unavailable("timed out waiting for the lock; the ticket is withdrawn");
+            origin.send_reply(error.body(), out);
         }
-        if let Some((origin, token)) = self.lock.grant(now, rules) {
-            origin.answer(grant("acquire_ok", token, rules), out);
+        if let Some((origin, token)) = self.lock.grant_to_next_ticket(now, rules) {
+            origin.send_reply(grant_reply("acquire_ok", token, rules), out);
         }
     }
 }
 
-pub(crate) fn ticket_of(number: u64) -> MessageBody {
-    MessageBody::new("request_ok").with("ticket", number)
+pub(crate) fn ticket_reply(ticket_number: u64) -> MessageBody {
+    MessageBody::new("request_ok").with("ticket", ticket_number)
 }
 
-fn grant(kind: &str, token: u64, rules: &LockRules) -> MessageBody {
+fn grant_reply(kind: &str, token: u64, rules: &LockRules) -> MessageBody {
     MessageBody::new(kind)
         .with("token", token)
         .with("lease_ms", rules.lease / MILLISECOND)
@@ -203,8 +213,8 @@ impl RequestOrigin {
         }
     }
 
-    /// Answers the client, through the same relay if there was one.
-    pub(crate) fn answer(&self, body: MessageBody, out: &mut Outbox) {
+    /// Sends a reply to the client, through the relay that forwarded the request, if any.
+    pub(crate) fn send_reply(&self, body: MessageBody, out: &mut Outbox) {
         let body = body.in_reply(self.msg_id);
         match &self.via {
             None => out.send(&self.client, body),

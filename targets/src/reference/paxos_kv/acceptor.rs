@@ -1,19 +1,19 @@
-//! A replica as an acceptor, and as the follower of a leader.
+//! The acceptor and learner roles: phases 1b and 2b, following a leader, and catching up.
 
 use std::sync::Arc;
 
 use tribunal_results::NodeId;
 
-use super::leader::PaxosRole;
 use super::log::REACH;
-use super::replica::{Ballot, FollowedLeader, PaxosMessage, PaxosReplica, Slot};
+use super::message::{Ballot, PaxosMessage, Slot};
+use super::replica::{FollowedLeader, PaxosReplica};
+use super::role::PaxosRole;
 use crate::node::{Nanos, Outbox};
-use crate::reference::replicated::command::{CommandBatch, is_sound};
+use crate::reference::replicated::command::{CommandBatch, is_valid_batch};
 use crate::reference::replicated::state::{SnapshotRow, StateSnapshot};
 
 impl PaxosReplica {
-    /// Phase 1b. A candidate that lacks chosen values must learn them before it may lead, so that
-    /// no leader ever proposes for a slot that is decided here.
+    /// Phase 1b: promises to accept no lower ballot, and reports all accepted values.
     pub(super) fn on_prepare(
         &mut self,
         src: &NodeId,
@@ -22,22 +22,26 @@ impl PaxosReplica {
         now: Nanos,
         out: &mut Outbox,
     ) {
-        if ballot.node() != src || self.rejects(src, &ballot, out) {
+        if ballot.proposer() != src || self.reject_if_stale(src, &ballot, out) {
             return;
         }
+        // Votes for chosen slots are discarded, so a promise could not report them. The candidate
+        // must learn those slots first, or it might propose other values for them.
         if from < self.log.next {
             let chosen = self.log.next;
-            return out.send(src, PaxosMessage::Behind { chosen }.body());
+            return out.send(src, PaxosMessage::Behind { chosen }.into_body());
         }
-        self.step_down(&ballot);
-        self.log.promise(&ballot, out);
+        self.step_down_if_outranked(&ballot);
+        // The promise is durable before the reply leaves. An acceptor that forgot it could accept a
+        // lower ballot, and two values could be chosen for one slot.
+        self.log.promise_ballot(&ballot, out);
         self.following = None;
-        self.wait(now);
-        let votes = self.log.votes();
-        out.send(src, PaxosMessage::Promise { ballot, votes }.body());
+        self.reset_election_timer(now);
+        let votes = self.log.pending_votes();
+        out.send(src, PaxosMessage::Promise { ballot, votes }.into_body());
     }
 
-    /// Phase 2b.
+    /// Phase 2b: accepts a value unless a higher ballot was promised.
     pub(super) fn on_accept(
         &mut self,
         src: &NodeId,
@@ -47,24 +51,29 @@ impl PaxosReplica {
         now: Nanos,
         out: &mut Outbox,
     ) {
-        if ballot.node() != src || !is_sound(&batch) || self.rejects(src, ballot, out) {
+        if ballot.proposer() != src
+            || !is_valid_batch(&batch)
+            || self.reject_if_stale(src, ballot, out)
+        {
             return;
         }
-        self.follow(ballot, None, now);
-        self.choose_below(src, ballot, chosen, out);
+        self.follow_leader(ballot, None, now);
+        self.learn_chosen_below(src, ballot, chosen, out);
         if slot < self.log.next {
-            // Another value may have been chosen here, which the leader must learn now.
+            // The slot is already chosen, perhaps with a different value than the proposed one.
+            // Tell the leader that it is behind, so that it learns the chosen value.
             let chosen = self.log.next;
-            return out.send(src, PaxosMessage::Behind { chosen }.body());
+            return out.send(src, PaxosMessage::Behind { chosen }.into_body());
         }
+        // Ignore slots that are too far ahead, so that all votes fit into one promise message.
         if slot < self.log.next.saturating_add(REACH) {
-            self.log.accept(slot, ballot, &batch, out);
+            self.log.accept_value(slot, ballot, &batch, out);
             let ballot = ballot.clone();
-            out.send(src, PaxosMessage::Accepted { ballot, slot }.body());
+            out.send(src, PaxosMessage::Accepted { ballot, slot }.into_body());
         }
     }
 
-    /// A leader reports up to which slot its proposals are chosen.
+    /// Applies the slots below `chosen`, which the leader of `ballot` has announced as chosen.
     pub(super) fn on_chosen(
         &mut self,
         src: &NodeId,
@@ -72,143 +81,166 @@ impl PaxosReplica {
         chosen: Slot,
         out: &mut Outbox,
     ) {
-        if ballot.node() == src {
-            self.choose_below(src, ballot, chosen, out);
+        if ballot.proposer() == src {
+            self.learn_chosen_below(src, ballot, chosen, out);
         }
     }
 
-    /// Handles a heartbeat, which reports chosen slots and counts followers.
+    /// Follows the heartbeat's sender, learns the chosen slots, and acknowledges. Rejects a stale
+    /// ballot.
     pub(super) fn on_heartbeat(
         &mut self,
         src: &NodeId,
         ballot: &Ballot,
         chosen: Slot,
-        followed: bool,
+        has_majority: bool,
         now: Nanos,
         out: &mut Outbox,
     ) {
-        if ballot.node() != src || self.rejects(src, ballot, out) {
+        if ballot.proposer() != src || self.reject_if_stale(src, ballot, out) {
             return;
         }
-        self.follow(ballot, Some(followed), now);
-        self.choose_below(src, ballot, chosen, out);
+        self.follow_leader(ballot, Some(has_majority), now);
+        self.learn_chosen_below(src, ballot, chosen, out);
         let ballot = ballot.clone();
-        out.send(src, PaxosMessage::HeartbeatOk { ballot }.body());
+        out.send(src, PaxosMessage::HeartbeatOk { ballot }.into_body());
     }
 
-    /// Refuses a ballot that is lower than the promised one; returns whether it was lower.
-    fn rejects(&mut self, src: &NodeId, ballot: &Ballot, out: &mut Outbox) -> bool {
+    /// Sends `src` a `reject` message if `ballot` is lower than the promised ballot. Returns true
+    /// if the ballot was rejected.
+    fn reject_if_stale(&mut self, src: &NodeId, ballot: &Ballot, out: &mut Outbox) -> bool {
         self.round = self.round.max(ballot.0);
         let promised = &self.log.promised;
-        let rejects = ballot < promised;
-        if rejects {
+        let is_stale = ballot < promised;
+        if is_stale {
             let ballot = promised.clone();
-            out.send(src, PaxosMessage::Reject { ballot }.body());
+            out.send(src, PaxosMessage::Reject { ballot }.into_body());
         }
-        rejects
+        is_stale
     }
 
-    /// Abandons a candidacy or leadership in a lower ballot.
-    fn step_down(&mut self, ballot: &Ballot) {
-        if self.role.ballot().is_some_and(|own| own < ballot) {
+    /// Gives up a candidacy or leadership whose ballot is lower than `ballot`.
+    fn step_down_if_outranked(&mut self, ballot: &Ballot) {
+        if self.role.ballot().is_some_and(|current| current < ballot) {
             self.role = PaxosRole::Follower;
             self.queue.clear();
         }
     }
 
-    fn follow(&mut self, ballot: &Ballot, followed: Option<bool>, now: Nanos) {
-        self.step_down(ballot);
-        self.wait(now);
-        let known = self.following.take().filter(|of| of.ballot == *ballot);
-        let followed = followed.unwrap_or(known.is_some_and(|of| of.followed));
+    /// Accepts the proposer of `ballot` as the leader. `followed` is the leader's own report of
+    /// whether a majority follows it. If `followed` is `None`, the leader's previous report is
+    /// kept.
+    fn follow_leader(&mut self, ballot: &Ballot, followed: Option<bool>, now: Nanos) {
+        self.step_down_if_outranked(ballot);
+        self.reset_election_timer(now);
+        let previous = self
+            .following
+            .take()
+            .filter(|leader| leader.ballot == *ballot);
+        let followed = followed.unwrap_or(previous.is_some_and(|leader| leader.followed));
         self.following = Some(FollowedLeader {
             ballot: ballot.clone(),
-            heard: now,
+            last_contact: now,
             followed,
         });
     }
 
-    /// All proposals of a ballot's leader below `chosen` are chosen. Values that were accepted in
-    /// the same ballot are these proposals; the others must be learned.
-    fn choose_below(&mut self, src: &NodeId, ballot: &Ballot, chosen: Slot, out: &mut Outbox) {
+    /// Learns that the values which the leader of `ballot` proposed for slots below `chosen` are
+    /// chosen, and applies them.
+    fn learn_chosen_below(
+        &mut self,
+        src: &NodeId,
+        ballot: &Ballot,
+        chosen: Slot,
+        out: &mut Outbox,
+    ) {
+        // A leader proposes one value per slot, so a vote in the same ballot is the chosen value. A
+        // vote from another ballot may differ, so that slot must be fetched.
         while self.log.next < chosen
             && self
                 .log
-                .vote(self.log.next)
-                .is_some_and(|(of, _)| of == ballot)
+                .vote_at(self.log.next)
+                .is_some_and(|vote| vote.0 == *ballot)
             && let Some(batch) = self.log.choose_accepted()
         {
-            self.apply(&batch, out);
+            self.apply_batch(&batch, out);
         }
         if self.log.next < chosen {
-            self.goal = Some((chosen, src.clone()));
+            self.catch_up_target = Some((chosen, src.clone()));
             if !self.is_member() {
-                self.catch_up(out);
+                self.request_missing_slots(out);
             }
         }
     }
 }
 
-/// The most slots in one message.
+/// The maximum number of slots in one `learned` message.
 const LEARNED_MAX: usize = 8;
-/// How many parts a snapshot has at most.
+/// The maximum number of parts in a snapshot.
 const PARTS_MAX: usize = 20_000;
 
 impl PaxosReplica {
-    /// Requests the next slots, as long as another node has more. A leader does not: it may report
-    /// only slots as chosen that were chosen in its own ballot.
-    pub(super) fn catch_up(&mut self, out: &mut Outbox) {
-        let goal = self.goal.take();
-        let Some((chosen, node)) = goal.filter(|(chosen, _)| *chosen > self.log.next) else {
+    /// Requests missing chosen slots from a node that has them.
+    pub(super) fn request_missing_slots(&mut self, out: &mut Outbox) {
+        let target = self.catch_up_target.take();
+        let Some((chosen, node)) = target.filter(|(chosen, _)| *chosen > self.log.next) else {
             return;
         };
+        // A leader must not learn chosen slots from other nodes. When it announces that the slots
+        // below some index are chosen, followers assume that the values proposed in its own ballot
+        // were chosen.
         if matches!(self.role, PaxosRole::Leader(_)) {
             return;
         }
         let StateSnapshot { slot, parts } = &self.incoming;
         let from = self.log.next;
         let (slot, part) = (*slot, parts.len());
-        let say = match slot > from {
+        let message = match slot > from {
             true => PaxosMessage::Fetch { slot, part, from },
             false => PaxosMessage::Learn { from },
         };
-        out.send(&node, say.body());
-        self.goal = Some((chosen, node));
+        out.send(&node, message.into_body());
+        self.catch_up_target = Some((chosen, node));
     }
 
-    /// Another node refused because it has more chosen slots. A leader steps down, since another
-    /// value may have been chosen for one of its slots.
+    /// Starts to catch up with `src`, which knows more chosen slots. A leader resigns first, since
+    /// another value may have been chosen for one of its slots.
     pub(super) fn on_behind(&mut self, src: &NodeId, chosen: Slot, now: Nanos, out: &mut Outbox) {
         if chosen <= self.log.next {
             return;
         }
         if matches!(self.role, PaxosRole::Leader(_)) {
-            self.resign(now);
+            self.resign_leadership(now);
         }
-        self.goal = Some((chosen, src.clone()));
-        self.catch_up(out);
+        self.catch_up_target = Some((chosen, src.clone()));
+        self.request_missing_slots(out);
     }
 
+    /// Sends `src` the chosen values starting at slot `from`. If those slots were compacted, sends
+    /// the first part of the snapshot instead.
     pub(super) fn on_learn(&self, src: &NodeId, from: Slot, out: &mut Outbox) {
         match self.log.chosen_from(from, LEARNED_MAX) {
             Some(batches) if batches.is_empty() => {}
-            Some(batches) => out.send(src, PaxosMessage::Learned { from, batches }.body()),
-            None => self.send_part(src, 0, out),
+            Some(batches) => out.send(src, PaxosMessage::Learned { from, batches }.into_body()),
+            None => self.send_snapshot_part(src, 0, out),
         }
     }
 
     pub(super) fn on_learned(&mut self, from: Slot, batches: &[CommandBatch], out: &mut Outbox) {
-        let known = self.log.next.checked_sub(from).map(usize::try_from);
-        let Some(Ok(known)) = known else { return };
-        let new = batches.get(known..).unwrap_or_default();
+        // Skip the batches that are already chosen here. Ignore a message that would leave a gap.
+        let already_chosen = self.log.next.checked_sub(from).map(usize::try_from);
+        let Some(Ok(already_chosen)) = already_chosen else {
+            return;
+        };
+        let new = batches.get(already_chosen..).unwrap_or_default();
         if new.is_empty() || matches!(self.role, PaxosRole::Leader(_)) {
             return;
         }
         for batch in new {
             self.log.choose_learned(batch, out);
-            self.apply(batch, out);
+            self.apply_batch(batch, out);
         }
-        self.catch_up(out);
+        self.request_missing_slots(out);
     }
 
     pub(super) fn on_fetch(
@@ -218,24 +250,25 @@ impl PaxosReplica {
         from: Slot,
         out: &mut Outbox,
     ) {
-        let own = &self.log.snapshot;
-        match slot == own.slot && part < own.parts.len() {
-            true => self.send_part(src, part, out),
-            // There is a newer snapshot in the meantime, or this node did not need it.
+        let snapshot = &self.log.snapshot;
+        match slot == snapshot.slot && part < snapshot.parts.len() {
+            true => self.send_snapshot_part(src, part, out),
+            // This node does not have the requested snapshot: it was replaced, or came from another
+            // node. Restart the catch-up at slot `from`.
             false => self.on_learn(src, from, out),
         }
     }
 
-    fn send_part(&self, dest: &NodeId, part: usize, out: &mut Outbox) {
-        let own = &self.log.snapshot;
-        if let Some(rows) = own.parts.get(part) {
-            let say = PaxosMessage::Snapshot {
-                slot: own.slot,
+    fn send_snapshot_part(&self, dest: &NodeId, part: usize, out: &mut Outbox) {
+        let snapshot = &self.log.snapshot;
+        if let Some(rows) = snapshot.parts.get(part) {
+            let message = PaxosMessage::Snapshot {
+                slot: snapshot.slot,
                 part,
-                last: part + 1 == own.parts.len(),
+                last: part + 1 == snapshot.parts.len(),
                 rows: rows.to_vec(),
             };
-            out.send(dest, say.body());
+            out.send(dest, message.into_body());
         }
     }
 
@@ -253,19 +286,20 @@ impl PaxosReplica {
             let parts = Vec::new();
             self.incoming = StateSnapshot { slot, parts };
         }
+        // Parts must arrive in order. `request_missing_slots` requests the missing one again.
         if slot != self.incoming.slot || part != self.incoming.parts.len() {
             return;
         }
         self.incoming.parts.push(Arc::new(rows));
         if last {
             let snapshot = std::mem::take(&mut self.incoming);
-            self.state = snapshot.state();
-            self.log.install(snapshot, out);
-            self.requests.overtaken(&self.state, out);
+            self.state = snapshot.to_state();
+            self.log.install_snapshot(snapshot, out);
+            self.requests.fail_covered_requests(&self.state, out);
         }
-        if self.goal.is_none() {
-            self.goal = Some((slot, src.clone()));
+        if self.catch_up_target.is_none() {
+            self.catch_up_target = Some((slot, src.clone()));
         }
-        self.catch_up(out);
+        self.request_missing_slots(out);
     }
 }

@@ -1,4 +1,4 @@
-//! A replica as a candidate (phase 1) and as the leader (phase 2).
+//! The proposer role: a replica as a candidate (phase 1) and as the leader (phase 2).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,73 +7,38 @@ use tribunal_results::NodeId;
 
 use super::Bug;
 use super::log::{REACH, WINDOW};
-use super::replica::{AcceptedValue, Ballot, PaxosMessage, PaxosReplica, Slot};
+use super::message::{AcceptedValue, Ballot, PaxosMessage, Slot};
+use super::replica::PaxosReplica;
+use super::role::{OpenProposal, PaxosCandidate, PaxosLeader, PaxosRole};
 use crate::node::{Nanos, Outbox};
-use crate::reference::replicated::command::{CommandBatch, reconfigures};
-
-#[derive(Debug, Default)]
-pub(super) enum PaxosRole {
-    #[default]
-    Follower,
-    Candidate(PaxosCandidate),
-    Leader(PaxosLeader),
-}
-
-impl PaxosRole {
-    pub(super) const fn ballot(&self) -> Option<&Ballot> {
-        match self {
-            Self::Follower => None,
-            Self::Candidate(candidate) => Some(&candidate.ballot),
-            Self::Leader(leader) => Some(&leader.ballot),
-        }
-    }
-}
-
-/// Phase 1: the nodes that have promised, with the values that they had accepted.
-#[derive(Debug)]
-pub(super) struct PaxosCandidate {
-    ballot: Ballot,
-    promises: BTreeMap<NodeId, Vec<AcceptedValue>>,
-}
-
-#[derive(Debug)]
-pub(super) struct PaxosLeader {
-    ballot: Ballot,
-    next: Slot,
-    /// Proposed slots that are not chosen yet.
-    flights: BTreeMap<Slot, OpenProposal>,
-    heard: BTreeMap<NodeId, Nanos>,
-}
-
-/// A proposal that is not chosen yet: the nodes that have accepted it, and when it was last sent.
-#[derive(Debug)]
-struct OpenProposal {
-    accepted: BTreeSet<NodeId>,
-    sent: Nanos,
-}
+use crate::reference::replicated::command::{CommandBatch, has_member_change};
 
 impl PaxosReplica {
-    pub(super) fn campaign(&mut self, now: Nanos, out: &mut Outbox) {
-        self.wait(now);
+    /// Phase 1a: becomes a candidate with a ballot that is higher than any seen so far.
+    pub(super) fn start_election(&mut self, now: Nanos, out: &mut Outbox) {
+        self.reset_election_timer(now);
         let round = self.round.max(self.log.promised.0).saturating_add(1);
+        // The node id makes ballots unique, so no two proposers ever share one.
         let ballot = Ballot(round, self.id.clone());
         if !self.is_member() || ballot <= self.log.promised {
             return;
         }
         self.round = round;
-        self.log.promise(&ballot, out);
+        // Log this node's promise to its own ballot first, so that it never reuses the ballot after
+        // a restart.
+        self.log.promise_ballot(&ballot, out);
         self.following = None;
         self.role = PaxosRole::Candidate(PaxosCandidate {
             ballot,
-            promises: BTreeMap::from([(self.id.clone(), self.log.votes())]),
+            promises: BTreeMap::from([(self.id.clone(), self.log.pending_votes())]),
         });
-        self.prepare_again(out);
+        self.send_prepare(out);
         self.lead_if_promised(now, out);
     }
 
-    /// Asks the nodes that have not promised yet. The ballot stays the same as long as there is no
-    /// higher one, so that a partitioned node disturbs the others only once when it is back.
-    pub(super) fn prepare_again(&self, out: &mut Outbox) {
+    /// Sends `prepare` to the members that have not promised yet. Retries keep the ballot, so a
+    /// node that returns from a partition disrupts the others only once.
+    pub(super) fn send_prepare(&self, out: &mut Outbox) {
         let PaxosRole::Candidate(candidate) = &self.role else {
             return;
         };
@@ -81,7 +46,7 @@ impl PaxosReplica {
             ballot: candidate.ballot.clone(),
             from: self.log.next,
         }
-        .body();
+        .into_body();
         let members = self.state.members().iter();
         for member in members.filter(|id| !candidate.promises.contains_key(*id)) {
             out.send(member, prepare.clone());
@@ -104,8 +69,8 @@ impl PaxosReplica {
         }
     }
 
-    /// Becomes the leader when a majority has promised. It first proposes the values that may have
-    /// been chosen before, for each slot the one with the highest ballot, and no-ops for the gaps.
+    /// Becomes the leader once a majority has promised, and completes the slots that earlier
+    /// leaders left open.
     fn lead_if_promised(&mut self, now: Nanos, out: &mut Outbox) {
         let PaxosRole::Candidate(candidate) = &mut self.role else {
             return;
@@ -120,66 +85,70 @@ impl PaxosReplica {
         self.role = PaxosRole::Leader(PaxosLeader {
             ballot: candidate.ballot.clone(),
             next: first,
-            flights: BTreeMap::new(),
-            heard: promises.keys().map(|id| (id.clone(), now)).collect(),
+            proposals: BTreeMap::new(),
+            last_contact: promises.keys().map(|id| (id.clone(), now)).collect(),
         });
+        // The central rule of Paxos (P2c in "Paxos Made Simple"). If a value was chosen, a majority
+        // accepted it, and that majority overlaps this one. So for each slot, propose the reported
+        // value with the highest ballot.
         let mut highest: BTreeMap<Slot, (Ballot, CommandBatch)> = BTreeMap::new();
-        let within = first..first.saturating_add(REACH);
+        let window = first..first.saturating_add(REACH);
         for (slot, ballot, batch) in promises.into_values().flatten() {
-            let known = highest.get(&slot).map(|(of, _)| of);
-            if within.contains(&slot) && known.is_none_or(|of| *of < ballot) {
+            let best = highest.get(&slot).map(|(b, _)| b);
+            if window.contains(&slot) && best.is_none_or(|b| *b < ballot) {
                 highest.insert(slot, (ballot, batch));
             }
         }
         let end = highest.last_key_value().map_or(first, |(slot, _)| slot + 1);
         for slot in first..end {
+            // Without a reported vote, no value can have been chosen, so a no-op fills the gap.
             let batch = highest.remove(&slot).map(|(_, batch)| batch);
-            self.propose(batch.unwrap_or_default(), now, out);
-            // The new members decide the slots after a change of members.
-            if self.changes_members() {
+            self.propose_batch(batch.unwrap_or_default(), now, out);
+            // Slots after a membership change must be decided by the new members.
+            if self.is_changing_members() {
                 break;
             }
         }
-        self.beat(now, out);
-        self.flush(now, out);
+        self.send_heartbeat(now, out);
+        self.flush_commands(now, out);
     }
 
-    /// Phase 2a, for the next slot. Its own acceptor is the first to accept.
-    fn propose(&mut self, batch: CommandBatch, now: Nanos, out: &mut Outbox) {
+    /// Phase 2a: proposes a batch for the next slot. The leader's own acceptor accepts it first.
+    fn propose_batch(&mut self, batch: CommandBatch, now: Nanos, out: &mut Outbox) {
         let PaxosRole::Leader(leader) = &mut self.role else {
             return;
         };
         let slot = leader.next;
         leader.next += 1;
         let accepted = BTreeSet::from([self.id.clone()]);
-        leader.flights.insert(
+        leader.proposals.insert(
             slot,
             OpenProposal {
                 accepted,
-                sent: now,
+                sent_at: now,
             },
         );
-        self.log.accept(slot, &leader.ballot, &batch, out);
+        self.log.accept_value(slot, &leader.ballot, &batch, out);
         let accept = PaxosMessage::Accept {
             ballot: leader.ballot.clone(),
             slot,
             batch,
             chosen: self.log.next,
         }
-        .body();
+        .into_body();
         for member in self.state.members().iter().filter(|id| **id != self.id) {
             out.send(member, accept.clone());
         }
     }
 
-    /// Whether the last proposal changes the members. Nothing may be proposed after it until it is
-    /// applied, since other nodes may decide then.
-    fn changes_members(&self) -> bool {
+    /// Whether the last proposal is a pending membership change. Nothing may be proposed after it
+    /// until it is applied, since the quorums of later slots depend on it.
+    fn is_changing_members(&self) -> bool {
         let PaxosRole::Leader(leader) = &self.role else {
             return false;
         };
-        let last = self.log.vote(leader.next.saturating_sub(1));
-        last.is_some_and(|(_, batch)| reconfigures(batch))
+        let last = self.log.vote_at(leader.next.saturating_sub(1));
+        last.is_some_and(|(_, batch)| has_member_change(batch))
     }
 
     pub(super) fn on_accepted(
@@ -193,58 +162,61 @@ impl PaxosReplica {
         let PaxosRole::Leader(leader) = &mut self.role else {
             return;
         };
+        // Only votes in the current ballot count. An older vote may be for another value.
         if leader.ballot == *ballot
-            && let Some(flight) = leader.flights.get_mut(&slot)
+            && let Some(proposal) = leader.proposals.get_mut(&slot)
         {
-            flight.accepted.insert(src.clone());
-            self.flush(now, out);
+            proposal.accepted.insert(src.clone());
+            self.flush_commands(now, out);
         }
     }
 
-    fn quorum(&self) -> usize {
+    fn quorum_size(&self) -> usize {
         match self.bug {
-            Some(Bug::MinorityCommit) => self.majority().saturating_sub(1).max(1),
-            _ => self.majority(),
+            Some(Bug::MinorityCommit) => self.majority_size().saturating_sub(1).max(1),
+            _ => self.majority_size(),
         }
     }
 
-    fn choose(&mut self, now: Nanos, out: &mut Outbox) {
-        let quorum = self.quorum();
+    /// Applies, in slot order, the proposals that a quorum has accepted.
+    fn apply_accepted_slots(&mut self, now: Nanos, out: &mut Outbox) {
+        let quorum = self.quorum_size();
         while let PaxosRole::Leader(leader) = &mut self.role
-            && let Some(flight) = leader.flights.get(&self.log.next)
+            && let Some(proposal) = leader.proposals.get(&self.log.next)
             && {
                 let members = self.state.members();
-                let accepted = flight.accepted.iter();
+                let accepted = proposal.accepted.iter();
                 accepted.filter(|id| members.contains(*id)).count() >= quorum
             }
         {
-            leader.flights.remove(&self.log.next);
+            leader.proposals.remove(&self.log.next);
             let before = self.state.members().clone();
             if let Some(batch) = self.log.choose_accepted() {
-                self.apply(&batch, out);
+                self.apply_batch(&batch, out);
             }
             if *self.state.members() != before {
-                return self.members_changed(now, out);
+                return self.restart_with_new_members(now, out);
             }
         }
     }
 
-    /// The members have changed, so the promises of the former members no longer count.
-    fn members_changed(&mut self, now: Nanos, out: &mut Outbox) {
-        self.announce(out);
-        self.resign(now);
-        self.campaign(now, out);
+    /// Runs phase 1 again after a membership change. The old promises may not be a majority of the
+    /// new members.
+    fn restart_with_new_members(&mut self, now: Nanos, out: &mut Outbox) {
+        self.announce_chosen(out);
+        self.resign_leadership(now);
+        self.start_election(now, out);
     }
 
-    /// Becomes a follower, and gives other nodes time to lead.
-    pub(super) fn resign(&mut self, now: Nanos) {
+    /// Becomes a follower, and gives other nodes a full election timeout to take over.
+    pub(super) fn resign_leadership(&mut self, now: Nanos) {
         self.role = PaxosRole::Follower;
         self.following = None;
         self.queue.clear();
-        self.wait(now);
+        self.reset_election_timer(now);
     }
 
-    fn announce(&self, out: &mut Outbox) {
+    fn announce_chosen(&self, out: &mut Outbox) {
         let PaxosRole::Leader(leader) = &self.role else {
             return;
         };
@@ -252,53 +224,57 @@ impl PaxosReplica {
             ballot: leader.ballot.clone(),
             chosen: self.log.next,
         };
-        let body = chosen.body();
+        let body = chosen.into_body();
         for peer in &self.peers {
             out.send(peer, body.clone());
         }
     }
 
-    /// Applies chosen commands, and proposes waiting ones or forwards them to the leader.
-    pub(super) fn flush(&mut self, now: Nanos, out: &mut Outbox) {
-        let known = self.log.next;
+    /// Applies chosen commands, and proposes queued ones or forwards them to the leader.
+    pub(super) fn flush_commands(&mut self, now: Nanos, out: &mut Outbox) {
+        let first_unchosen = self.log.next;
+        // Each chosen slot makes room for another in-flight proposal, and in a single-member
+        // cluster a proposal is chosen immediately. So alternate between applying and proposing
+        // until neither makes progress.
         loop {
             let before = self.log.next;
-            self.choose(now, out);
-            let proposed = self.propose_waiting(now, out);
+            self.apply_accepted_slots(now, out);
+            let proposed = self.propose_queued(now, out);
             if before == self.log.next && !proposed {
                 break;
             }
         }
-        if self.log.next > known {
-            self.announce(out);
+        if self.log.next > first_unchosen {
+            self.announce_chosen(out);
         }
-        self.pass_on(out);
+        self.forward_to_leader(out);
     }
 
-    /// Proposes as many slots as allowed; returns whether anything was proposed.
-    fn propose_waiting(&mut self, now: Nanos, out: &mut Outbox) -> bool {
+    /// Proposes queued commands while fewer than the maximum number of slots are in flight. Returns
+    /// whether it proposed any.
+    fn propose_queued(&mut self, now: Nanos, out: &mut Outbox) -> bool {
         let mut proposed = false;
         while let PaxosRole::Leader(leader) = &self.role
             && leader.next < self.log.next.saturating_add(WINDOW)
-            && !self.changes_members()
-            && let Some(batch) = self.queue.next_batch(&self.state, self.applies_twice())
+            && !self.is_changing_members()
+            && let Some(batch) = self.queue.next_batch(&self.state, self.allows_duplicates())
         {
-            self.propose(batch, now, out);
+            self.propose_batch(batch, now, out);
             proposed = true;
         }
         proposed
     }
 
-    fn pass_on(&mut self, out: &mut Outbox) {
+    fn forward_to_leader(&mut self, out: &mut Outbox) {
         if matches!(self.role, PaxosRole::Leader(_)) {
             return;
         }
-        let Some(leader) = self.following.as_ref().map(|of| of.ballot.node().clone()) else {
+        let Some(leader) = self.following.as_ref().map(|f| f.ballot.proposer().clone()) else {
             return self.queue.clear();
         };
-        while let Some(batch) = self.queue.next_batch(&self.state, self.applies_twice()) {
+        while let Some(batch) = self.queue.next_batch(&self.state, self.allows_duplicates()) {
             let commands = batch.to_vec();
-            out.send(&leader, PaxosMessage::Propose { commands }.body());
+            out.send(&leader, PaxosMessage::Propose { commands }.into_body());
         }
     }
 
@@ -306,8 +282,8 @@ impl PaxosReplica {
         if let PaxosRole::Leader(leader) = &mut self.role
             && leader.ballot == *ballot
         {
-            leader.heard.insert(src.clone(), now);
-            if self.is_followed(now) {
+            leader.last_contact.insert(src.clone(), now);
+            if self.has_quorum_contact(now) {
                 self.renew_lease(now);
             }
         }
@@ -315,43 +291,44 @@ impl PaxosReplica {
 
     pub(super) fn on_reject(&mut self, ballot: &Ballot, now: Nanos) {
         self.round = self.round.max(ballot.0);
-        if self.role.ballot().is_some_and(|own| own < ballot) {
-            self.resign(now);
+        if self.role.ballot().is_some_and(|current| current < ballot) {
+            self.resign_leadership(now);
         }
     }
 
-    /// Whether a majority has answered recently.
-    pub(super) fn is_followed(&self, now: Nanos) -> bool {
+    /// Whether a majority has answered within the election timeout.
+    pub(super) fn has_quorum_contact(&self, now: Nanos) -> bool {
         let PaxosRole::Leader(leader) = &self.role else {
             return false;
         };
         if self.bug == Some(Bug::StaleRead) {
             return true;
         }
-        let alive = |id: &&NodeId| {
-            let at = leader.heard.get(*id);
-            **id == self.id || at.is_some_and(|&at| now.saturating_sub(at) < self.election)
+        let is_alive = |id: &&NodeId| {
+            let at = leader.last_contact.get(*id);
+            **id == self.id || at.is_some_and(|&at| now.saturating_sub(at) < self.election_timeout)
         };
-        self.state.members().iter().filter(alive).count() >= self.quorum()
+        self.state.members().iter().filter(is_alive).count() >= self.quorum_size()
     }
 
-    /// The tick of a leader: it sends a heartbeat, and repeats unanswered messages. It resigns if a
-    /// majority does not answer, since its heartbeats may still reach the others.
-    pub(super) fn lead_tick(&mut self, now: Nanos, out: &mut Outbox) {
-        if !self.is_followed(now) {
-            return self.resign(now);
+    /// Sends a heartbeat, and retransmits unanswered proposals. Resigns if no majority is reachable.
+    pub(super) fn maintain_leadership(&mut self, now: Nanos, out: &mut Outbox) {
+        // Resign if no majority has answered. In a one-way partition, this leader's heartbeats
+        // would otherwise keep the other nodes from electing a leader that can make progress.
+        if !self.has_quorum_contact(now) {
+            return self.resign_leadership(now);
         }
-        self.beat(now, out);
-        let again = now.saturating_sub(2 * self.tick_every());
+        self.send_heartbeat(now, out);
+        let retry_before = now.saturating_sub(2 * self.tick_interval());
         let PaxosRole::Leader(leader) = &mut self.role else {
             return;
         };
-        for (slot, flight) in &mut leader.flights {
-            if flight.sent > again {
+        for (slot, proposal) in &mut leader.proposals {
+            if proposal.sent_at > retry_before {
                 continue;
             }
-            flight.sent = now;
-            let Some((_, batch)) = self.log.vote(*slot) else {
+            proposal.sent_at = now;
+            let Some((_, batch)) = self.log.vote_at(*slot) else {
                 continue;
             };
             let accept = PaxosMessage::Accept {
@@ -360,24 +337,24 @@ impl PaxosReplica {
                 batch: Arc::clone(batch),
                 chosen: self.log.next,
             }
-            .body();
+            .into_body();
             let members = self.state.members().iter();
-            for member in members.filter(|id| !flight.accepted.contains(*id)) {
+            for member in members.filter(|id| !proposal.accepted.contains(*id)) {
                 out.send(member, accept.clone());
             }
         }
     }
 
-    fn beat(&self, now: Nanos, out: &mut Outbox) {
+    fn send_heartbeat(&self, now: Nanos, out: &mut Outbox) {
         let PaxosRole::Leader(leader) = &self.role else {
             return;
         };
         let heartbeat = PaxosMessage::Heartbeat {
             ballot: leader.ballot.clone(),
             chosen: self.log.next,
-            followed: self.is_followed(now),
+            followed: self.has_quorum_contact(now),
         };
-        let body = heartbeat.body();
+        let body = heartbeat.into_body();
         for peer in &self.peers {
             out.send(peer, body.clone());
         }

@@ -5,36 +5,38 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::replica::{AcceptedValue, Ballot, Slot};
+use super::message::{AcceptedValue, Ballot, Slot};
 use crate::node::Outbox;
 use crate::reference::replicated::command::CommandBatch;
 use crate::reference::replicated::state::{ReplicatedState, SnapshotRow, StateSnapshot};
 
-/// The most slots that a leader may propose at once.
+/// The maximum number of slots that a leader may have in flight.
 pub(super) const WINDOW: Slot = 8;
-/// How far beyond the chosen slots an acceptor accepts: as much as a promise can hold.
+/// An acceptor ignores proposals that are this many slots or more past its first unchosen slot. The
+/// limit bounds the size of a `promise` message.
 pub(super) const REACH: Slot = 2 * WINDOW;
 /// How many slots before the snapshot are kept, for replicas that are slightly behind.
-const KEPT: Slot = 4 * WINDOW;
+const RETAINED_SLOTS: Slot = 4 * WINDOW;
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
 enum PaxosLogRecord {
-    /// The number of starts of the node.
+    /// The node started. `life` is its incarnation number: how many times it has started so far.
     Started { life: u64 },
-    /// It accepts no lower ballots.
+    /// The acceptor promised to accept no lower ballot.
     Promised { ballot: Ballot },
-    /// It accepted a value. All slots below `chosen` were chosen by then, with the values that it
-    /// had accepted.
+    /// The acceptor accepted `batch` for `slot`. The record also implies that every slot below
+    /// `chosen` was chosen, with the value that this acceptor had accepted for it.
     Accepted {
         slot: Slot,
         ballot: Ballot,
         batch: CommandBatch,
         chosen: Slot,
     },
-    /// It learned the chosen value of a slot. All slots below it were chosen, as above.
+    /// The replica learned the chosen value of `slot` from another node. The record also implies
+    /// that all earlier slots were chosen, with the values logged for them.
     Chosen { slot: Slot, batch: CommandBatch },
-    /// Part of the state after all slots below `slot`.
+    /// One part of a snapshot of the state that results from applying all slots below `slot`.
     Snapshot {
         slot: Slot,
         last: bool,
@@ -52,28 +54,28 @@ pub(super) enum RecoveryStep {
 
 #[derive(Debug, Default)]
 pub(super) struct PaxosLog {
-    /// The number of starts of the node, from 1.
+    /// The node's incarnation number: how many times it has started, including the current start.
     pub(super) life: u64,
-    /// The lowest ballot that it accepts.
+    /// The highest ballot promised. Lower ballots are rejected.
     pub(super) promised: Ballot,
     /// The first slot not known to be chosen.
     pub(super) next: Slot,
-    /// The accepted values from `next` on.
+    /// The accepted ballot and value of each slot that is not yet known to be chosen.
     accepted: BTreeMap<Slot, (Ballot, CommandBatch)>,
-    /// The chosen values right before `next`.
+    /// The chosen values of the most recent slots, in order. The last one belongs to slot `next - 1`.
     chosen: VecDeque<CommandBatch>,
     pub(super) snapshot: StateSnapshot,
-    /// The parts of a snapshot that were read so far, while the log is restored.
+    /// The snapshot parts read so far during recovery.
     parts: Vec<Arc<Vec<SnapshotRow>>>,
 }
 
 impl PaxosLog {
-    pub(super) fn start(&mut self, out: &mut Outbox) {
+    pub(super) fn record_start(&mut self, out: &mut Outbox) {
         self.life += 1;
         out.persist(&PaxosLogRecord::Started { life: self.life });
     }
 
-    pub(super) fn promise(&mut self, ballot: &Ballot, out: &mut Outbox) {
+    pub(super) fn promise_ballot(&mut self, ballot: &Ballot, out: &mut Outbox) {
         if *ballot > self.promised {
             self.promised = ballot.clone();
             let ballot = ballot.clone();
@@ -81,26 +83,28 @@ impl PaxosLog {
         }
     }
 
-    pub(super) fn votes(&self) -> Vec<AcceptedValue> {
+    pub(super) fn pending_votes(&self) -> Vec<AcceptedValue> {
         let votes = self.accepted.iter();
         votes
             .map(|(slot, (ballot, batch))| (*slot, ballot.clone(), Arc::clone(batch)))
             .collect()
     }
 
-    pub(super) fn vote(&self, slot: Slot) -> Option<&(Ballot, CommandBatch)> {
+    pub(super) fn vote_at(&self, slot: Slot) -> Option<&(Ballot, CommandBatch)> {
         self.accepted.get(&slot)
     }
 
-    /// Accepts a value. The caller has checked the ballot and the slot.
-    pub(super) fn accept(
+    /// Logs and records a vote for `batch` in `slot`. The caller must have checked the ballot and
+    /// the slot.
+    pub(super) fn accept_value(
         &mut self,
         slot: Slot,
         ballot: &Ballot,
         batch: &CommandBatch,
         out: &mut Outbox,
     ) {
-        if self.vote(slot).is_some_and(|(of, _)| of == ballot) {
+        // A retransmission: a ballot has only one value per slot, and it is logged already.
+        if self.vote_at(slot).is_some_and(|vote| vote.0 == *ballot) {
             return;
         }
         out.persist(&PaxosLogRecord::Accepted {
@@ -109,17 +113,20 @@ impl PaxosLog {
             batch: Arc::clone(batch),
             chosen: self.next,
         });
-        self.note_accepted(slot, ballot, batch);
+        self.record_vote(slot, ballot, batch);
     }
 
-    fn note_accepted(&mut self, slot: Slot, ballot: &Ballot, batch: &CommandBatch) {
+    fn record_vote(&mut self, slot: Slot, ballot: &Ballot, batch: &CommandBatch) {
+        // Accepting implies a promise, so a lower ballot can never overwrite this vote.
         self.promised = ballot.clone().max(self.promised.clone());
         let vote = (ballot.clone(), Arc::clone(batch));
         self.accepted.insert(slot, vote);
     }
 
-    /// Marks the next slot as chosen, with the value that was accepted there, if there is one.
+    /// Marks the next slot as chosen with the locally accepted value, and returns that value.
+    /// Returns `None` if there is no vote for the slot.
     pub(super) fn choose_accepted(&mut self) -> Option<CommandBatch> {
+        // No record is needed: the vote is logged, and the choice can be learned again.
         let (_, batch) = self.accepted.remove(&self.next)?;
         self.push_chosen(&batch);
         Some(batch)
@@ -131,6 +138,7 @@ impl PaxosLog {
             slot: self.next,
             batch: Arc::clone(batch),
         });
+        // Drop the local vote for this slot, if any: it may be for a value other than the chosen one.
         self.accepted.remove(&self.next);
         self.push_chosen(batch);
     }
@@ -140,46 +148,54 @@ impl PaxosLog {
         self.next = self.next.saturating_add(1);
     }
 
-    /// The chosen values from a slot on, at most `max`; `None` if they are no longer kept.
-    pub(super) fn chosen_from(&self, slot: Slot, most: usize) -> Option<Vec<CommandBatch>> {
+    /// Returns up to `max_count` chosen values, starting at `slot`. Returns `None` if that slot has
+    /// been compacted away.
+    pub(super) fn chosen_from(&self, slot: Slot, max_count: usize) -> Option<Vec<CommandBatch>> {
         let first = self.next.saturating_sub(self.chosen.len() as Slot);
         let skipped = usize::try_from(slot.checked_sub(first)?).ok()?;
         Some(
             self.chosen
                 .iter()
                 .skip(skipped)
-                .take(most)
+                .take(max_count)
                 .cloned()
                 .collect(),
         )
     }
 
-    /// Replaces the beginning of the log with a snapshot, `every` slots after the last one.
-    pub(super) fn compact(&mut self, state: &ReplicatedState, every: Slot, out: &mut Outbox) {
-        if self.next < self.snapshot.slot.saturating_add(every) {
+    /// Replaces the log's prefix with a snapshot if `interval` slots were chosen since the last one.
+    pub(super) fn compact_if_due(
+        &mut self,
+        state: &ReplicatedState,
+        interval: Slot,
+        out: &mut Outbox,
+    ) {
+        if self.next < self.snapshot.slot.saturating_add(interval) {
             return;
         }
-        self.snapshot = StateSnapshot::of(state, self.next);
-        while self.chosen.len() as Slot > KEPT {
+        self.snapshot = StateSnapshot::from_state(state, self.next);
+        while self.chosen.len() as Slot > RETAINED_SLOTS {
             self.chosen.pop_front();
         }
-        self.rewrite(out);
+        self.rewrite_log(out);
     }
 
-    pub(super) fn install(&mut self, snapshot: StateSnapshot, out: &mut Outbox) {
-        self.begin_at(snapshot);
-        self.rewrite(out);
+    pub(super) fn install_snapshot(&mut self, snapshot: StateSnapshot, out: &mut Outbox) {
+        self.reset_to_snapshot(snapshot);
+        self.rewrite_log(out);
     }
 
-    fn begin_at(&mut self, snapshot: StateSnapshot) {
+    fn reset_to_snapshot(&mut self, snapshot: StateSnapshot) {
         self.next = snapshot.slot;
         self.chosen.clear();
+        // Votes for later slots must stay: they may be part of the majority that chose a value.
         self.accepted = self.accepted.split_off(&self.next);
         self.snapshot = snapshot;
     }
 
-    /// Compacts the log; the snapshot includes all chosen slots.
-    fn rewrite(&self, out: &mut Outbox) {
+    /// Rewrites the log so that it holds only the promise, the snapshot, and the votes for slots
+    /// that are not chosen yet. The snapshot must cover all chosen slots.
+    fn rewrite_log(&self, out: &mut Outbox) {
         let StateSnapshot { slot, parts } = &self.snapshot;
         let last = parts.len().saturating_sub(1);
         let started = PaxosLogRecord::Started { life: self.life };
@@ -203,14 +219,16 @@ impl PaxosLog {
         out.compact(head.into_iter().chain(snapshot).chain(accepted));
     }
 
-    /// Restores one record; with `forgetful`, a planted bug, no promises.
-    pub(super) fn recover(
+    /// Replays one log record, and returns its effect on the replicated state. `forget_promises` is
+    /// a planted bug that skips promises and votes.
+    pub(super) fn replay_record(
         &mut self,
         record: &[u8],
-        forgetful: bool,
+        forget_promises: bool,
     ) -> serde_json::Result<RecoveryStep> {
         match serde_json::from_slice(record)? {
-            PaxosLogRecord::Promised { .. } | PaxosLogRecord::Accepted { .. } if forgetful => {}
+            PaxosLogRecord::Promised { .. } | PaxosLogRecord::Accepted { .. }
+                if forget_promises => {}
             PaxosLogRecord::Started { life } => self.life = life,
             PaxosLogRecord::Promised { ballot } => {
                 self.promised = ballot.max(self.promised.clone())
@@ -221,14 +239,16 @@ impl PaxosLog {
                 batch,
                 chosen,
             } => {
-                let batches = self.choose_below(chosen);
+                // This record implies that the slots below `chosen` were chosen. Mark them as
+                // chosen, in slot order.
+                let batches = self.choose_accepted_below(chosen);
                 if slot >= self.next {
-                    self.note_accepted(slot, &ballot, &batch);
+                    self.record_vote(slot, &ballot, &batch);
                 }
                 return Ok(RecoveryStep::Batches(batches));
             }
             PaxosLogRecord::Chosen { slot, batch } => {
-                let mut batches = self.choose_below(slot);
+                let mut batches = self.choose_accepted_below(slot);
                 if slot == self.next {
                     self.accepted.remove(&slot);
                     self.push_chosen(&batch);
@@ -237,18 +257,19 @@ impl PaxosLog {
                 return Ok(RecoveryStep::Batches(batches));
             }
             PaxosLogRecord::Snapshot { slot, last, rows } => {
+                // A snapshot takes effect only with its last part.
                 self.parts.push(rows);
                 if last {
                     let parts = std::mem::take(&mut self.parts);
-                    self.begin_at(StateSnapshot { slot, parts });
-                    return Ok(RecoveryStep::State(self.snapshot.state()));
+                    self.reset_to_snapshot(StateSnapshot { slot, parts });
+                    return Ok(RecoveryStep::State(self.snapshot.to_state()));
                 }
             }
         }
         Ok(RecoveryStep::Nothing)
     }
 
-    fn choose_below(&mut self, slot: Slot) -> Vec<CommandBatch> {
+    fn choose_accepted_below(&mut self, slot: Slot) -> Vec<CommandBatch> {
         let mut batches = Vec::new();
         while self.next < slot
             && let Some(batch) = self.choose_accepted()
@@ -276,14 +297,14 @@ mod tests {
         Arc::new(vec![("n1".into(), number, 0, write).into()])
     }
 
-    /// A log whose records are kept, and the state that they make.
-    struct Written {
+    /// A log with its persisted records and the resulting state.
+    struct LoggedReplica {
         log: PaxosLog,
         state: ReplicatedState,
         records: Vec<Vec<u8>>,
     }
 
-    impl Written {
+    impl LoggedReplica {
         fn new() -> Self {
             let (log, state) = (PaxosLog::default(), ReplicatedState::new(["n1".into()]));
             let records = Vec::new();
@@ -296,80 +317,82 @@ mod tests {
 
         fn apply(&mut self, batches: &[CommandBatch]) {
             for command in batches.iter().flat_map(|batch| batch.iter()) {
-                self.state.apply(command, false);
+                self.state.apply_command(command, false);
             }
         }
 
-        fn keep(&mut self, out: Outbox) {
-            if let Some(whole) = out.compacted {
-                self.records = whole;
+        fn store(&mut self, out: Outbox) {
+            if let Some(compacted) = out.compacted {
+                self.records = compacted;
             }
             self.records.extend(out.records);
         }
 
         /// What a restarted node recovers from the records.
-        fn recovered(&self) -> Self {
-            let mut again = Self::new();
+        fn recover_copy(&self) -> Self {
+            let mut restarted = Self::new();
             for record in &self.records {
-                match again.log.recover(record, false).unwrap() {
+                match restarted.log.replay_record(record, false).unwrap() {
                     RecoveryStep::Nothing => {}
-                    RecoveryStep::Batches(batches) => again.apply(&batches),
-                    RecoveryStep::State(state) => again.state = state,
+                    RecoveryStep::Batches(batches) => restarted.apply(&batches),
+                    RecoveryStep::State(state) => restarted.state = state,
                 }
             }
-            again
+            restarted
         }
 
         /// A restarted node has made the same promise, and accepted the same values. It may know
         /// fewer chosen slots, but has accepted their values.
-        fn check(&self) {
-            let mut again = self.recovered();
-            assert_eq!(again.log.promised, self.log.promised);
-            assert_eq!(again.log.life, self.log.life);
-            assert!(again.log.next <= self.log.next);
-            while again.log.next < self.log.next {
-                let batch = again.log.choose_accepted().expect("it was accepted");
-                again.apply(&[batch]);
+        fn check_recovery(&self) {
+            let mut restarted = self.recover_copy();
+            assert_eq!(restarted.log.promised, self.log.promised);
+            assert_eq!(restarted.log.life, self.log.life);
+            assert!(restarted.log.next <= self.log.next);
+            while restarted.log.next < self.log.next {
+                let batch = restarted.log.choose_accepted().expect("it was accepted");
+                restarted.apply(&[batch]);
             }
-            assert_eq!(again.log.votes(), self.log.votes());
-            assert_eq!(again.state, self.state);
+            assert_eq!(restarted.log.pending_votes(), self.log.pending_votes());
+            assert_eq!(restarted.state, self.state);
         }
     }
 
     #[test]
-    fn another_life_keeps_promises_votes_and_state_after_every_record() {
-        let mut written = Written::new();
+    fn recovery_restores_promises_votes_and_state_at_every_step() {
+        let mut replica = LoggedReplica::new();
         for step in 0..200_u64 {
             let mut out = Outbox::default();
-            let next = written.log.next;
+            let next = replica.log.next;
             let (ballot, batch) = (ballot(step), batch(step));
             match step % 10 {
-                0 => written.log.start(&mut out),
-                1 => written.log.promise(&ballot, &mut out),
-                2 | 4 => written.log.accept(next, &ballot, &batch, &mut out),
-                // At last, another leader's value in a slot that has an accepted value already.
-                3 | 5 => written.log.accept(next + 1, &ballot, &batch, &mut out),
+                0 => replica.log.record_start(&mut out),
+                1 => replica.log.promise_ballot(&ballot, &mut out),
+                2 | 4 => replica.log.accept_value(next, &ballot, &batch, &mut out),
+                // Finally, another leader's value in a slot that already has a vote.
+                3 | 5 => replica
+                    .log
+                    .accept_value(next + 1, &ballot, &batch, &mut out),
                 6 | 7 => {
-                    let chosen = written.log.choose_accepted().unwrap();
-                    written.apply(&[chosen]);
+                    let chosen = replica.log.choose_accepted().unwrap();
+                    replica.apply(&[chosen]);
                 }
                 8 => {
-                    written.log.choose_learned(&batch, &mut out);
-                    written.apply(&[batch]);
+                    replica.log.choose_learned(&batch, &mut out);
+                    replica.apply(&[batch]);
                 }
                 _ => {}
             }
-            written.log.compact(&written.state, 13, &mut out);
-            written.keep(out);
-            written.check();
+            replica.log.compact_if_due(&replica.state, 13, &mut out);
+            replica.store(out);
+            replica.check_recovery();
         }
-        assert!(written.log.snapshot.slot > 40);
-        assert!(written.records.len() < 60, "{}", written.records.len());
+        assert!(replica.log.snapshot.slot > 40);
+        assert!(replica.records.len() < 60, "{}", replica.records.len());
     }
 
     #[test]
-    fn a_snapshot_in_many_parts_is_taken_up_whole() {
-        let mut written = Written::new();
+    fn a_multi_part_snapshot_is_recovered_completely() {
+        let mut replica = LoggedReplica::new();
         let text = "x".repeat(1_000);
         for key in 0..100 {
             let act = ReplicatedAction::Write {
@@ -377,19 +400,19 @@ mod tests {
                 value: text.as_str().into(),
             };
             let mut out = Outbox::default();
-            let slot = written.log.next;
+            let slot = replica.log.next;
             let batch = Arc::new(vec![("n1".into(), key.unsigned_abs(), 0, act).into()]);
-            written.log.accept(slot, &ballot(1), &batch, &mut out);
-            written.log.choose_accepted().unwrap();
-            written.apply(&[batch]);
-            written.log.compact(&written.state, 100, &mut out);
-            written.keep(out);
+            replica.log.accept_value(slot, &ballot(1), &batch, &mut out);
+            replica.log.choose_accepted().unwrap();
+            replica.apply(&[batch]);
+            replica.log.compact_if_due(&replica.state, 100, &mut out);
+            replica.store(out);
         }
-        assert!(written.log.snapshot.parts.len() > 5);
-        assert_eq!(written.log.snapshot.state(), written.state);
-        written.check();
-        assert_eq!(written.recovered().log.next, 100);
-        assert_eq!(written.log.chosen_from(0, 9), None, "too long ago");
-        assert_eq!(written.log.chosen_from(98, 9).unwrap().len(), 2);
+        assert!(replica.log.snapshot.parts.len() > 5);
+        assert_eq!(replica.log.snapshot.to_state(), replica.state);
+        replica.check_recovery();
+        assert_eq!(replica.recover_copy().log.next, 100);
+        assert_eq!(replica.log.chosen_from(0, 9), None, "too long ago");
+        assert_eq!(replica.log.chosen_from(98, 9).unwrap().len(), 2);
     }
 }

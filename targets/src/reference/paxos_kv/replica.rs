@@ -1,37 +1,37 @@
-//! A node: acceptor, learner, and sometimes the leader; and the messages between nodes.
+//! A replica, which is acceptor, learner and sometimes leader: its state, timers and clients.
 
-use serde::{Deserialize, Serialize};
 use tribunal_results::NodeId;
 use tribunal_results::options::OptionError;
 
-use super::leader::PaxosRole;
 use super::log::{PaxosLog, RecoveryStep};
+use super::message::{Ballot, PaxosMessage, Slot};
+use super::role::PaxosRole;
 use super::{Bug, Options};
 use crate::node::wire::{MessageBody, WireError};
 use crate::node::{Input, MILLISECOND, Machine, Nanos, NodeSpec, Outbox, Status};
 use crate::reference::replicated::command::{
-    BATCH_WEIGHT_MAX, CommandBatch, CommandQueue, PendingRequests, ReplicatedAction,
-    ReplicatedCommand,
+    BATCH_BYTES_MAX, CommandBatch, ReplicatedAction, ReplicatedCommand,
 };
-use crate::reference::replicated::state::{
-    ApplyOutcome, ReplicatedState, SnapshotRow, StateSnapshot,
-};
-use crate::reference::replicated::{members_of, pseudo_random, receive};
+use crate::reference::replicated::pending::{CommandQueue, PendingRequests};
+use crate::reference::replicated::state::{ApplyOutcome, ReplicatedState, StateSnapshot};
+use crate::reference::replicated::{dispatch_message, initial_members, pseudo_random};
 
 /// The timer for periodic work.
 const TICK: u64 = 0;
-/// The timer that ends a batch. It is set to the current time.
+/// The id of the timer that flushes the queued commands as one batch. It is set with no delay, so
+/// it fires right after the inputs that have already arrived.
 const FLUSH: u64 = 1;
 /// The number of ticks in the shortest election timeout.
 const TICKS_PER_ELECTION: u64 = 5;
-/// The duration of the planted bug's lease, in election timeouts.
+/// The duration of the read lease under a planted bug, as a multiple of the election
+/// timeout.
 const LEASE_ELECTIONS: u64 = 10;
 
 #[derive(Debug)]
 pub(super) struct FollowedLeader {
     pub(super) ballot: Ballot,
-    pub(super) heard: Nanos,
-    /// Whether a majority follows it, according to the leader.
+    pub(super) last_contact: Nanos,
+    /// Whether the leader reports that a majority follows it.
     pub(super) followed: bool,
 }
 
@@ -39,26 +39,28 @@ pub(super) struct FollowedLeader {
 pub(super) struct PaxosReplica {
     pub(super) id: NodeId,
     pub(super) peers: Vec<NodeId>,
-    pub(super) election: Nanos,
-    every: Slot,
+    pub(super) election_timeout: Nanos,
+    snapshot_interval: Slot,
     pub(super) bug: Option<Bug>,
     pub(super) log: PaxosLog,
     pub(super) state: ReplicatedState,
     pub(super) requests: PendingRequests,
     pub(super) role: PaxosRole,
     pub(super) following: Option<FollowedLeader>,
+    /// The highest ballot round seen so far.
     pub(super) round: u64,
-    /// When it tries to lead, unless it gets a message from a leader before.
-    deadline: Nanos,
-    draws: u64,
-    ticked: Nanos,
-    /// Commands that wait for a slot, or for a leader to forward them to.
+    /// When to become a candidate, unless a leader makes contact first.
+    election_deadline: Nanos,
+    timeout_count: u64,
+    last_tick: Nanos,
+    /// Commands that wait to be proposed (on the leader) or forwarded to the leader (on other nodes).
     pub(super) queue: CommandQueue,
-    flushes: bool,
-    /// A node that knows that all slots below this one are chosen.
-    pub(super) goal: Option<(Slot, NodeId)>,
+    is_flush_scheduled: bool,
+    /// Set while this node lags behind: the slot to catch up to, and a peer that has all chosen
+    /// values below that slot.
+    pub(super) catch_up_target: Option<(Slot, NodeId)>,
     pub(super) incoming: StateSnapshot,
-    /// Until when it assumes that no other node can lead. Only a planted bug uses this.
+    /// The end of the leader's read lease. Only a planted bug uses it.
     lease_until: Nanos,
 }
 
@@ -67,10 +69,10 @@ impl PaxosReplica {
         Ok(Self {
             id: spec.id.clone(),
             peers: spec.others(),
-            election: options.election_ms * MILLISECOND,
-            every: options.snapshot_every,
-            bug: Bug::of(spec),
-            state: ReplicatedState::new(members_of(options.members.as_ref(), spec)?),
+            election_timeout: options.election_ms * MILLISECOND,
+            snapshot_interval: options.snapshot_every,
+            bug: Bug::from_spec(spec),
+            state: ReplicatedState::new(initial_members(options.members.as_ref(), spec)?),
             requests: PendingRequests::new(spec.id.clone()),
             ..Self::default()
         })
@@ -80,39 +82,47 @@ impl PaxosReplica {
         self.state.members().contains(&self.id)
     }
 
-    /// Whether commands are applied as often as they are chosen: a planted bug.
-    pub(super) fn applies_twice(&self) -> bool {
+    /// Whether the planted bug is enabled that disables deduplication, so that a command is applied
+    /// each time it is chosen.
+    pub(super) fn allows_duplicates(&self) -> bool {
         self.bug == Some(Bug::ApplyTwice)
     }
 
-    pub(super) fn majority(&self) -> usize {
+    pub(super) fn majority_size(&self) -> usize {
         self.state.members().len() / 2 + 1
     }
 
-    pub(super) const fn tick_every(&self) -> Nanos {
-        self.election / TICKS_PER_ELECTION
+    pub(super) const fn tick_interval(&self) -> Nanos {
+        self.election_timeout / TICKS_PER_ELECTION
     }
 
-    /// Resets the election timeout, with a new pseudo-random length.
-    pub(super) fn wait(&mut self, now: Nanos) {
-        self.draws += 1;
-        let seed = self.log.life.wrapping_mul(1 << 32).wrapping_add(self.draws);
-        self.deadline = now + self.election + pseudo_random(&self.id, seed, self.election);
+    /// Restarts the election timer with a pseudo-random timeout, which makes duelling proposers
+    /// unlikely.
+    pub(super) fn reset_election_timer(&mut self, now: Nanos) {
+        self.timeout_count += 1;
+        let seed = self
+            .log
+            .life
+            .wrapping_mul(1 << 32)
+            .wrapping_add(self.timeout_count);
+        self.election_deadline =
+            now + self.election_timeout + pseudo_random(&self.id, seed, self.election_timeout);
     }
 
-    fn start(&mut self, now: Nanos, out: &mut Outbox) {
-        self.log.start(out);
-        self.requests.start(self.log.life);
-        // One node has to be first. A node that was restarted waits first.
-        self.wait(now);
+    fn start_node(&mut self, now: Nanos, out: &mut Outbox) {
+        self.log.record_start(out);
+        self.requests.init_numbering(self.log.life);
+        // On the first start, the cluster has no leader yet, so shorten the election timeout. After
+        // a restart, wait the full timeout for an existing leader to make contact.
+        self.reset_election_timer(now);
         if self.log.life == 1 {
-            self.deadline -= self.election;
+            self.election_deadline -= self.election_timeout;
         }
-        out.timer(now + self.tick_every(), TICK);
+        out.timer(now + self.tick_interval(), TICK);
     }
 
-    fn hear(&mut self, src: &NodeId, say: PaxosMessage, now: Nanos, out: &mut Outbox) {
-        match say {
+    fn handle_peer(&mut self, src: &NodeId, message: PaxosMessage, now: Nanos, out: &mut Outbox) {
+        match message {
             PaxosMessage::Prepare { ballot, from } => self.on_prepare(src, ballot, from, now, out),
             PaxosMessage::Promise { ballot, votes } => {
                 self.on_promise(src, &ballot, votes, now, out)
@@ -148,7 +158,7 @@ impl PaxosReplica {
         }
     }
 
-    fn ask(
+    fn handle_client(
         &mut self,
         client: &NodeId,
         body: &MessageBody,
@@ -156,27 +166,31 @@ impl PaxosReplica {
         out: &mut Outbox,
     ) -> Result<(), WireError> {
         let is_node = |node: &NodeId| *node == self.id || self.peers.contains(node);
-        let act = ReplicatedAction::parse(body, is_node)?;
-        if let ReplicatedAction::Read { key } = &act
-            && self.reads_alone(now)
+        let action = ReplicatedAction::parse(body, is_node)?;
+        if let ReplicatedAction::Read { key } = &action
+            && self.can_read_locally(now)
         {
-            let effect = ApplyOutcome::Value(self.state.value(key).cloned());
-            out.send(client, effect.answer(&act).in_reply(body.msg_id()));
+            let outcome = ApplyOutcome::Value(self.state.value(key).cloned());
+            out.send(client, outcome.into_reply(&action).in_reply(body.msg_id()));
             return Ok(());
         }
+        // Reject before proposing anything, so that the error is definite.
         if !self.is_ready(now) {
-            let text = "no leader that a majority follows is known here";
+            let text = "this node knows no leader that is followed by a majority";
             return Err(WireError::unavailable(text));
         }
-        let pause = self.election / 2;
+        let retry_delay = self.election_timeout / 2;
         let (client, msg_id) = (client.clone(), body.msg_id());
-        let begun = self.requests.begin(client, msg_id, act, now, pause);
-        self.enqueue(begun?, now, out);
+        let command = self
+            .requests
+            .register_request(client, msg_id, action, now, retry_delay);
+        self.enqueue_command(command?, now, out);
         Ok(())
     }
 
-    /// Whether it answers reads from its own state. Only planted bugs do.
-    fn reads_alone(&self, now: Nanos) -> bool {
+    /// Whether to answer a read from local state, bypassing the log. Only planted bugs do: a
+    /// deposed leader would return stale values.
+    fn can_read_locally(&self, now: Nanos) -> bool {
         match self.bug {
             Some(Bug::StaleRead) => matches!(self.role, PaxosRole::Leader(_)),
             Some(Bug::LeaseClock) => now < self.lease_until,
@@ -184,9 +198,9 @@ impl PaxosReplica {
         }
     }
 
-    /// Extends the lease after a majority has answered. The planted bug relies on it.
+    /// Extends the read lease after a majority has answered. Only a planted bug uses it.
     pub(super) const fn renew_lease(&mut self, now: Nanos) {
-        self.lease_until = now + self.election * LEASE_ELECTIONS;
+        self.lease_until = now + self.election_timeout * LEASE_ELECTIONS;
     }
 
     fn on_propose(
@@ -197,54 +211,61 @@ impl PaxosReplica {
         out: &mut Outbox,
     ) {
         if matches!(self.role, PaxosRole::Leader(_)) {
-            let sound = |c: &ReplicatedCommand| c.origin == *src && c.weight() <= BATCH_WEIGHT_MAX;
-            for command in commands.into_iter().filter(sound) {
-                self.enqueue(command, now, out);
+            let is_valid =
+                |c: &ReplicatedCommand| c.origin == *src && c.max_json_size() <= BATCH_BYTES_MAX;
+            for command in commands.into_iter().filter(is_valid) {
+                self.enqueue_command(command, now, out);
             }
         }
     }
 
-    /// Lets a command wait for others that arrive at the same time.
-    fn enqueue(&mut self, command: ReplicatedCommand, now: Nanos, out: &mut Outbox) {
+    /// Queues a command, so that commands that arrive together share one batch.
+    fn enqueue_command(&mut self, command: ReplicatedCommand, now: Nanos, out: &mut Outbox) {
         self.queue.push(command);
-        if !std::mem::replace(&mut self.flushes, true) {
+        if !std::mem::replace(&mut self.is_flush_scheduled, true) {
             out.timer(now, FLUSH);
         }
     }
 
     /// Applies the commands of the next slot, and answers the clients of this node that sent them.
-    pub(super) fn apply(&mut self, batch: &CommandBatch, out: &mut Outbox) {
+    pub(super) fn apply_batch(&mut self, batch: &CommandBatch, out: &mut Outbox) {
+        // Every replica applies the same batches in the same order, so all have the same state.
         for command in batch.iter() {
-            if let Some(effect) = self.state.apply(command, self.applies_twice()) {
-                self.requests.answer(command, effect, out);
+            if let Some(outcome) = self.state.apply_command(command, self.allows_duplicates()) {
+                self.requests.reply_to_client(command, outcome, out);
             }
         }
     }
 
-    fn tick(&mut self, now: Nanos, out: &mut Outbox) {
-        // A node that was paused has missed heartbeats, so it must not suspect the leader.
-        if now.saturating_sub(self.ticked) > self.election {
-            self.wait(now);
+    fn run_periodic_tasks(&mut self, now: Nanos, out: &mut Outbox) {
+        // A long gap since the last tick means that this node was paused. The missed heartbeats are
+        // then not the leader's fault, so restart the election timer.
+        if now.saturating_sub(self.last_tick) > self.election_timeout {
+            self.reset_election_timer(now);
         }
-        self.ticked = now;
+        self.last_tick = now;
         match &self.role {
-            PaxosRole::Follower if now >= self.deadline => self.campaign(now, out),
+            PaxosRole::Follower if now >= self.election_deadline => self.start_election(now, out),
             PaxosRole::Follower => {}
-            PaxosRole::Candidate(_) => self.prepare_again(out),
-            PaxosRole::Leader(_) => self.lead_tick(now, out),
+            PaxosRole::Candidate(_) => self.send_prepare(out),
+            PaxosRole::Leader(_) => self.maintain_leadership(now, out),
         }
-        self.catch_up(out);
-        for command in self.requests.due(now) {
-            self.enqueue(command, now, out);
+        self.request_missing_slots(out);
+        // A command may have been lost with an old leader. Proposing it again is safe, since the
+        // state machine applies it only once.
+        for command in self.requests.take_due_retries(now) {
+            self.enqueue_command(command, now, out);
         }
-        out.timer(now + self.tick_every(), TICK);
+        out.timer(now + self.tick_interval(), TICK);
     }
 
-    /// Whether it knows a leader that a majority follows.
+    /// Whether this node knows a leader that a majority follows.
     fn is_ready(&self, now: Nanos) -> bool {
         match (&self.role, &self.following) {
-            (PaxosRole::Leader(_), _) => self.is_followed(now),
-            (_, Some(of)) => of.followed && now.saturating_sub(of.heard) < self.election,
+            (PaxosRole::Leader(_), _) => self.has_quorum_contact(now),
+            (_, Some(leader)) => {
+                leader.followed && now.saturating_sub(leader.last_contact) < self.election_timeout
+            }
             (_, None) => false,
         }
     }
@@ -252,13 +273,14 @@ impl PaxosReplica {
 
 impl Machine for PaxosReplica {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
-        let forgetful = self.bug == Some(Bug::ForgetPromise);
-        match self.log.recover(record, forgetful)? {
+        let forget_promises = self.bug == Some(Bug::ForgetPromise);
+        match self.log.replay_record(record, forget_promises)? {
             RecoveryStep::Nothing => {}
             RecoveryStep::State(state) => self.state = state,
             RecoveryStep::Batches(batches) => {
                 for batch in &batches {
-                    self.apply(batch, &mut Outbox::default());
+                    // No client waits during recovery, so the outbox is discarded.
+                    self.apply_batch(batch, &mut Outbox::default());
                 }
             }
         }
@@ -267,30 +289,41 @@ impl Machine for PaxosReplica {
 
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox) {
         match input {
-            Input::Start => self.start(now, out),
+            Input::Start => self.start_node(now, out),
             Input::Message(message) => {
                 let is_peer = self.peers.contains(&message.src);
-                receive(self, message, is_peer, now, out, Self::hear, Self::ask);
+                let (on_peer, on_client) = (Self::handle_peer, Self::handle_client);
+                dispatch_message(self, message, is_peer, now, out, on_peer, on_client);
             }
-            Input::Timer(TICK) => self.tick(now, out),
+            Input::Timer(TICK) => self.run_periodic_tasks(now, out),
             Input::Timer(_) => {
-                self.flushes = false;
-                self.flush(now, out);
+                self.is_flush_scheduled = false;
+                self.flush_commands(now, out);
             }
-            // Connections do not matter: lost messages are sent again.
+            // Ignore connections coming up or going down, since lost messages are retransmitted
+            // anyway.
             Input::Link { .. } => {}
         }
-        self.log.compact(&self.state, self.every, out);
+        self.log
+            .compact_if_due(&self.state, self.snapshot_interval, out);
     }
 
     fn status(&self, now: Nanos) -> Status {
         let (role, leader) = match (&self.role, &self.following) {
             (PaxosRole::Leader(_), _) => ("leader", Some(self.id.clone())),
             (PaxosRole::Candidate(_), _) => ("candidate", None),
-            (PaxosRole::Follower, of) if self.is_member() => {
-                ("follower", of.as_ref().map(|of| of.ballot.node().clone()))
-            }
-            (_, of) => ("learner", of.as_ref().map(|of| of.ballot.node().clone())),
+            (PaxosRole::Follower, following) if self.is_member() => (
+                "follower",
+                following
+                    .as_ref()
+                    .map(|following| following.ballot.proposer().clone()),
+            ),
+            (_, following) => (
+                "learner",
+                following
+                    .as_ref()
+                    .map(|following| following.ballot.proposer().clone()),
+            ),
         };
         let members: Vec<&str> = self.state.members().iter().map(|id| &**id).collect();
         Status {
@@ -298,88 +331,12 @@ impl Machine for PaxosReplica {
             role: role.to_owned(),
             leader,
             detail: format!(
-                "{} slots chosen, members {}, promised round {}",
+                "{} slots chosen, members {}, highest promised round {}",
                 self.log.next,
                 members.join(","),
                 self.log.promised.0
             ),
             members: Some(self.state.members().iter().cloned().collect()),
         }
-    }
-}
-
-/// A place in the log, from 0.
-pub(super) type Slot = u64;
-
-/// The number of an attempt to lead: its round and its node. The smallest means none.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Ballot(pub(super) u64, pub(super) NodeId);
-
-impl Ballot {
-    pub(super) const fn node(&self) -> &NodeId {
-        &self.1
-    }
-}
-
-/// What an acceptor accepted in one slot: the slot, the ballot and the value.
-pub(super) type AcceptedValue = (Slot, Ballot, CommandBatch);
-
-/// One message; its `type` on the wire is the name in snake case.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
-pub(super) enum PaxosMessage {
-    /// Phase 1a: the sender wants to lead all slots from `from` on.
-    Prepare { ballot: Ballot, from: Slot },
-    /// Phase 1b: the sender will accept no lower ballots. It has accepted these values so far.
-    Promise {
-        ballot: Ballot,
-        votes: Vec<AcceptedValue>,
-    },
-    /// Phase 2a: the receiver should accept this value. All slots below `chosen` are chosen.
-    Accept {
-        ballot: Ballot,
-        slot: Slot,
-        batch: CommandBatch,
-        chosen: Slot,
-    },
-    /// Phase 2b: the sender has accepted it.
-    Accepted { ballot: Ballot, slot: Slot },
-    /// All proposals of this ballot's leader below `chosen` are chosen.
-    Chosen { ballot: Ballot, chosen: Slot },
-    /// The same from a leader that checks its followers; it also says whether a majority follows.
-    Heartbeat {
-        ballot: Ballot,
-        chosen: Slot,
-        followed: bool,
-    },
-    /// The sender follows this ballot's leader.
-    HeartbeatOk { ballot: Ballot },
-    /// The sender has promised this higher ballot.
-    Reject { ballot: Ballot },
-    /// The receiver is behind: all slots below `chosen` are chosen, and the sender has them.
-    Behind { chosen: Slot },
-    /// Requests the chosen slots from `from` on.
-    Learn { from: Slot },
-    /// The chosen values, slot by slot from `from` on.
-    Learned {
-        from: Slot,
-        batches: Vec<CommandBatch>,
-    },
-    /// Requests a part of a snapshot, or else the chosen slots from `from` on.
-    Fetch { slot: Slot, part: usize, from: Slot },
-    /// Part of the state that all slots below `slot` make.
-    Snapshot {
-        slot: Slot,
-        part: usize,
-        last: bool,
-        rows: Vec<SnapshotRow>,
-    },
-    /// Commands for the leader to propose.
-    Propose { commands: Vec<ReplicatedCommand> },
-}
-
-impl PaxosMessage {
-    pub(super) fn body(self) -> MessageBody {
-        MessageBody::say(self)
     }
 }

@@ -8,16 +8,16 @@ use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use super::Bug;
 use crate::node::wire::{Message, MessageBody, WireError, operation};
-use crate::node::{Input, MILLISECOND, Machine, Nanos, Outbox, Status, deliver};
+use crate::node::{HandlerResult, Input, MILLISECOND, Machine, Nanos, Outbox, Status, deliver};
 
 /// The interval at which nodes check the primary, and the primary sends heartbeats.
-const TICK_EVERY: Nanos = 20 * MILLISECOND;
-/// The most forwarded writes without an answer.
+const TICK_INTERVAL: Nanos = 20 * MILLISECOND;
+/// The maximum number of forwarded writes that await a reply.
 const FORWARDED_MAX: usize = 10_000;
-/// Limits of the registers: the whole state must fit into one message.
+/// The maximum number of registers. It is small, since the whole state must fit into one message.
 const KEYS_MAX: usize = 2_000;
 const SCALAR_BYTES_MAX: usize = 200;
-/// The log is compacted after this many records.
+/// The log is compacted after this many records have been appended to it.
 const RECORDS_MAX: usize = 20_000;
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +27,8 @@ enum PrimaryBackupLogRecord {
     Done {
         entry: ViewWrite,
     },
-    /// The node started a view, or adopted the state of another node.
+    /// The replica's whole state, which replaces all earlier records. Written when the node starts
+    /// a view, adopts the state of another node, or compacts its log.
     Replaced {
         starts: u64,
         state: ReplicaSnapshot,
@@ -39,37 +40,45 @@ pub(super) struct PrimaryBackupNode {
     id: NodeId,
     nodes: Vec<NodeId>,
     bug: Option<Bug>,
-    /// After this silence, the next node takes over; after twice this, the one after it.
-    silence: Nanos,
+    /// How long the primary must be silent before the first backup in line takes over. The second
+    /// backup waits twice as long, and so on.
+    failover_timeout: Nanos,
     replica: PrimaryBackupReplica,
-    /// Whether it still waits for the state of the view's primary.
-    behind: bool,
-    /// The backups that must confirm a primary before it accepts writes.
+    /// Whether this backup is waiting for the primary's state.
+    needs_sync: bool,
+    /// The backups that must still confirm the view before this primary accepts writes.
     unconfirmed: BTreeSet<NodeId>,
-    /// How many heartbeats a primary has sent. An answer to an older one proves nothing.
+    /// The number of heartbeat rounds sent so far. A backup's reply confirms the view only if it
+    /// answers a round later than `unconfirmed_since`.
     round: u64,
     unconfirmed_since: u64,
-    /// When the last message of the primary arrived, and when the node's timer last fired.
-    heard: Nanos,
-    woken: Nanos,
+    /// When the last message from the primary arrived.
+    last_contact: Nanos,
+    /// When this node last handled any input.
+    last_step: Nanos,
     starts: u64,
     forwarded: BTreeMap<u64, (NodeId, Option<u64>)>,
     next: u64,
-    records: usize,
+    log_length: usize,
 }
 
 impl PrimaryBackupNode {
-    pub(super) fn new(id: NodeId, nodes: Vec<NodeId>, silence: Nanos, bug: Option<Bug>) -> Self {
+    pub(super) fn new(
+        id: NodeId,
+        nodes: Vec<NodeId>,
+        failover_timeout: Nanos,
+        bug: Option<Bug>,
+    ) -> Self {
         Self {
             id,
             nodes,
             bug,
-            silence,
+            failover_timeout,
             ..Self::default()
         }
     }
 
-    fn primary_of(&self, view: u64) -> Option<&NodeId> {
+    fn primary_for_view(&self, view: u64) -> Option<&NodeId> {
         let count = self.nodes.len().max(1) as u64;
         usize::try_from(view % count)
             .ok()
@@ -77,74 +86,81 @@ impl PrimaryBackupNode {
     }
 
     fn primary(&self) -> Option<&NodeId> {
-        self.primary_of(self.replica.view)
+        self.primary_for_view(self.replica.view)
     }
 
     fn is_primary(&self) -> bool {
         self.primary() == Some(&self.id)
     }
 
-    fn others(&self) -> impl Iterator<Item = &NodeId> {
+    fn peers(&self) -> impl Iterator<Item = &NodeId> {
         self.nodes.iter().filter(|node| **node != self.id)
     }
 
-    /// The next view after `view` in which this node is the primary.
-    fn own_view(&self, after: u64) -> u64 {
-        let views = (1..=self.nodes.len() as u64).map(|more| after.saturating_add(more));
-        let mut own = views.filter(|view| self.primary_of(*view) == Some(&self.id));
-        own.next().unwrap_or(after)
+    /// The first view after `after` in which this node is the primary.
+    fn next_own_view(&self, after: u64) -> u64 {
+        let views = (1..=self.nodes.len() as u64).map(|offset| after.saturating_add(offset));
+        let mut own_views = views.filter(|view| self.primary_for_view(*view) == Some(&self.id));
+        own_views.next().unwrap_or(after)
     }
 
-    fn persist(&mut self, record: &PrimaryBackupLogRecord, out: &mut Outbox) {
+    fn persist_and_compact(&mut self, record: &PrimaryBackupLogRecord, out: &mut Outbox) {
         out.persist(record);
-        self.records += 1;
-        if self.records > RECORDS_MAX {
-            self.persist_whole(out);
+        self.log_length += 1;
+        if self.log_length > RECORDS_MAX {
+            self.persist_snapshot(out);
         }
     }
 
-    fn persist_whole(&mut self, out: &mut Outbox) {
-        self.records = 1;
-        let (starts, state) = (self.starts, self.replica.state());
+    fn persist_snapshot(&mut self, out: &mut Outbox) {
+        self.log_length = 1;
+        let (starts, state) = (self.starts, self.replica.to_snapshot());
         out.compact([PrimaryBackupLogRecord::Replaced { starts, state }]);
     }
 
-    fn serve(&mut self, message: &Message, _now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, _: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        let asked = operation::parse(body)?;
-        operation::check_size(&asked, SCALAR_BYTES_MAX)?;
-        let answer = match asked.clone() {
+        let operation = operation::parse(body)?;
+        operation::check_size(&operation, SCALAR_BYTES_MAX)?;
+        let answer = match operation.clone() {
+            // Reads are local, so a backup may return a stale value.
             Operation::Read { key } => Answer::Value(self.replica.get(&key).cloned()),
             Operation::Write { key, value } if self.is_primary() => {
                 self.check_writable(&key)?;
                 let (by, number) = (self.id.clone(), 0);
-                self.write(key, value, (&by, number), out);
+                self.apply_and_replicate(key, value, (&by, number), out);
+                // Asynchronous replication: the client gets its reply before any backup has
+                // acknowledged, so a failover can lose this write.
                 Answer::Done
             }
             Operation::Write { key, value } => {
                 let forwarded = (src.clone(), body.msg_id());
-                return self.forward(&key, &value, forwarded, out);
+                return self.forward_write(&key, &value, forwarded, out);
             }
             other => return Err(WireError::not_supported(other.kind().name())),
         };
         out.send(
             src,
-            operation::reply(&asked, &answer).in_reply(body.msg_id()),
+            operation::reply(&operation, &answer).in_reply(body.msg_id()),
         );
         Ok(())
     }
 
     fn check_writable(&self, key: &Scalar) -> Result<(), WireError> {
         if !self.is_primary() || !self.unconfirmed.is_empty() {
-            return Err(WireError::unavailable("it is not sure who the primary is"));
+            return Err(WireError::unavailable(
+                "this node is not confirmed as the primary",
+            ));
         }
-        if self.replica.len() >= KEYS_MAX && self.replica.get(key).is_none() {
-            return Err(WireError::unavailable("there are too many registers"));
+        if self.replica.key_count() >= KEYS_MAX && self.replica.get(key).is_none() {
+            return Err(WireError::unavailable(
+                "the store has reached its maximum number of keys",
+            ));
         }
         Ok(())
     }
 
-    fn forward(
+    fn forward_write(
         &mut self,
         key: &Scalar,
         value: &Scalar,
@@ -152,7 +168,9 @@ impl PrimaryBackupNode {
         out: &mut Outbox,
     ) -> Result<(), WireError> {
         let Some(primary) = self.primary().cloned() else {
-            return Err(WireError::unavailable("there is no primary"));
+            return Err(WireError::unavailable(
+                "there is no primary to forward the write to",
+            ));
         };
         self.next += 1;
         let body = MessageBody::new("forward").with("number", self.next);
@@ -162,14 +180,21 @@ impl PrimaryBackupNode {
         );
         self.forwarded.insert(self.next, client);
         if self.forwarded.len() > FORWARDED_MAX {
-            // Its client has timed out long ago.
+            // Too many forwarded writes are pending, so forget the oldest. Its client timed out
+            // long ago.
             self.forwarded.pop_first();
         }
         Ok(())
     }
 
     /// Applies a write as the primary, and sends it to the backups.
-    fn write(&mut self, key: Scalar, value: Scalar, asked: (&NodeId, u64), out: &mut Outbox) {
+    fn apply_and_replicate(
+        &mut self,
+        key: Scalar,
+        value: Scalar,
+        origin: (&NodeId, u64),
+        out: &mut Outbox,
+    ) {
         let entry = ViewWrite {
             view: self.replica.view,
             seq: self.replica.seq.saturating_add(1),
@@ -177,23 +202,25 @@ impl PrimaryBackupNode {
             value,
         };
         let body = MessageBody::new("entry").with("entry", json!(entry));
-        let body = body.with("by", &**asked.0).with("number", asked.1);
-        for backup in self.others() {
+        let body = body.with("by", &**origin.0).with("number", origin.1);
+        for backup in self.peers() {
             out.send(backup, body.clone());
         }
-        self.replica.apply(&entry);
-        self.persist(&PrimaryBackupLogRecord::Done { entry }, out);
+        self.replica.apply_if_next(&entry);
+        self.persist_and_compact(&PrimaryBackupLogRecord::Done { entry }, out);
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
             "beat" => {
                 let (view, seq) = (body.field("view")?, body.field("seq")?);
-                self.beat(src, view, seq, body.field("round")?, now, out);
+                self.handle_heartbeat(src, view, seq, body.field("round")?, now, out);
             }
             "beat_ok" => {
                 let (view, round): (u64, u64) = (body.field("view")?, body.field("round")?);
+                // Count only replies to heartbeats sent after confirmation became necessary. A
+                // backup that answered an earlier heartbeat may have moved to a newer view since.
                 if view == self.replica.view && round > self.unconfirmed_since {
                     self.unconfirmed.remove(src);
                 }
@@ -202,24 +229,24 @@ impl PrimaryBackupNode {
                 let number: u64 = body.field("number")?;
                 let (key, value) = (body.field("key")?, body.field("value")?);
                 match self.check_writable(&key) {
-                    Ok(()) => self.write(key, value, (src, number), out),
+                    Ok(()) => self.apply_and_replicate(key, value, (src, number), out),
                     Err(_) => out.send(src, MessageBody::new("refused").with("number", number)),
                 }
             }
-            "refused" => self.refused(body.field("number")?, out),
-            "entry" => self.entry(src, body, now, out)?,
-            "sync" if self.is_primary() => out.send(src, self.whole()),
-            "state" => self.adopt(src, body.field("state")?, now, out),
+            "refused" => self.relay_write_refusal(body.field("number")?, out),
+            "entry" => self.apply_replicated_write(src, body, now, out)?,
+            "sync" if self.is_primary() => out.send(src, self.state_message()),
+            "state" => self.adopt_state(src, body.field("state")?, now, out),
             _ => {}
         }
         Ok(())
     }
 
-    fn whole(&self) -> MessageBody {
-        MessageBody::new("state").with("state", json!(self.replica.state()))
+    fn state_message(&self) -> MessageBody {
+        MessageBody::new("state").with("state", json!(self.replica.to_snapshot()))
     }
 
-    fn beat(
+    fn handle_heartbeat(
         &mut self,
         src: &NodeId,
         view: u64,
@@ -228,29 +255,31 @@ impl PrimaryBackupNode {
         now: Nanos,
         out: &mut Outbox,
     ) {
-        if self.primary_of(view) != Some(src) || src == &self.id {
+        if self.primary_for_view(view) != Some(src) || src == &self.id {
             return;
         }
         if view < self.replica.view {
-            // The sender does not know yet that it was replaced.
+            // The heartbeat is from an old view: its sender does not know yet that it was replaced
+            // as the primary.
             if self.is_primary() {
-                out.send(src, self.own_beat());
+                out.send(src, self.heartbeat_message());
             }
             return;
         }
         if view > self.replica.view {
-            // The sender was replaced, and has just come back.
+            // This node has been replaced as the primary, or has missed a view change.
             let is_back = self.is_primary() && self.unconfirmed.contains(src);
             if self.bug == Some(Bug::Resurrect) && is_back {
-                return self.take_over(view, out);
+                return self.take_over_as_primary(view, out);
             }
             self.replica.view = view;
             self.unconfirmed.clear();
-            self.behind = true;
+            self.needs_sync = true;
         }
-        self.heard = now;
-        self.behind |= seq > self.replica.seq;
-        if self.behind {
+        self.last_contact = now;
+        // The heartbeat reveals writes that this backup has missed.
+        self.needs_sync |= seq > self.replica.seq;
+        if self.needs_sync {
             out.send(src, MessageBody::new("sync"));
         }
         let answer = MessageBody::new("beat_ok")
@@ -259,31 +288,34 @@ impl PrimaryBackupNode {
         out.send(src, answer);
     }
 
-    /// Becomes the primary of its next view after `view`, with its current state. It accepts writes
-    /// when all other nodes agree, so that two nodes cannot take over at the same time. The silent
-    /// primary is not asked: it will check its role when it continues.
-    fn take_over(&mut self, view: u64, out: &mut Outbox) {
-        let silent = self.primary_of(view).cloned();
-        self.replica.view = self.own_view(view);
-        self.behind = false;
-        self.confirm_primary();
+    /// Makes this node the primary, keeping its current state. The new view is the first one after
+    /// `view` whose primary is this node.
+    ///
+    /// The node accepts writes only once the other nodes have confirmed the view, so two nodes
+    /// cannot take over at the same time. It does not wait for the unresponsive old primary. That
+    /// is safe: when the old primary resumes, it also needs a confirmation before it accepts writes.
+    fn take_over_as_primary(&mut self, view: u64, out: &mut Outbox) {
+        let old_primary = self.primary_for_view(view).cloned();
+        self.replica.view = self.next_own_view(view);
+        self.needs_sync = false;
+        self.require_view_confirmation();
         self.unconfirmed
-            .retain(|node| Some(node) != silent.as_ref());
-        self.persist_whole(out);
-        for backup in self.others() {
-            out.send(backup, self.own_beat());
-            out.send(backup, self.whole());
+            .retain(|node| Some(node) != old_primary.as_ref());
+        self.persist_snapshot(out);
+        for backup in self.peers() {
+            out.send(backup, self.heartbeat_message());
+            out.send(backup, self.state_message());
         }
     }
 
-    fn own_beat(&self) -> MessageBody {
+    fn heartbeat_message(&self) -> MessageBody {
         MessageBody::new("beat")
             .with("view", self.replica.view)
             .with("seq", self.replica.seq)
             .with("round", self.round)
     }
 
-    fn entry(
+    fn apply_replicated_write(
         &mut self,
         src: &NodeId,
         body: &MessageBody,
@@ -295,14 +327,17 @@ impl PrimaryBackupNode {
         if self.primary() != Some(src) || entry.view != self.replica.view {
             return Ok(());
         }
-        self.heard = now;
-        if self.behind || !self.replica.apply(&entry) {
+        self.last_contact = now;
+        // Writes must be applied in sequence. If this backup has missed one, it needs the primary's
+        // whole state.
+        if self.needs_sync || !self.replica.apply_if_next(&entry) {
             if entry.seq > self.replica.seq {
-                self.behind = true;
+                self.needs_sync = true;
             }
             return Ok(());
         }
-        self.persist(&PrimaryBackupLogRecord::Done { entry }, out);
+        self.persist_and_compact(&PrimaryBackupLogRecord::Done { entry }, out);
+        // Reply only after applying the write here, so that the client can read its own write.
         if by == self.id
             && let Some((client, msg_id)) = self.forwarded.remove(&number)
         {
@@ -311,82 +346,92 @@ impl PrimaryBackupNode {
         Ok(())
     }
 
-    fn refused(&mut self, number: u64, out: &mut Outbox) {
+    fn relay_write_refusal(&mut self, number: u64, out: &mut Outbox) {
         if let Some((client, msg_id)) = self.forwarded.remove(&number) {
-            let error = WireError::unavailable("the primary refused");
+            let error = WireError::unavailable("the primary refused the write");
             out.send(&client, error.body().in_reply(msg_id));
         }
     }
 
-    /// Adopts the state of the view's primary, unless it is older than its own.
-    fn adopt(&mut self, src: &NodeId, state: ReplicaSnapshot, now: Nanos, out: &mut Outbox) {
-        let newer = (state.view, state.seq) > (self.replica.view, self.replica.seq);
-        if self.primary_of(state.view) != Some(src)
+    /// Replaces this replica's state with the one that `src` sent as the primary of `state.view`.
+    /// The state is ignored if it is from an older view, or if it is no newer than the local state
+    /// and this node has not asked for it.
+    fn adopt_state(&mut self, src: &NodeId, state: ReplicaSnapshot, now: Nanos, out: &mut Outbox) {
+        let is_newer = (state.view, state.seq) > (self.replica.view, self.replica.seq);
+        if self.primary_for_view(state.view) != Some(src)
             || state.view < self.replica.view
-            || !(self.behind || newer)
+            || !(self.needs_sync || is_newer)
             || src == &self.id
         {
             return;
         }
-        self.heard = now;
-        self.behind = false;
+        self.last_contact = now;
+        self.needs_sync = false;
         self.unconfirmed.clear();
-        self.replica.replace(state);
-        self.persist_whole(out);
+        // Writes that the new primary never received are lost here.
+        self.replica.restore_snapshot(state);
+        self.persist_snapshot(out);
     }
 
-    /// Detects that the node was paused, and knows neither peers nor primary.
-    fn wake(&mut self, now: Nanos) {
-        if now.saturating_sub(self.woken) > self.pause_min() {
-            self.heard = now;
+    /// Detects that this node was paused. A backup then restarts its failover timeout, and a
+    /// primary must have its view confirmed again.
+    fn detect_pause(&mut self, now: Nanos) {
+        if now.saturating_sub(self.last_step) > self.pause_threshold() {
+            self.last_contact = now;
             if self.is_primary() {
-                self.confirm_primary();
+                self.require_view_confirmation();
             }
         }
-        self.woken = now;
+        self.last_step = now;
     }
 
-    /// If the timer did not fire for this long, the node was paused, and its knowledge may be old.
-    /// This is shorter than the timeout for a takeover, by more than a heartbeat and its latency.
-    const fn pause_min(&self) -> Nanos {
-        self.silence / 5 * 2
+    /// Returns the longest gap between two inputs that is not taken as a pause of this node. After
+    /// a pause, the node's view may be stale. The threshold is shorter than the failover timeout by
+    /// more than a heartbeat interval plus network latency, so a primary notices every pause that
+    /// could have caused a failover.
+    const fn pause_threshold(&self) -> Nanos {
+        self.failover_timeout / 5 * 2
     }
 
-    fn confirm_primary(&mut self) {
-        self.unconfirmed = self.others().cloned().collect();
+    fn require_view_confirmation(&mut self) {
+        self.unconfirmed = self.peers().cloned().collect();
         self.unconfirmed_since = self.round;
     }
 
-    fn tick(&mut self, now: Nanos, out: &mut Outbox) {
-        out.timer(now + TICK_EVERY, 0);
+    fn heartbeat_or_take_over(&mut self, now: Nanos, out: &mut Outbox) {
+        out.timer(now + TICK_INTERVAL, 0);
         if self.is_primary() {
             self.round += 1;
-            for backup in self.others() {
-                out.send(backup, self.own_beat());
+            for backup in self.peers() {
+                out.send(backup, self.heartbeat_message());
             }
-        } else if now.saturating_sub(self.heard) > self.silence.saturating_mul(self.distance()) {
-            self.take_over(self.replica.view, out);
+        } else if now.saturating_sub(self.last_contact)
+            > self.failover_timeout.saturating_mul(self.failover_rank())
+        {
+            // A timeout cannot distinguish a dead primary from a slow or partitioned one. In the
+            // latter case there are now two primaries (split brain).
+            self.take_over_as_primary(self.replica.view, out);
         }
     }
 
-    /// The distance to the primary in the order of nodes: 1 for the next one.
-    fn distance(&self) -> u64 {
-        self.own_view(self.replica.view) - self.replica.view
+    /// This node's position in the line of succession: 1 for the node right after the primary.
+    fn failover_rank(&self) -> u64 {
+        self.next_own_view(self.replica.view) - self.replica.view
     }
 }
 
 impl Machine for PrimaryBackupNode {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
-        self.records += 1;
+        self.log_length += 1;
         match serde_json::from_slice(record)? {
             PrimaryBackupLogRecord::Started => self.starts += 1,
             PrimaryBackupLogRecord::Done { entry } => {
                 self.replica.view = entry.view;
-                self.replica.apply(&entry);
+                self.replica.apply_if_next(&entry);
             }
             PrimaryBackupLogRecord::Replaced { starts, state } => {
                 self.starts = starts;
-                self.replica.replace(state);
+                self.replica.restore_snapshot(state);
             }
         }
         Ok(())
@@ -394,33 +439,36 @@ impl Machine for PrimaryBackupNode {
 
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox) {
         if !matches!(input, Input::Start) {
-            self.wake(now);
+            self.detect_pause(now);
         }
         match input {
             Input::Start => {
                 self.starts += 1;
+                // Keep the numbers of forwarded writes unique across restarts. Otherwise the reply
+                // to an old write could be mistaken for the reply to a new one.
                 self.next = self.starts << 40;
-                self.persist(&PrimaryBackupLogRecord::Started, out);
-                (self.heard, self.woken) = (now, now);
-                self.confirm_primary();
-                self.tick(now, out);
+                self.persist_and_compact(&PrimaryBackupLogRecord::Started, out);
+                (self.last_contact, self.last_step) = (now, now);
+                self.require_view_confirmation();
+                self.heartbeat_or_take_over(now, out);
             }
             Input::Message(message) => {
                 let is_peer = self.nodes.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
-            Input::Timer(_) => self.tick(now, out),
+            Input::Timer(_) => self.heartbeat_or_take_over(now, out),
             Input::Link { .. } => {}
         }
     }
 
     fn status(&self, now: Nanos) -> Status {
         let is_primary = self.is_primary();
-        let silent = now.saturating_sub(self.heard) > self.silence;
+        let is_silent = now.saturating_sub(self.last_contact) > self.failover_timeout;
         Status {
             ready: match is_primary {
                 true => self.unconfirmed.is_empty(),
-                false => !silent && !self.behind,
+                false => !is_silent && !self.needs_sync,
             },
             role: if is_primary { "primary" } else { "backup" }.to_owned(),
             leader: self.primary().cloned(),
@@ -430,7 +478,7 @@ impl Machine for PrimaryBackupNode {
     }
 }
 
-/// One write in the order of a view's primary.
+/// A write, numbered by the primary of its view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ViewWrite {
     pub(super) view: u64,
@@ -439,7 +487,7 @@ pub(super) struct ViewWrite {
     pub(super) value: Scalar,
 }
 
-/// All registers after a number of writes in a view, as a list, for JSON.
+/// The serialized form of a replica: all registers after `seq` writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReplicaSnapshot {
     pub(super) view: u64,
@@ -451,7 +499,7 @@ pub(super) struct ReplicaSnapshot {
 pub(super) struct PrimaryBackupReplica {
     /// The highest known view.
     pub(super) view: u64,
-    /// The number of its writes, in the order of the views' primaries.
+    /// The sequence number of the last applied write.
     pub(super) seq: u64,
     registers: BTreeMap<Scalar, Scalar>,
 }
@@ -461,12 +509,12 @@ impl PrimaryBackupReplica {
         self.registers.get(key)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(super) fn key_count(&self) -> usize {
         self.registers.len()
     }
 
-    /// Applies a write if it is the next one of its view; returns whether it was.
-    pub(super) fn apply(&mut self, entry: &ViewWrite) -> bool {
+    /// Applies a write if it is the next in sequence for the current view. Returns whether it did.
+    pub(super) fn apply_if_next(&mut self, entry: &ViewWrite) -> bool {
         let is_next = entry.view == self.view && Some(entry.seq) == self.seq.checked_add(1);
         if is_next {
             self.seq = entry.seq;
@@ -476,13 +524,13 @@ impl PrimaryBackupReplica {
         is_next
     }
 
-    pub(super) fn replace(&mut self, state: ReplicaSnapshot) {
+    pub(super) fn restore_snapshot(&mut self, state: ReplicaSnapshot) {
         self.view = state.view;
         self.seq = state.seq;
         self.registers = state.registers.into_iter().collect();
     }
 
-    pub(super) fn state(&self) -> ReplicaSnapshot {
+    pub(super) fn to_snapshot(&self) -> ReplicaSnapshot {
         let registers = self.registers.iter();
         ReplicaSnapshot {
             view: self.view,

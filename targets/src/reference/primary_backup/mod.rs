@@ -9,14 +9,14 @@
 //! order, some later than others, and sessions that stay at one node are sequentially consistent.
 //!
 //! Views are numbered, and node `v mod n` is the primary of view `v`. A backup without messages
-//! from the primary starts its own next view after a timeout, which is shortest for the next node
-//! in order. A node that learns of a higher view drops its state and adopts the state of that
-//! view's primary. This is correct only in a synchronous system, where silence means that the node
-//! is down. A primary that notices that it was paused asks all backups whether it is still the
-//! primary before it accepts another write. A new primary does the same, but does not ask the one
-//! that it replaces. The target tolerates pauses, but no other lasting fault: with delayed or
-//! blocked messages there are two primaries, and if a primary dies, acknowledged writes that were
-//! not replicated yet are lost.
+//! from the primary moves to the next view that it leads itself, after a timeout that is shortest
+//! for the next node in order. A node that learns of a higher view drops its state and adopts the
+//! state of that view's primary. This is correct only in a synchronous system, where silence means
+//! that a node is down. A primary that notices that it was paused has all backups confirm its view
+//! before it accepts another write. A new primary does the same, but skips the primary that it
+//! replaces. The target tolerates pauses, but no other lasting fault. Delayed or blocked messages
+//! lead to two primaries, and if a primary dies, acknowledged writes that were not yet replicated
+//! are lost.
 //!
 //! | message | fields | meaning |
 //! |---|---|---|
@@ -24,9 +24,9 @@
 //! | `beat_ok` | `view`, `round` | the sender is a backup of the view |
 //! | `forward` | `number`, `key`, `value` | a client of the sender wants to write |
 //! | `refused` | `number` | the write had no effect |
-//! | `entry` | `view`, `seq`, `key`, `value`, `by`, `number` | a write, with the node that forwarded it and its number there |
+//! | `entry` | `entry {view, seq, key, value}`, `by`, `number` | a write, with the node that forwarded it and its number there |
 //! | `sync` | | the sender lacks writes |
-//! | `state` | `view`, `seq`, `registers` | the whole state of the primary |
+//! | `state` | `state {view, seq, registers}` | the whole state of the primary |
 
 mod machine;
 
@@ -38,14 +38,14 @@ use self::machine::PrimaryBackupNode;
 use crate::node::{
     MILLISECOND, Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure,
 };
-use crate::reference::target::{planted_bugs, within};
+use crate::reference::target::{int_in_range, planted_bugs};
 
-/// The store with one primary, as a row of the catalogue.
+/// The `primary-backup` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "primary-backup",
     about: "asynchronous replication by a primary, local reads, failover by timeout",
-    claims: "sequential consistency for sessions that stay at one node, under pauses alone; other \
-             faults lose acknowledged writes on failover",
+    claims: "sequential consistency for sessions that stay at one node, if the only faults are \
+             pauses; other faults can lose acknowledged writes on failover",
     operations: &[OperationKind::Read, OperationKind::Write],
     survives: &["pause"],
     shape: TopologyShape::Mesh,
@@ -57,9 +57,9 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
-    /// After this time without a message from the primary, in milliseconds, the next node takes
-    /// over. If messages or nodes can be later than that, there may be two primaries.
-    #[serde(deserialize_with = "within::<100, 60_000, _, _>")]
+    /// The failover timeout in milliseconds: if the primary is silent for this long, the next node
+    /// takes over. Longer delays can lead to two primaries.
+    #[serde(deserialize_with = "int_in_range::<100, 60_000, _, _>")]
     silence_ms: u64,
 }
 
@@ -82,11 +82,7 @@ impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let silence = self.silence_ms * MILLISECOND;
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());
-        Ok(Box::new(PrimaryBackupNode::new(
-            id,
-            nodes,
-            silence,
-            Bug::of(spec),
-        )))
+        let node = PrimaryBackupNode::new(id, nodes, silence, Bug::from_spec(spec));
+        Ok(Box::new(node))
     }
 }

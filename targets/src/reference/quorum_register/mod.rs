@@ -2,10 +2,10 @@
 //!
 //! The multi-writer algorithm of Attiya, Bar-Noy and Dolev ("Sharing memory robustly in
 //! message-passing systems", JACM 1995; with many writers after Lynch and Shvartsman, 1997).
-//! A request first asks a majority for the newest version. A write then stores its value under a
-//! higher timestamp at a majority; a read stores what it found, so that no later read can find
-//! something older. At first it asks just as many replicas as a majority needs, in turn, and the
-//! rest only if one of them stays silent.
+//! A request has two phases. The query phase asks a majority for their newest version. In the store
+//! phase, a write stores its value at a majority under a higher timestamp; a read writes back the
+//! version that it found, so that no later read can return an older one. Each phase first contacts
+//! only as many replicas as a majority needs, in rotation, and the rest only after a timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,15 @@ use tribunal_results::{NodeId, OperationKind, Scalar};
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
 use crate::node::wire::{ErrorCode, Message, MessageBody, WireError};
 use crate::node::{
-    Input, MILLISECOND, Machine, NO_FSYNC, Nanos, NodeOptions, NodeSpec, Outbox, ReferenceTarget,
-    Status, TopologyShape, configure, deliver,
+    HandlerResult, Input, MILLISECOND, Machine, NO_FSYNC, Nanos, NodeOptions, NodeSpec, Outbox,
+    ReferenceTarget, Status, TopologyShape, configure, deliver,
 };
 use crate::reference::target::{CRASHES, DISK_FAULTS, faults, planted_bugs};
 
-/// The quorum register, as a row of the catalogue.
+/// The `quorum-register` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "quorum-register",
-    about: "ABD: a multi-writer register on a majority of replicas",
+    about: "multi-writer register with majority quorums (the ABD algorithm)",
     claims: "linearizable reads and writes; available while a majority is up",
     operations: &[OperationKind::Read, OperationKind::Write],
     survives: faults!(CRASHES, &["tear"], DISK_FAULTS),
@@ -38,7 +38,8 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
-    /// `2` is the format of the next version; with anything else, `{{version}}` too, it is the first.
+    /// The format of messages and log records. `2` selects the new one; anything else, even an
+    /// unexpanded `{{version}}`, selects the original.
     format: String,
 }
 
@@ -50,9 +51,9 @@ impl Default for Options {
 
 planted_bugs! {
     { workload: "register", anomalies: &["stale-read", "not-linearizable"] }
-    // Shows while only the writer has stored a version: a read at the writer returns it, but a
-    // later read at another node does not. So the link from the writer to that node must be slow,
-    // and all others fast.
+    // This bug shows only while the writer's node alone has stored a new version: a read at that
+    // node returns the version, but a later read at another node does not. To expose it, the link
+    // from the writer's node to the other node must be slow, and all other links fast.
     NoWriteBack {
         name: "no-write-back",
         about: "a read does not write its value back to a majority before it answers",
@@ -62,16 +63,17 @@ planted_bugs! {
         name: "read-one",
         about: "a read asks only the node's own replica",
     }
-    // Nothing is wrong unless all nodes that have a write lose power at once.
+    // This bug shows only if all nodes that have stored a write lose power simultaneously.
     NoFsync {
         name: NO_FSYNC,
         about: "a node answers before its log is synced to disk",
         faults: &["lose-unsynced"],
     }
-    // Nodes of the same version understand each other.
+    // This bug shows only during a rolling upgrade, since nodes of the same software version
+    // understand each other.
     MixedFormats {
         name: "mixed-formats",
-        about: "a node of the next version answers the first one in its own format, which that misreads",
+        about: "an upgraded node replies in the new format to old nodes, which misread it",
         faults: &["upgrade"],
     }
 }
@@ -80,8 +82,8 @@ impl NodeOptions for Options {
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, peers) = (spec.id.clone(), spec.others());
         Ok(Box::new(QuorumRegisterNode {
-            is_next: self.format == "2",
-            ..QuorumRegisterNode::new(id, peers, Bug::of(spec))
+            uses_next_format: self.format == "2",
+            ..QuorumRegisterNode::new(id, peers, Bug::from_spec(spec))
         }))
     }
 }
@@ -89,11 +91,11 @@ impl NodeOptions for Options {
 /// How many requests may be in progress; further ones are refused.
 const REQUESTS_MAX: usize = 10_000;
 const KEYS_MAX: usize = 1_000_000;
-/// After this time without a majority, all replicas that have not answered are asked (again).
+/// After this time without a majority, the request is sent to all replicas that have not answered.
 const RETRANSMIT_AFTER: Nanos = 100 * MILLISECOND;
-/// A request without a majority by then is dropped without an answer: its client has timed out, and
-/// considers the outcome unknown.
-const PATIENCE: Nanos = 5_000 * MILLISECOND;
+/// A request without a majority after this time is dropped without a reply: its client has timed
+/// out, and treats the outcome as indeterminate.
+const REQUEST_TIMEOUT: Nanos = 5_000 * MILLISECOND;
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "kebab-case")]
@@ -103,8 +105,8 @@ enum QuorumRegisterLogRecord {
         key: Scalar,
         version: TimestampedValue,
     },
-    /// The same in the format of the next version, which the first one reads, so that a node can go
-    /// back.
+    /// The same as `Adopted`, in the new log format. The old software version can read this record
+    /// too, so a node can be downgraded.
     Kept {
         key: Scalar,
         at: (u64, NodeId),
@@ -118,8 +120,8 @@ struct QuorumRegisterNode {
     id: NodeId,
     peers: Vec<NodeId>,
     bug: Option<Bug>,
-    /// Whether it is of the next version, which has other formats of records and answers.
-    is_next: bool,
+    /// Whether this node runs the new software version, which has different record and reply formats.
+    uses_next_format: bool,
     replica: QuorumReplica,
     heartbeat: Heartbeat,
     /// The number of earlier starts. It is part of the request numbers, so that answers to requests
@@ -140,61 +142,72 @@ impl QuorumRegisterNode {
         }
     }
 
-    fn majority(&self) -> usize {
+    fn majority_size(&self) -> usize {
         self.peers.len().div_ceil(2) + 1
     }
 
-    fn serve(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_client(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
-        let (key, goal) = QuorumRequest::parse(body)?;
-        self.begin(src.clone(), body.msg_id(), key, goal, now, out)
+        let (key, operation) = QuorumRequest::parse(body)?;
+        self.begin_request(src.clone(), body.msg_id(), key, operation, now, out)
     }
 
-    fn hear(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> Result<(), WireError> {
+    fn handle_peer(&mut self, message: &Message, now: Nanos, out: &mut Outbox) -> HandlerResult {
         let Message { src, body, .. } = message;
         match body.kind() {
             "query" => {
                 let answer =
                     MessageBody::new("query_ok").with("request", body.field::<u64>("request")?);
                 let understands = body.field::<Option<bool>>("next")? == Some(true);
-                let is_next = self.is_next && (understands || self.bug == Some(Bug::MixedFormats));
-                let answer = match self.replica.newest(&body.field("key")?) {
-                    Some(version) if is_next => version.put_next(answer),
-                    Some(version) => version.put(answer),
+                let reply_in_next =
+                    self.uses_next_format && (understands || self.bug == Some(Bug::MixedFormats));
+                let answer = match self.replica.newest_version(&body.field("key")?) {
+                    Some(version) if reply_in_next => version.encode_new_format_into(answer),
+                    Some(version) => version.encode_old_format_into(answer),
                     None => answer,
                 };
                 out.send(src, answer);
             }
             "store" => {
                 let number: u64 = body.field("request")?;
-                if let Some(version) = TimestampedValue::take(body)? {
-                    self.adopt(&body.field("key")?, &version, out);
+                if let Some(version) = TimestampedValue::decode_old_format(body)? {
+                    // Acknowledge the store even if its version is older than the local one. The
+                    // sender only needs to know that this replica has that version or a newer one.
+                    self.store_and_log_version(&body.field("key")?, &version, out);
                     out.send(src, MessageBody::new("store_ok").with("request", number));
                 }
             }
             "query_ok" => {
-                let version = match self.is_next {
-                    true => TimestampedValue::take_any(body)?,
-                    false => TimestampedValue::take(body)?,
+                let version = match self.uses_next_format {
+                    true => TimestampedValue::decode_either_format(body)?,
+                    false => TimestampedValue::decode_old_format(body)?,
                 };
-                self.progress(body.field("request")?, now, out, |r| {
-                    r.add_version(src, version)
+                self.advance_request(body.field("request")?, now, out, |r| {
+                    r.record_query_reply(src, version)
                 });
             }
-            "store_ok" => self.progress(body.field("request")?, now, out, |r| r.stored(src)),
+            "store_ok" => self.advance_request(body.field("request")?, now, out, |r| {
+                r.record_store_ack(src)
+            }),
             _ => {}
         }
         Ok(())
     }
 
-    /// Adopts a version. It is durable before any message about it is sent.
-    fn adopt(&mut self, key: &Scalar, version: &TimestampedValue, out: &mut Outbox) {
-        if !self.replica.adopt(key, version) {
+    /// Stores a version if it is newer than the local one. It is durable before any message about
+    /// it is sent.
+    fn store_and_log_version(
+        &mut self,
+        key: &Scalar,
+        version: &TimestampedValue,
+        out: &mut Outbox,
+    ) {
+        if !self.replica.store_if_newer(key, version) {
             return;
         }
         let key = key.clone();
         let TimestampedValue { at, value } = version.clone();
-        out.persist(&match self.is_next {
+        out.persist(&match self.uses_next_format {
             true => QuorumRegisterLogRecord::Kept {
                 key,
                 at: (at.counter, at.node),
@@ -207,124 +220,141 @@ impl QuorumRegisterNode {
         });
     }
 
-    fn begin(
+    fn begin_request(
         &mut self,
         client: NodeId,
         msg_id: Option<u64>,
         key: Scalar,
-        goal: RegisterOperation,
+        operation: RegisterOperation,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<(), WireError> {
-        if self.requests.len() >= REQUESTS_MAX || self.replica.len() >= KEYS_MAX {
-            return Err(WireError::unavailable("too many requests or keys"));
+        if self.requests.len() >= REQUESTS_MAX || self.replica.key_count() >= KEYS_MAX {
+            return Err(WireError::unavailable(
+                "the limit on pending requests or on stored keys is reached",
+            ));
         }
         let request = QuorumRequest {
             client,
             msg_id,
             key,
-            goal,
+            operation,
             phase: QuorumPhase::Query(Vec::new()),
             answered: BTreeSet::from([self.id.clone()]),
-            until: now + PATIENCE,
+            deadline: now + REQUEST_TIMEOUT,
         };
-        if self.bug == Some(Bug::ReadOne) && request.goal == RegisterOperation::Read {
+        if self.bug == Some(Bug::ReadOne) && request.operation == RegisterOperation::Read {
             out.send(
                 &request.client,
-                request.answer(self.replica.newest(&request.key)),
+                request.client_reply(self.replica.newest_version(&request.key)),
             );
             return Ok(());
         }
         let number = self.next;
         self.next += 1;
-        self.ask_some(number, &request, now, out);
+        self.send_to_quorum(number, &request, now, out);
         out.timer(now + RETRANSMIT_AFTER, number);
         self.requests.insert(number, request);
-        self.progress(number, now, out, |_| {});
+        self.advance_request(number, now, out, |_| {});
         Ok(())
     }
 
-    /// Asks only as many replicas as a majority needs: in turn, and first those that seem to be
-    /// alive. The others are asked only if one of these is silent.
-    fn ask_some(&self, number: u64, request: &QuorumRequest, now: Nanos, out: &mut Outbox) {
-        let turn = usize::try_from(number % self.peers.len().max(1) as u64).unwrap_or_default();
+    /// Sends the message for the request's current phase to just enough peers to form a majority
+    /// with this node. The choice of peers rotates from request to request, and prefers peers that
+    /// answer heartbeats.
+    fn send_to_quorum(
+        &self,
+        request_number: u64,
+        request: &QuorumRequest,
+        now: Nanos,
+        out: &mut Outbox,
+    ) {
+        let turn =
+            usize::try_from(request_number % self.peers.len().max(1) as u64).unwrap_or_default();
         let (later, first) = self.peers.split_at(turn);
         let mut peers: Vec<&NodeId> = first.iter().chain(later).collect();
         peers.sort_by_key(|peer| !self.heartbeat.is_alive(peer, now));
-        for peer in peers.into_iter().take(self.majority() - 1) {
-            out.send(peer, self.question(number, request));
+        for peer in peers.into_iter().take(self.majority_size() - 1) {
+            out.send(peer, self.phase_message(request_number, request));
         }
     }
 
-    /// Nodes of the next version say so, to get answers in their format.
-    fn question(&self, number: u64, request: &QuorumRequest) -> MessageBody {
-        let message = request.message(number);
-        match (&request.phase, self.is_next) {
+    /// Builds the message for the request's current phase. A node that runs the new software
+    /// version flags its queries, so that it gets replies in the new format.
+    fn phase_message(&self, request_number: u64, request: &QuorumRequest) -> MessageBody {
+        let message = request.replica_message(request_number);
+        match (&request.phase, self.uses_next_format) {
             (QuorumPhase::Query(_), true) => message.with("next", true),
             _ => message,
         }
     }
 
-    fn ask_all(&self, number: u64, request: &QuorumRequest, out: &mut Outbox) {
+    fn send_to_remaining(&self, request_number: u64, request: &QuorumRequest, out: &mut Outbox) {
         for peer in self.peers.iter().filter(|p| !request.answered.contains(*p)) {
-            out.send(peer, self.question(number, request));
+            out.send(peer, self.phase_message(request_number, request));
         }
     }
 
-    /// Updates a request with an answer, and continues with the next phase if there is a majority.
-    fn progress(
+    /// Runs `update` on a request to record a replica's response. Once a majority has responded,
+    /// starts the next phase or replies to the client.
+    fn advance_request(
         &mut self,
-        number: u64,
+        request_number: u64,
         now: Nanos,
         out: &mut Outbox,
-        happen: impl FnOnce(&mut QuorumRequest),
+        update: impl FnOnce(&mut QuorumRequest),
     ) {
-        let Some(mut request) = self.requests.remove(&number) else {
+        let Some(mut request) = self.requests.remove(&request_number) else {
             return;
         };
-        happen(&mut request);
-        while request.answered.len() >= self.majority() {
-            match self.next_phase(&request) {
+        update(&mut request);
+        while request.answered.len() >= self.majority_size() {
+            match self.decide_next_phase(&request) {
                 Ok(version) => {
-                    // The version is durable here before it is sent. Otherwise this node could
-                    // crash with the version at a minority, find a majority that does not know it,
-                    // and use its timestamp for another value.
-                    self.adopt(&request.key, &version, out);
+                    // Store the version locally before sending it. Otherwise this node could crash
+                    // with the version at a minority, later query a majority that lacks it, and
+                    // reuse its timestamp for another value.
+                    self.store_and_log_version(&request.key, &version, out);
                     request.phase = QuorumPhase::Store(version);
                     request.answered = BTreeSet::from([self.id.clone()]);
-                    self.ask_some(number, &request, now, out);
+                    self.send_to_quorum(request_number, &request, now, out);
                 }
                 Err(answer) => return out.send(&request.client, answer),
             }
         }
-        self.requests.insert(number, request);
+        self.requests.insert(request_number, request);
     }
 
-    /// The next step after a majority has answered: store a version, or answer.
-    fn next_phase(&self, request: &QuorumRequest) -> Result<TimestampedValue, MessageBody> {
+    /// Decides what follows once a majority has answered the request's current phase. Returns `Ok`
+    /// with the version to store in the next phase, or `Err` with the final reply to the client
+    /// (which may be a success).
+    fn decide_next_phase(&self, request: &QuorumRequest) -> Result<TimestampedValue, MessageBody> {
         let others = match &request.phase {
-            QuorumPhase::Store(version) => return Err(request.answer(Some(version))),
+            QuorumPhase::Store(version) => return Err(request.client_reply(Some(version))),
             QuorumPhase::Query(others) => others,
         };
-        // The node's own replica answers last. So a write sees the timestamps that other writes of
-        // this node have chosen in the meantime, and uses a higher one.
-        let own = self.replica.newest(&request.key);
-        let all = others.iter().map(Option::as_ref).chain([own]);
-        let newest = all.flatten().max_by_key(|v| &v.at);
+        // Read the local replica last. A write then sees the timestamps that concurrent writes at
+        // this node have chosen in the meantime, and picks a higher one.
+        let own = self.replica.newest_version(&request.key);
+        let versions = others.iter().map(Option::as_ref).chain([own]);
+        // Any two majorities overlap, so this is at least as new as every completed write.
+        let newest = versions.flatten().max_by_key(|v| &v.at);
         let unanimous = others.iter().all(|version| version.as_ref() == own);
-        match (&request.goal, newest) {
+        match (&request.operation, newest) {
             (RegisterOperation::Write(value), newest) => Ok(self.new_version(newest, value)),
-            (RegisterOperation::Read, None) => Err(request.answer(None)),
+            (RegisterOperation::Read, None) => Err(request.client_reply(None)),
             (RegisterOperation::Read, newest) if self.bug == Some(Bug::NoWriteBack) => {
-                Err(request.answer(newest))
+                Err(request.client_reply(newest))
             }
-            // A majority has it already, so every later majority will include it.
-            (RegisterOperation::Read, newest) if unanimous => Err(request.answer(newest)),
+            // A majority already has this version, so the write-back can be skipped.
+            (RegisterOperation::Read, newest) if unanimous => Err(request.client_reply(newest)),
+            // Write back before replying. The version may be at a minority only, and a later read
+            // could otherwise return an older value.
             (RegisterOperation::Read, Some(newest)) => Ok(newest.clone()),
         }
     }
 
-    /// A version that is newer than all versions of a majority.
+    /// Creates a version with a timestamp above `newest`. The node id breaks ties between writers.
     fn new_version(&self, newest: Option<&TimestampedValue>, value: &Scalar) -> TimestampedValue {
         TimestampedValue {
             at: Timestamp {
@@ -335,13 +365,13 @@ impl QuorumRegisterNode {
         }
     }
 
-    fn retransmit(&mut self, number: u64, now: Nanos, out: &mut Outbox) {
-        match self.requests.get(&number) {
-            Some(request) if now < request.until => {
-                self.ask_all(number, request, out);
-                out.timer(now + RETRANSMIT_AFTER, number);
+    fn retry_or_expire(&mut self, request_number: u64, now: Nanos, out: &mut Outbox) {
+        match self.requests.get(&request_number) {
+            Some(request) if now < request.deadline => {
+                self.send_to_remaining(request_number, request, out);
+                out.timer(now + RETRANSMIT_AFTER, request_number);
             }
-            _ => drop(self.requests.remove(&number)),
+            _ => drop(self.requests.remove(&request_number)),
         }
     }
 }
@@ -351,12 +381,14 @@ impl Machine for QuorumRegisterNode {
         match serde_json::from_slice(record)? {
             QuorumRegisterLogRecord::Started => self.starts += 1,
             QuorumRegisterLogRecord::Adopted { key, version } => {
-                let _is_newer = self.replica.adopt(&key, &version);
+                let _is_newer = self.replica.store_if_newer(&key, &version);
             }
             QuorumRegisterLogRecord::Kept { key, at, value } => {
                 let (counter, node) = at;
                 let at = Timestamp { counter, node };
-                let _is_newer = self.replica.adopt(&key, &TimestampedValue { at, value });
+                let _is_newer = self
+                    .replica
+                    .store_if_newer(&key, &TimestampedValue { at, value });
             }
         }
         Ok(())
@@ -371,17 +403,18 @@ impl Machine for QuorumRegisterNode {
             }
             Input::Message(message) => {
                 let is_peer = self.peers.contains(&message.src);
-                deliver(self, &message, is_peer, now, out, [Self::hear, Self::serve]);
+                let handlers = [Self::handle_peer, Self::handle_client];
+                deliver(self, &message, is_peer, now, out, handlers);
             }
             Input::Timer(HEARTBEAT_TIMER) | Input::Link { .. } => {}
-            Input::Timer(number) => self.retransmit(number, now, out),
+            Input::Timer(number) => self.retry_or_expire(number, now, out),
         }
     }
 
     fn status(&self, now: Nanos) -> Status {
         let alive = self.heartbeat.alive(now) + 1;
-        let detail = format!("{alive} of {} replicas answer", self.peers.len() + 1);
-        Status::new(alive >= self.majority(), "replica", detail)
+        let detail = format!("{alive} of {} replicas are reachable", self.peers.len() + 1);
+        Status::new(alive >= self.majority_size(), "replica", detail)
     }
 }
 
@@ -393,7 +426,7 @@ enum RegisterOperation {
 
 #[derive(Clone, Debug)]
 enum QuorumPhase {
-    /// Asking for the newest version: the answers of the other replicas, which may have none.
+    /// The query phase, with the versions that the other replicas have reported so far.
     Query(Vec<Option<TimestampedValue>>),
     Store(TimestampedValue),
 }
@@ -403,49 +436,52 @@ struct QuorumRequest {
     client: NodeId,
     msg_id: Option<u64>,
     key: Scalar,
-    goal: RegisterOperation,
+    operation: RegisterOperation,
     phase: QuorumPhase,
     /// The replicas that have answered in this phase, including this node.
     answered: BTreeSet<NodeId>,
-    until: Nanos,
+    deadline: Nanos,
 }
 
 impl QuorumRequest {
     fn parse(body: &MessageBody) -> Result<(Scalar, RegisterOperation), WireError> {
-        let goal = match body.kind() {
+        let operation = match body.kind() {
             "read" => RegisterOperation::Read,
             "write" => RegisterOperation::Write(body.field("value")?),
             kind => return Err(WireError::not_supported(kind)),
         };
-        Ok((body.field("key")?, goal))
+        Ok((body.field("key")?, operation))
     }
 
-    fn message(&self, number: u64) -> MessageBody {
+    fn replica_message(&self, request_number: u64) -> MessageBody {
         let body = match &self.phase {
             QuorumPhase::Query(_) => MessageBody::new("query"),
-            QuorumPhase::Store(version) => version.put(MessageBody::new("store")),
+            QuorumPhase::Store(version) => {
+                version.encode_old_format_into(MessageBody::new("store"))
+            }
         };
-        body.with("request", number).with("key", json!(self.key))
+        body.with("request", request_number)
+            .with("key", json!(self.key))
     }
 
     /// Records the newest version of a replica. Answers that belong to another phase are ignored.
-    fn add_version(&mut self, replica: &NodeId, version: Option<TimestampedValue>) {
-        if let QuorumPhase::Query(told) = &mut self.phase
+    fn record_query_reply(&mut self, replica: &NodeId, version: Option<TimestampedValue>) {
+        if let QuorumPhase::Query(versions) = &mut self.phase
             && self.answered.insert(replica.clone())
         {
-            told.push(version);
+            versions.push(version);
         }
     }
 
-    fn stored(&mut self, replica: &NodeId) {
+    fn record_store_ack(&mut self, replica: &NodeId) {
         if matches!(self.phase, QuorumPhase::Store(_)) {
             self.answered.insert(replica.clone());
         }
     }
 
-    /// The client's answer, once `version` is what it read or wrote.
-    fn answer(&self, version: Option<&TimestampedValue>) -> MessageBody {
-        let body = match (&self.goal, version) {
+    /// Builds the reply to the client, given the version that was read or written.
+    fn client_reply(&self, version: Option<&TimestampedValue>) -> MessageBody {
+        let body = match (&self.operation, version) {
             (RegisterOperation::Write(_), _) => MessageBody::new("write_ok"),
             (RegisterOperation::Read, Some(version)) => {
                 MessageBody::new("read_ok").with("value", json!(version.value))
@@ -459,7 +495,8 @@ impl QuorumRequest {
     }
 }
 
-/// Orders all writes of a key: by counter, then by the node that chose it.
+/// A timestamp that totally orders the writes of a key: by counter first, with ties broken by the
+/// id of the writing node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Timestamp {
     counter: u64,
@@ -473,22 +510,23 @@ struct TimestampedValue {
 }
 
 impl TimestampedValue {
-    fn put(&self, body: MessageBody) -> MessageBody {
+    fn encode_old_format_into(&self, body: MessageBody) -> MessageBody {
         body.with("counter", self.at.counter)
             .with("node", &*self.at.node)
             .with("value", json!(self.value))
     }
 
-    /// In the format of the next version, in which the first one finds no counter.
-    fn put_next(&self, body: MessageBody) -> MessageBody {
+    /// Encodes the version in the new format. An old node finds no `counter` field in it, and
+    /// wrongly concludes that the key has no value.
+    fn encode_new_format_into(&self, body: MessageBody) -> MessageBody {
         body.with("at", json!([self.at.counter, self.at.node]))
             .with("value", json!(self.value))
     }
 
-    /// Reads it from a message in either format.
-    fn take_any(body: &MessageBody) -> Result<Option<Self>, WireError> {
+    /// Decodes a version in either format.
+    fn decode_either_format(body: &MessageBody) -> Result<Option<Self>, WireError> {
         let Some((counter, node)) = body.field("at")? else {
-            return Self::take(body);
+            return Self::decode_old_format(body);
         };
         Ok(Some(Self {
             at: Timestamp { counter, node },
@@ -496,8 +534,9 @@ impl TimestampedValue {
         }))
     }
 
-    /// Reads it from a message; `None` if there is no counter, since the sender has no value yet.
-    fn take(body: &MessageBody) -> Result<Option<Self>, WireError> {
+    /// Decodes a version in the original format. `None` if there is no `counter`, which means that
+    /// the sender has no value yet.
+    fn decode_old_format(body: &MessageBody) -> Result<Option<Self>, WireError> {
         let Some(counter) = body.field("counter")? else {
             return Ok(None);
         };
@@ -509,27 +548,29 @@ impl TimestampedValue {
     }
 }
 
-/// All versions of one replica. Its log contains every version that it adopted.
+/// The newest version of each key at one replica. The log has every version that it adopted.
 #[derive(Debug, Default)]
 struct QuorumReplica {
     versions: BTreeMap<Scalar, TimestampedValue>,
 }
 
 impl QuorumReplica {
-    fn newest(&self, key: &Scalar) -> Option<&TimestampedValue> {
+    fn newest_version(&self, key: &Scalar) -> Option<&TimestampedValue> {
         self.versions.get(key)
     }
 
-    /// Adopts a version if it is newer; returns whether it was.
-    fn adopt(&mut self, key: &Scalar, version: &TimestampedValue) -> bool {
-        let newer = self.newest(key).is_none_or(|own| own.at < version.at);
-        if newer {
+    /// Stores a version if it is newer than the current one. Returns whether it did.
+    fn store_if_newer(&mut self, key: &Scalar, version: &TimestampedValue) -> bool {
+        let is_newer = self
+            .newest_version(key)
+            .is_none_or(|own| own.at < version.at);
+        if is_newer {
             self.versions.insert(key.clone(), version.clone());
         }
-        newer
+        is_newer
     }
 
-    fn len(&self) -> usize {
+    fn key_count(&self) -> usize {
         self.versions.len()
     }
 }

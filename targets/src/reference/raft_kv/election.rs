@@ -1,28 +1,22 @@
-//! Elections: a node asks first whether it would win (pre-vote), and then for votes.
+//! Leader election: a pre-vote, then RequestVote. Section numbers refer to the Raft paper.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use tribunal_results::NodeId;
 
 use super::Bug;
-use super::leader::RaftLeader;
-use super::log::{LogId, RaftEntry, Term};
-use super::node::{RaftMessage, RaftNode, RaftRole};
+use super::log::{LogId, Term};
+use super::node::{RaftMessage, RaftNode};
+use super::volatile::{RaftCandidate, RaftLeader, RaftRole};
 use crate::node::{Nanos, Outbox};
-use crate::reference::replicated::state::{SnapshotRow, StateSnapshot};
-
-#[derive(Debug)]
-pub(super) struct RaftCandidate {
-    /// Whether it only asks who would vote for it.
-    pre: bool,
-    votes: BTreeSet<NodeId>,
-}
 
 impl RaftNode {
-    pub(super) fn campaign(&mut self, now: Nanos, out: &mut Outbox) {
-        self.wait(now);
-        if !self.members().contains(&self.id) && self.bug != Some(Bug::RemovedDisrupts) {
+    /// Starts a pre-vote: this node asks the others whether it would win an election, without
+    /// raising its term. A partitioned node therefore cannot depose a working leader when it
+    /// returns.
+    pub(super) fn start_pre_vote(&mut self, now: Nanos, out: &mut Outbox) {
+        self.reset_election_timer(now);
+        if !self.latest_members().contains(&self.id) && self.bug != Some(Bug::RemovedDisrupts) {
             return;
         }
         self.leader = None;
@@ -30,50 +24,54 @@ impl RaftNode {
             pre: true,
             votes: BTreeSet::from([self.id.clone()]),
         });
-        self.ask_votes(out);
-        self.count_votes(now, out);
+        self.request_votes(out);
+        self.advance_if_majority(now, out);
     }
 
-    pub(super) fn ask_votes(&self, out: &mut Outbox) {
+    pub(super) fn request_votes(&self, out: &mut Outbox) {
         let RaftRole::Candidate(RaftCandidate { pre, votes }) = &self.role else {
             return;
         };
-        let ask = RaftMessage::AskVote {
+        let request = RaftMessage::AskVote {
             term: self.log.term + u64::from(*pre),
             pre: *pre,
-            last: self.log.last_place(),
+            last: self.log.last_id(),
         }
-        .body();
+        .into_body();
         for peer in self.peers.iter().filter(|peer| !votes.contains(*peer)) {
-            out.send(peer, ask.clone());
+            out.send(peer, request.clone());
         }
     }
 
-    fn count_votes(&mut self, now: Nanos, out: &mut Outbox) {
+    /// Acts on a majority of votes: starts the real election after a pre-vote, or else becomes the
+    /// leader.
+    fn advance_if_majority(&mut self, now: Nanos, out: &mut Outbox) {
         let RaftRole::Candidate(RaftCandidate { pre, votes }) = &self.role else {
             return;
         };
         let pre = *pre;
-        if self.reached(|id| u64::from(votes.contains(id))) == 0 {
+        // Give each member the value 1 if it voted for this node, and 0 otherwise. A majority has
+        // reached 1 only if a majority voted for this node.
+        if self.value_reached_by_majority(|id| u64::from(votes.contains(id))) == 0 {
             return;
         }
         if !pre {
-            return self.lead(now, out);
+            return self.become_leader(now, out);
         }
+        // The pre-vote succeeded. Start the real election: a new term, and a vote for itself.
         let own = self.id.clone();
-        self.log.vote(self.log.term + 1, Some(own.clone()), out);
+        self.log
+            .set_term_and_vote(self.log.term + 1, Some(own.clone()), out);
         self.role = RaftRole::Candidate(RaftCandidate {
             pre: false,
             votes: BTreeSet::from([own]),
         });
-        self.ask_votes(out);
-        self.count_votes(now, out);
+        self.request_votes(out);
+        self.advance_if_majority(now, out);
     }
 
-    /// Votes for a candidate whose log is no older than its own. A node that heard from a leader
-    /// recently does not vote: so removed or partitioned nodes cannot disturb the others, and
-    /// leases hold.
-    pub(super) fn on_ask_vote(
+    /// Grants or denies a vote or pre-vote (RequestVote). Does not reply while a leader is active.
+    pub(super) fn on_request_vote(
         &mut self,
         src: &NodeId,
         (term, pre): (Term, bool),
@@ -81,31 +79,38 @@ impl RaftNode {
         now: Nanos,
         out: &mut Outbox,
     ) {
-        if self.is_led(now) && self.bug != Some(Bug::RemovedDisrupts) {
+        // Ignore candidates while a leader is active (section 4.2.3 of the dissertation). Removed
+        // nodes then cannot disrupt the cluster, and read leases stay valid.
+        if self.has_current_leader(now) && self.bug != Some(Bug::RemovedDisrupts) {
             return;
         }
-        let is_fresh = last >= self.log.last_place();
+        // Election restriction (5.4.1): the candidate's log must be at least as up to date. Every
+        // committed entry is on a majority, so the winner has them all.
+        let is_up_to_date = last >= self.log.last_id();
         if !pre && term > self.log.term {
             self.step_down(term, now, out);
         }
-        let is_free = self.log.vote.as_ref().is_none_or(|vote| vote == src);
-        let granted = is_fresh
+        // Election safety (5.2): one vote per term, so at most one candidate gets a majority.
+        let can_vote = self.log.vote.as_ref().is_none_or(|vote| vote == src);
+        let granted = is_up_to_date
             && match pre {
                 true => term > self.log.term,
-                false => term == self.log.term && is_free,
+                false => term == self.log.term && can_vote,
             };
         if granted && !pre {
-            self.log.vote(term, Some(src.clone()), out);
-            self.wait(now);
+            // The vote is durable before the reply is sent, so this node cannot vote again in the
+            // same term after a restart.
+            self.log.set_term_and_vote(term, Some(src.clone()), out);
+            self.reset_election_timer(now);
         }
         let term = if granted { term } else { self.log.term };
-        out.send(src, RaftMessage::Vote { term, pre, granted }.body());
+        out.send(src, RaftMessage::Vote { term, pre, granted }.into_body());
     }
 
     pub(super) fn on_vote(
         &mut self,
         src: &NodeId,
-        (term, of_pre): (Term, bool),
+        (term, is_pre_vote): (Term, bool),
         granted: bool,
         now: Nanos,
         out: &mut Outbox,
@@ -116,167 +121,38 @@ impl RaftNode {
             }
             return;
         }
+        // Count only votes for the current election, not late ones from an earlier one.
         if let RaftRole::Candidate(RaftCandidate { pre, votes }) = &mut self.role
-            && *pre == of_pre
+            && *pre == is_pre_vote
             && term == self.log.term + u64::from(*pre)
         {
             votes.insert(src.clone());
-            self.count_votes(now, out);
+            self.advance_if_majority(now, out);
         }
     }
 
-    /// Becomes the leader, and appends an entry of its own term: only such an entry can be
-    /// committed by counting nodes, and all earlier ones with it.
-    fn lead(&mut self, now: Nanos, out: &mut Outbox) {
-        let first = self.log.last() + 1;
+    /// Becomes the leader, and appends a no-op entry. Only an entry of its own term can be
+    /// committed by counting replicas, and that commits all earlier entries too (5.4.2).
+    fn become_leader(&mut self, now: Nanos, out: &mut Outbox) {
+        let first = self.log.last_index() + 1;
         self.role = RaftRole::Leader(RaftLeader::new(&self.peers, first, now));
-        self.append(Default::default(), out);
-        self.advance(now, out);
-        self.replicate(now, out);
+        self.append_entry(Default::default(), out);
+        self.advance_commit(now, out);
+        self.start_replication_round(now, out);
     }
 
+    /// Becomes a follower, and moves to `term` if that is newer.
     pub(super) fn step_down(&mut self, term: Term, now: Nanos, out: &mut Outbox) {
+        // Clear this node's vote only when the term advances. Clearing it within a term would allow
+        // a second vote.
         if term > self.log.term {
-            self.log.vote(term, None, out);
+            self.log.set_term_and_vote(term, None, out);
         }
         if !matches!(self.role, RaftRole::Follower) {
-            self.wait(now);
+            self.reset_election_timer(now);
         }
         self.role = RaftRole::Follower;
         self.leader = None;
         self.queue.clear();
-    }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct IncomingSnapshot {
-    last: LogId,
-    parts: Vec<Arc<Vec<SnapshotRow>>>,
-}
-
-impl RaftNode {
-    /// Follows the leader of a term. Returns false if the term is over.
-    fn follow(&mut self, src: &NodeId, term: Term, now: Nanos, out: &mut Outbox) -> bool {
-        if term < self.log.term {
-            return false;
-        }
-        if self.leader.as_ref() != Some(src) || term > self.log.term {
-            self.step_down(term, now, out);
-            self.leader = Some(src.clone());
-        }
-        self.heard = Some(now);
-        // With the planted bug, a node that was removed campaigns although there is a leader.
-        if self.bug != Some(Bug::RemovedDisrupts) || self.members().contains(&self.id) {
-            self.wait(now);
-        }
-        true
-    }
-
-    pub(super) fn on_append(
-        &mut self,
-        src: &NodeId,
-        (term, round): (Term, u64),
-        (prev, entries, commit): (LogId, Vec<RaftEntry>, u64),
-        now: Nanos,
-        out: &mut Outbox,
-    ) {
-        let LogId(prev_term, prev) = prev;
-        let (matched, next) = if !self.follow(src, term, now, out) {
-            (None, 0)
-        } else if self.log.has(prev, prev_term) {
-            let last = prev + entries.len() as u64;
-            self.take(prev + 1, entries, out);
-            self.commit_to(commit.min(last), out);
-            (Some(last), last + 1)
-        } else if prev > self.log.last() {
-            (None, self.log.last() + 1)
-        } else {
-            (None, self.log.first_of_term(prev))
-        };
-        let term = self.log.term;
-        let answer = RaftMessage::Appended {
-            term,
-            round,
-            matched,
-            next,
-        };
-        out.send(src, answer.body());
-    }
-
-    /// Appends entries after a matching one. Replaces existing entries only from the first
-    /// difference on: a delayed message must not remove what a later one has added.
-    fn take(&mut self, from: u64, mut entries: Vec<RaftEntry>, out: &mut Outbox) {
-        let mut known = (from..).zip(&entries);
-        let new = known.position(|(index, RaftEntry(term, _))| !self.log.has(index, *term));
-        let truncates = self.bug == Some(Bug::LateTruncate) && !entries.is_empty();
-        let new = if truncates { Some(0) } else { new };
-        if let Some(new) = new {
-            let entries = entries.split_off(new);
-            self.log.replace(from + new as u64, entries, out);
-        }
-    }
-
-    pub(super) fn on_snapshot(
-        &mut self,
-        src: &NodeId,
-        (term, round): (Term, u64),
-        (last, part, ends): (LogId, usize, bool),
-        rows: Vec<SnapshotRow>,
-        now: Nanos,
-        out: &mut Outbox,
-    ) {
-        if !self.follow(src, term, now, out) {
-            let term = self.log.term;
-            let answer = RaftMessage::Appended {
-                term,
-                round,
-                matched: None,
-                next: 0,
-            };
-            return out.send(src, answer.body());
-        }
-        let is_old = last.1 <= self.commit && self.bug != Some(Bug::OldSnapshot);
-        if !is_old {
-            if self.incoming.last != last {
-                self.incoming = IncomingSnapshot {
-                    last,
-                    parts: Vec::new(),
-                };
-            }
-            if part == self.incoming.parts.len() {
-                self.incoming.parts.push(Arc::new(rows));
-            }
-            let parts = self.incoming.parts.len();
-            if !(ends && parts == part + 1) {
-                let term = self.log.term;
-                let answer = RaftMessage::Part {
-                    term,
-                    round,
-                    last,
-                    part: parts,
-                };
-                return out.send(src, answer.body());
-            }
-            self.install(last, out);
-        }
-        let answer = RaftMessage::Appended {
-            term: self.log.term,
-            round,
-            matched: Some(last.1),
-            next: last.1 + 1,
-        };
-        out.send(src, answer.body());
-    }
-
-    fn install(&mut self, last: LogId, out: &mut Outbox) {
-        let IncomingSnapshot { parts, .. } = std::mem::take(&mut self.incoming);
-        let slot = last.1;
-        let keeps = self.bug != Some(Bug::OldSnapshot);
-        self.log
-            .install(StateSnapshot { slot, parts }, last.0, keeps, out);
-        self.state = self.log.snapshot.state();
-        self.commit = slot;
-        self.requests.overtaken(&self.state, out);
-        self.answer_reads(out);
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! Raft as in Ongaro's dissertation ("Consensus: Bridging Theory and Practice", Stanford 2014):
 //!
-//! - **Terms and votes** (`election`): time is divided into terms, with one leader at most. Each
-//!   node votes once in a term, and only for a node whose log is no older than its own. A node that
-//!   hears no leader first asks whether it would win (pre-vote), so that a node that was
-//!   partitioned does not end the term of a working leader.
-//! - **Entries** (`leader`, `election`): only the leader appends. A message names the entry before
-//!   the new ones, and a follower accepts them only if it has that entry. So two logs with the same
-//!   entry are equal up to there. Where they differ, the leader's log replaces the follower's.
+//! - **Terms and votes** (`election`): time is divided into terms, each with at most one leader. A
+//!   node votes once per term, and only for a candidate whose log is at least as up to date as its
+//!   own. A node that hears no leader first asks whether it would win (pre-vote), so that a node
+//!   that was partitioned does not depose a working leader.
+//! - **Log replication** (`leader`, `follower`): only the leader creates entries. A message names
+//!   the entry before the new ones, and a follower accepts them only if it has that entry. So two
+//!   logs that share an entry are identical up to it (Log Matching). Where they differ, the
+//!   leader's log replaces the follower's.
 //! - **Commitment**: an entry of the leader's own term is committed once a majority has it,
 //!   together with all earlier entries. So a new leader first appends an empty entry.
 //! - **Reads** (`leader`) need no entry. The leader notes its commit index, and makes sure that it
@@ -18,16 +19,16 @@
 //! - **Clients** may use any node. It numbers their commands, and sends them to the leader until
 //!   they are applied. The state remembers the numbers, so a command that is in the log twice is
 //!   applied once.
-//! - **Snapshots** replace old entries. A follower that lacks removed entries gets the snapshot, in
-//!   parts.
+//! - **Snapshots** replace old entries. A follower that needs compacted entries gets the snapshot,
+//!   in parts.
 //! - **Members** change one at a time (`add_node {node}`, `remove_node {node}` from any client). A
-//!   change counts as soon as it is in a log, and is appended only after the leader has committed
-//!   an entry of its term. Nodes that are no members get all entries and serve clients, but do not
-//!   count for majorities.
+//!   change takes effect as soon as it is in a log, and is appended only after the leader has
+//!   committed an entry of its term. Non-members (learners) get all entries and serve clients, but
+//!   do not count towards majorities.
 //!
-//! Terms, votes, entries and snapshots are durable before any message about them. It tolerates all
-//! faults except wrong messages and lost disks. Clocks matter only for liveness, and for leases,
-//! which assume that clocks differ in speed by a tenth at most.
+//! Terms, votes, entries and snapshots are durable before any message about them is sent. The
+//! target tolerates all faults except forged messages and lost disks. Clocks matter only for
+//! liveness and for leases, which assume that clock rates differ by at most a tenth.
 //!
 //! The planted bugs are mistakes that were made in published systems or proofs. Most need several
 //! steps in the right order.
@@ -35,14 +36,18 @@
 //! | module | contents |
 //! |---|---|
 //! | `log` | the durable state: term, vote, entries, snapshot |
-//! | `node` | the machine: messages, clients, time, status |
-//! | `election` | elections, and following a leader |
-//! | `leader` | replication, and reads |
+//! | `volatile` | the state that a restart loses: roles, follower progress, pending reads |
+//! | `node` | the machine: messages, clients, timers, status |
+//! | `election` | pre-vote and RequestVote |
+//! | `follower` | AppendEntries and InstallSnapshot at the receiver |
+//! | `leader` | replication, commitment, and reads |
 
 mod election;
+mod follower;
 mod leader;
 mod log;
 mod node;
+mod volatile;
 
 use serde::Deserialize;
 use tribunal_results::NodeId;
@@ -51,27 +56,27 @@ use tribunal_results::options::OptionError;
 
 use self::node::{RaftNode, ReadConfirmation};
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
-use crate::reference::replicated::change_members;
-use crate::reference::target::{different, planted_bugs, within};
+use crate::reference::replicated::member_change_request;
+use crate::reference::target::{distinct_nodes, int_in_range, planted_bugs};
 
-/// The replicated log, as a row of the catalogue.
+/// The `raft-kv` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "raft-kv",
-    about: "registers over a Raft log with snapshots, membership change and reads without entries",
+    about: "registers on a Raft log, with snapshots, membership changes and read-index reads",
     claims: "linearizable reads, writes and compare-and-sets; available while a majority is up",
     operations: &[Read, Write, Cas],
     survives: super::paxos_kv::TARGET.survives,
     shape: TopologyShape::Mesh,
     bugs: Bug::ALL,
     configure: configure::<Options>,
-    change_members: Some(change_members),
+    change_members: Some(member_change_request),
 };
 
-/// The anomalies that each of the bugs may cause.
-const WRONG: &[&str] = &["stale-read", "not-linearizable"];
+/// The anomalies that any of this target's planted bugs may cause.
+const ANOMALIES: &[&str] = &["stale-read", "not-linearizable"];
 
 planted_bugs! {
-    { workload: "register", anomalies: WRONG }
+    { workload: "register", anomalies: ANOMALIES }
     /// Figure 8 of Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014).
     CommitOldTerm {
         name: "commit-old-term",
@@ -84,10 +89,11 @@ planted_bugs! {
         about: "a new leader changes the members before it has committed an entry of its term",
         faults: &["partition", "add-node", "remove-node"],
     }
-    /// Section 5.3 of the paper forbids it; several implementations do it.
+    /// Section 5.3 of the Raft paper forbids truncating entries that match the leader's, but
+    /// several implementations have had this bug.
     LateTruncate {
         name: "late-truncate",
-        about: "entries of a late message remove newer ones that matched",
+        about: "a delayed AppendEntries truncates newer entries that already matched",
         faults: &["kill", "reordering"],
     }
     ForgetVote {
@@ -95,7 +101,7 @@ planted_bugs! {
         about: "a node forgets its vote when it restarts, and may vote twice in a term",
         faults: &["kill"],
     }
-    /// Section 6.4 of the dissertation.
+    /// Violates the rule for read-only queries in section 6.4 of Ongaro's dissertation.
     EarlyRead {
         name: "early-read",
         about: "a new leader answers reads before it has committed an entry of its term",
@@ -103,45 +109,45 @@ planted_bugs! {
     }
     LongLease {
         name: "long-lease",
-        about: "a leader's read lease lasts longer than an election",
+        about: "a leader's read lease is longer than the election timeout",
         faults: &["partition"],
     }
     UnconfirmedRead {
         name: "unconfirmed-read",
-        about: "a leader answers reads without asking whether it still leads",
+        about: "a leader answers reads without confirming that it still leads",
         faults: &["partition"],
     }
     /// Found by Tribunal in PySyncObj 0.3.17.
     SnapshotCommits {
         name: "snapshot-commits",
-        about: "part of a snapshot raises the commit index over entries that were never compared",
+        about: "receiving a snapshot part commits entries that may not match the leader's log",
         faults: &["pause", "partition"],
     }
     /// Found by Tribunal in PySyncObj 0.3.17.
     DropJournal {
         name: "drop-journal",
-        about: "after a restart, entries are dropped if they do not begin where the snapshot ends",
+        about: "a restart drops all log entries if the log still overlaps the snapshot",
         faults: &["kill"],
     }
     LearnerCounts {
         name: "learner-counts",
-        about: "nodes that are no members count for majorities",
+        about: "non-members (learners) count towards majorities",
         faults: &["partition"],
     }
-    /// Section 4.2.3 of the dissertation.
+    /// The problem of disruptive servers, from section 4.2.3 of Ongaro's dissertation.
     RemovedDisrupts {
         name: "removed-disrupts",
-        about: "removed nodes ask for votes, and get them while there is a leader whose lease holds",
+        about: "removed nodes request and win votes while the leader's lease is still valid",
         faults: &["partition"],
     }
     ApplyTwice {
         name: "apply-twice",
-        about: "a command that a client's node sends twice is applied twice",
+        about: "a command that is retried is applied twice",
         faults: &["delay"],
     }
     OldSnapshot {
         name: "old-snapshot",
-        about: "a late snapshot replaces a newer log",
+        about: "a delayed snapshot overwrites a newer log",
         faults: &["kill", "duplication", "reordering"],
     }
 }
@@ -149,16 +155,16 @@ planted_bugs! {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
-    /// The members at the beginning; all nodes if absent.
-    #[serde(deserialize_with = "different")]
+    /// The initial members. Defaults to all nodes.
+    #[serde(deserialize_with = "distinct_nodes")]
     members: Option<Vec<NodeId>>,
     /// The shortest election timeout, in milliseconds.
-    #[serde(deserialize_with = "within::<10, 60_000, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<10, 60_000, _, _>")]
     election_ms: u64,
-    /// How many entries a snapshot is taken after.
-    #[serde(deserialize_with = "within::<2, 1_000_000, _, _>")]
+    /// The number of entries between snapshots.
+    #[serde(deserialize_with = "int_in_range::<2, 1_000_000, _, _>")]
     snapshot_every: u64,
-    /// How a leader makes sure that it still leads: `index` or `lease`.
+    /// How a leader confirms its leadership before a read: `index` or `lease`.
     reads: ReadConfirmation,
 }
 

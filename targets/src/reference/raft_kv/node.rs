@@ -1,4 +1,4 @@
-//! A node: requests of clients, messages of peers, timers, and the status.
+//! A Raft node: its state, messages, clients, timers and status.
 
 use std::collections::BTreeSet;
 
@@ -6,26 +6,25 @@ use serde::{Deserialize, Serialize};
 use tribunal_results::NodeId;
 use tribunal_results::options::OptionError;
 
-use super::election::{IncomingSnapshot, RaftCandidate};
-use super::leader::{PendingReads, RaftLeader};
 use super::log::{LogId, RaftEntry, RaftLog, Term};
+use super::volatile::{IncomingSnapshot, PendingReads, RaftRole};
 use super::{Bug, Options};
 use crate::node::wire::{MessageBody, WireError};
 use crate::node::{Input, MILLISECOND, Machine, Nanos, NodeSpec, Outbox, Status};
-use crate::reference::replicated::command::{
-    BATCH_WEIGHT_MAX, CommandQueue, PendingRequests, ReplicatedAction, ReplicatedCommand,
-};
+use crate::reference::replicated::command::{BATCH_BYTES_MAX, ReplicatedAction, ReplicatedCommand};
+use crate::reference::replicated::pending::{CommandQueue, PendingRequests};
 use crate::reference::replicated::state::{ReplicatedState, SnapshotRow};
-use crate::reference::replicated::{members_of, pseudo_random, receive};
+use crate::reference::replicated::{dispatch_message, initial_members, pseudo_random};
 
 /// The timer for periodic work.
 const TICK: u64 = 0;
-/// The timer that ends a batch. It is set to the current time.
+/// The id of the timer that flushes the queued commands as one batch. It is set with no delay, so
+/// it fires right after the inputs that have already arrived.
 const FLUSH: u64 = 1;
 /// The number of ticks in the shortest election timeout.
 const TICKS_PER_ELECTION: u64 = 5;
 
-/// How a leader makes sure that it still leads before a read.
+/// How a leader confirms that it still leads before it serves a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ReadConfirmation {
@@ -37,38 +36,30 @@ pub(super) enum ReadConfirmation {
 }
 
 #[derive(Debug, Default)]
-pub(super) enum RaftRole {
-    #[default]
-    Follower,
-    Candidate(RaftCandidate),
-    Leader(RaftLeader),
-}
-
-#[derive(Debug, Default)]
 pub(super) struct RaftNode {
     pub(super) id: NodeId,
     pub(super) peers: Vec<NodeId>,
-    pub(super) election: Nanos,
-    every: u64,
-    pub(super) reading: ReadConfirmation,
+    pub(super) election_timeout: Nanos,
+    snapshot_interval: u64,
+    pub(super) read_mode: ReadConfirmation,
     pub(super) bug: Option<Bug>,
     pub(super) log: RaftLog,
-    /// The state after the entries up to `commit`.
+    /// The state machine, with all entries up to `commit_index` applied.
     pub(super) state: ReplicatedState,
-    pub(super) commit: u64,
+    pub(super) commit_index: u64,
     pub(super) role: RaftRole,
-    /// The leader of the current term, if it is known and another node.
+    /// The leader of the current term. `None` if the leader is unknown, or is this node itself.
     pub(super) leader: Option<NodeId>,
-    pub(super) heard: Option<Nanos>,
-    /// When it tries to be elected, unless a message of a leader arrives before.
-    deadline: Nanos,
-    draws: u64,
-    ticked: Nanos,
+    pub(super) last_leader_contact: Option<Nanos>,
+    /// When to start an election, unless a leader makes contact first.
+    election_deadline: Nanos,
+    timeout_count: u64,
+    last_tick: Nanos,
     pub(super) requests: PendingRequests,
     pub(super) reads: PendingReads,
     /// Commands to append, or to forward to the leader.
     pub(super) queue: CommandQueue,
-    flushes: bool,
+    is_flush_scheduled: bool,
     pub(super) incoming: IncomingSnapshot,
 }
 
@@ -77,83 +68,91 @@ impl RaftNode {
         Ok(Self {
             id: spec.id.clone(),
             peers: spec.others(),
-            election: options.election_ms * MILLISECOND,
-            every: options.snapshot_every,
-            reading: options.reads,
-            bug: Bug::of(spec),
-            state: ReplicatedState::new(members_of(options.members.as_ref(), spec)?),
+            election_timeout: options.election_ms * MILLISECOND,
+            snapshot_interval: options.snapshot_every,
+            read_mode: options.reads,
+            bug: Bug::from_spec(spec),
+            state: ReplicatedState::new(initial_members(options.members.as_ref(), spec)?),
             requests: PendingRequests::new(spec.id.clone()),
             ..Self::default()
         })
     }
 
-    /// The members according to the log, where a change counts at once.
-    pub(super) fn members(&self) -> BTreeSet<NodeId> {
+    /// The latest membership in the log. A change takes effect when it is appended, not when it
+    /// commits.
+    pub(super) fn latest_members(&self) -> BTreeSet<NodeId> {
         let mut members = self.state.members().clone();
-        for index in self.commit + 1..=self.log.last() {
+        for index in self.commit_index + 1..=self.log.last_index() {
             if let Some(RaftEntry(_, batch)) = self.log.entry(index)
                 && let [command] = batch.as_slice()
             {
-                command.act.change(&mut members);
+                command.action.apply_member_change(&mut members);
             }
         }
         members
     }
 
-    /// Resets the election timeout, with a new pseudo-random length.
-    pub(super) fn wait(&mut self, now: Nanos) {
-        self.draws += 1;
-        let seed = self.log.life.wrapping_mul(1 << 32).wrapping_add(self.draws);
-        self.deadline = now + self.election + pseudo_random(&self.id, seed, self.election);
+    /// Restarts the election timer with a pseudo-random timeout, which makes split votes unlikely.
+    pub(super) fn reset_election_timer(&mut self, now: Nanos) {
+        self.timeout_count += 1;
+        let seed = self
+            .log
+            .life
+            .wrapping_mul(1 << 32)
+            .wrapping_add(self.timeout_count);
+        self.election_deadline =
+            now + self.election_timeout + pseudo_random(&self.id, seed, self.election_timeout);
     }
 
-    /// Whether it leads, or has heard from a leader so recently that no other node may be elected.
-    pub(super) fn is_led(&self, now: Nanos) -> bool {
-        let lately = |at: Nanos| now < at + self.election;
-        matches!(self.role, RaftRole::Leader(_)) || self.heard.is_some_and(lately)
+    /// Whether this node leads, or has had contact with a leader within the minimum election timeout.
+    pub(super) fn has_current_leader(&self, now: Nanos) -> bool {
+        let is_recent = |at: Nanos| now < at + self.election_timeout;
+        matches!(self.role, RaftRole::Leader(_)) || self.last_leader_contact.is_some_and(is_recent)
     }
 
-    /// Whether commands are applied as often as they are in the log: a planted bug.
-    pub(super) fn applies_twice(&self) -> bool {
+    /// Whether the planted bug is enabled that disables deduplication, so that a command is applied
+    /// each time it appears in the log.
+    pub(super) fn allows_duplicates(&self) -> bool {
         self.bug == Some(Bug::ApplyTwice)
     }
 
-    fn start(&mut self, now: Nanos, out: &mut Outbox) {
+    fn start_node(&mut self, now: Nanos, out: &mut Outbox) {
         if self.bug == Some(Bug::DropJournal) {
-            self.log.drop_untrimmed();
+            self.log.drop_untrimmed_entries();
         }
-        self.log.start(out);
-        self.requests.start(self.log.life);
-        self.reads.start(self.log.life);
-        self.wait(now);
+        self.log.record_start(out);
+        self.requests.init_numbering(self.log.life);
+        self.reads.init_numbering(self.log.life);
+        self.reset_election_timer(now);
         match self.log.life {
-            // One node has to be the first to campaign.
-            1 => self.deadline -= self.election,
-            // It may have promised a leader not to vote, just before it crashed.
-            _ => self.heard = Some(now),
+            // On the first start, the cluster has no leader yet, so shorten the election timeout.
+            1 => self.election_deadline -= self.election_timeout,
+            // A leader's read lease may rely on a reply sent just before the crash, so grant no
+            // votes for one election timeout.
+            _ => self.last_leader_contact = Some(now),
         }
-        out.timer(now + self.election / TICKS_PER_ELECTION, TICK);
+        out.timer(now + self.election_timeout / TICKS_PER_ELECTION, TICK);
     }
 
-    /// Applies the entries up to an index, and answers the clients of this node that sent them.
+    /// Commits and applies the entries up to `index`, and replies to this node's clients.
     pub(super) fn commit_to(&mut self, index: u64, out: &mut Outbox) {
-        while self.commit < index
-            && let Some(RaftEntry(_, batch)) = self.log.entry(self.commit + 1).cloned()
+        while self.commit_index < index
+            && let Some(RaftEntry(_, batch)) = self.log.entry(self.commit_index + 1).cloned()
         {
-            self.commit += 1;
+            self.commit_index += 1;
             for command in batch.iter() {
-                if let Some(effect) = self.state.apply(command, self.applies_twice()) {
-                    self.requests.answer(command, effect, out);
+                if let Some(outcome) = self.state.apply_command(command, self.allows_duplicates()) {
+                    self.requests.reply_to_client(command, outcome, out);
                 }
             }
         }
-        self.answer_reads(out);
+        self.serve_ready_reads(out);
     }
 
-    fn hear(&mut self, src: &NodeId, say: RaftMessage, now: Nanos, out: &mut Outbox) {
-        match say {
+    fn handle_peer(&mut self, src: &NodeId, message: RaftMessage, now: Nanos, out: &mut Outbox) {
+        match message {
             RaftMessage::AskVote { term, pre, last } => {
-                self.on_ask_vote(src, (term, pre), last, now, out)
+                self.on_request_vote(src, (term, pre), last, now, out)
             }
             RaftMessage::Vote { term, pre, granted } => {
                 self.on_vote(src, (term, pre), granted, now, out)
@@ -189,14 +188,14 @@ impl RaftNode {
                 round,
                 last,
                 part,
-            } => self.on_part(src, (term, round), (last, part), now, out),
+            } => self.on_snapshot_ack(src, (term, round), (last, part), now, out),
             RaftMessage::Propose { commands } => self.on_propose(src, commands, now, out),
-            RaftMessage::Read { number } => self.on_read(src, number, now, out),
-            RaftMessage::ReadAt { number, index } => self.on_read_at(number, index, out),
+            RaftMessage::Read { number } => self.on_read_index_request(src, number, now, out),
+            RaftMessage::ReadAt { number, index } => self.on_read_index_reply(number, index, out),
         }
     }
 
-    fn ask(
+    fn handle_client(
         &mut self,
         client: &NodeId,
         body: &MessageBody,
@@ -204,18 +203,23 @@ impl RaftNode {
         out: &mut Outbox,
     ) -> Result<(), WireError> {
         let is_node = |node: &NodeId| *node == self.id || self.peers.contains(node);
-        let act = ReplicatedAction::parse(body, is_node)?;
+        let action = ReplicatedAction::parse(body, is_node)?;
+        // Reject before proposing anything, so that the error is definite.
         if !self.is_ready(now) {
-            return Err(WireError::unavailable("no leader is known here"));
+            return Err(WireError::unavailable(
+                "this node knows no leader that can serve requests",
+            ));
         }
-        if let ReplicatedAction::Read { key } = act {
-            return self.read((client, body.msg_id()), key, now, out);
+        if let ReplicatedAction::Read { key } = action {
+            return self.begin_read((client, body.msg_id()), key, now, out);
         }
-        let pause = self.election / 2;
+        let retry_delay = self.election_timeout / 2;
         let (client, msg_id) = (client.clone(), body.msg_id());
-        let begun = self.requests.begin(client, msg_id, act, now, pause);
-        self.queue.push(begun?);
-        self.flush_soon(now, out);
+        let command = self
+            .requests
+            .register_request(client, msg_id, action, now, retry_delay);
+        self.queue.push(command?);
+        self.schedule_flush(now, out);
         Ok(())
     }
 
@@ -227,64 +231,74 @@ impl RaftNode {
         out: &mut Outbox,
     ) {
         if matches!(self.role, RaftRole::Leader(_)) {
-            let sound = |c: &ReplicatedCommand| c.origin == *src && c.weight() <= BATCH_WEIGHT_MAX;
-            for command in commands.into_iter().filter(sound) {
+            let is_valid =
+                |c: &ReplicatedCommand| c.origin == *src && c.max_json_size() <= BATCH_BYTES_MAX;
+            for command in commands.into_iter().filter(is_valid) {
                 self.queue.push(command);
             }
-            self.flush_soon(now, out);
+            self.schedule_flush(now, out);
         }
     }
 
-    /// Lets commands and reads wait for others that arrive at the same time.
-    pub(super) fn flush_soon(&mut self, now: Nanos, out: &mut Outbox) {
-        if !std::mem::replace(&mut self.flushes, true) {
+    /// Schedules a flush, so that commands and reads that arrive together share one round.
+    pub(super) fn schedule_flush(&mut self, now: Nanos, out: &mut Outbox) {
+        if !std::mem::replace(&mut self.is_flush_scheduled, true) {
             out.timer(now, FLUSH);
         }
     }
 
-    fn flush(&mut self, now: Nanos, out: &mut Outbox) {
-        self.flushes = false;
+    /// Appends the queued commands if this node is the leader, or else forwards them to the leader.
+    fn flush_commands(&mut self, now: Nanos, out: &mut Outbox) {
+        self.is_flush_scheduled = false;
         if matches!(self.role, RaftRole::Leader(_)) {
-            return self.append_waiting(now, out);
+            return self.append_queued_commands(now, out);
         }
+        // Without a leader, drop the queue. The pending requests retry their commands.
         let Some(leader) = self.leader.clone() else {
             return self.queue.clear();
         };
-        while let Some(batch) = self.queue.next_batch(&self.state, self.applies_twice()) {
+        while let Some(batch) = self.queue.next_batch(&self.state, self.allows_duplicates()) {
             let commands = batch.to_vec();
-            out.send(&leader, RaftMessage::Propose { commands }.body());
+            out.send(&leader, RaftMessage::Propose { commands }.into_body());
         }
     }
 
-    fn tick(&mut self, now: Nanos, out: &mut Outbox) {
-        // A node that was paused has missed messages, so it must not suspect the leader.
-        if now.saturating_sub(self.ticked) > self.election {
-            self.wait(now);
+    fn run_periodic_tasks(&mut self, now: Nanos, out: &mut Outbox) {
+        // A long gap since the last tick means that this node was paused. The missed heartbeats are
+        // then not the leader's fault, so restart the election timer.
+        if now.saturating_sub(self.last_tick) > self.election_timeout {
+            self.reset_election_timer(now);
         }
-        self.ticked = now;
+        self.last_tick = now;
         match &self.role {
-            RaftRole::Leader(_) if self.is_followed(now) => self.replicate(now, out),
+            RaftRole::Leader(_) if self.has_quorum_contact(now) => {
+                self.start_replication_round(now, out)
+            }
+            // A leader that cannot reach a majority steps down, so that clients try elsewhere.
             RaftRole::Leader(_) => self.step_down(self.log.term, now, out),
-            _ if now >= self.deadline => self.campaign(now, out),
-            RaftRole::Candidate(_) => self.ask_votes(out),
+            _ if now >= self.election_deadline => self.start_pre_vote(now, out),
+            RaftRole::Candidate(_) => self.request_votes(out),
             RaftRole::Follower => {}
         }
-        for command in self.requests.due(now) {
+        // A new leader may have overwritten the entry. Proposing the command again is safe, since
+        // the state machine applies it only once.
+        for command in self.requests.take_due_retries(now) {
             self.queue.push(command);
-            self.flush_soon(now, out);
+            self.schedule_flush(now, out);
         }
-        self.repeat_reads(now, out);
-        out.timer(now + self.election / TICKS_PER_ELECTION, TICK);
+        self.retry_reads(now, out);
+        out.timer(now + self.election_timeout / TICKS_PER_ELECTION, TICK);
     }
 
-    /// Whether it knows a leader that can serve.
+    /// Whether this node knows a leader that can serve requests.
     fn is_ready(&self, now: Nanos) -> bool {
         match &self.role {
             RaftRole::Leader(leader) => {
-                let knows_all = self.commit >= leader.first || self.bug == Some(Bug::EarlyRead);
-                knows_all && self.is_followed(now)
+                let has_committed_in_term =
+                    self.commit_index >= leader.first || self.bug == Some(Bug::EarlyRead);
+                has_committed_in_term && self.has_quorum_contact(now)
             }
-            _ => self.leader.is_some() && self.is_led(now),
+            _ => self.leader.is_some() && self.has_current_leader(now),
         }
     }
 }
@@ -292,33 +306,38 @@ impl RaftNode {
 impl Machine for RaftNode {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
         let keeps_vote = self.bug != Some(Bug::ForgetVote);
-        if let Some(state) = self.log.recover(record, keeps_vote)? {
+        if let Some(state) = self.log.replay_record(record, keeps_vote)? {
             self.state = state;
-            self.commit = self.log.snapshot.slot;
+            // The commit index is not logged. A snapshot covers only committed entries, and the
+            // leader supplies the rest.
+            self.commit_index = self.log.snapshot.slot;
         }
         Ok(())
     }
 
     fn step(&mut self, input: Input, now: Nanos, out: &mut Outbox) {
         match input {
-            Input::Start => self.start(now, out),
+            Input::Start => self.start_node(now, out),
             Input::Message(message) => {
                 let is_peer = self.peers.contains(&message.src);
-                receive(self, message, is_peer, now, out, Self::hear, Self::ask);
+                let (on_peer, on_client) = (Self::handle_peer, Self::handle_client);
+                dispatch_message(self, message, is_peer, now, out, on_peer, on_client);
             }
-            Input::Timer(TICK) => self.tick(now, out),
-            Input::Timer(_) => self.flush(now, out),
-            // Connections do not matter: lost messages are sent again.
+            Input::Timer(TICK) => self.run_periodic_tasks(now, out),
+            Input::Timer(_) => self.flush_commands(now, out),
+            // Ignore connections coming up or going down, since lost messages are retransmitted
+            // anyway.
             Input::Link { .. } => {}
         }
-        self.log.compact(&self.state, self.commit, self.every, out);
+        self.log
+            .compact_if_due(&self.state, self.commit_index, self.snapshot_interval, out);
     }
 
     fn status(&self, now: Nanos) -> Status {
         let (role, leader) = match &self.role {
             RaftRole::Leader(_) => ("leader", Some(self.id.clone())),
             RaftRole::Candidate(_) => ("candidate", None),
-            RaftRole::Follower if self.members().contains(&self.id) => {
+            RaftRole::Follower if self.latest_members().contains(&self.id) => {
                 ("follower", self.leader.clone())
             }
             RaftRole::Follower => ("learner", self.leader.clone()),
@@ -330,7 +349,7 @@ impl Machine for RaftNode {
             leader,
             detail: format!(
                 "{} entries committed, members {}, term {}",
-                self.commit,
+                self.commit_index,
                 members.join(","),
                 self.log.term
             ),
@@ -339,13 +358,13 @@ impl Machine for RaftNode {
     }
 }
 
-/// One message; its `type` on the wire is the name in snake case.
+/// A message between nodes. Its `type` on the wire is the variant's name in snake case.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum RaftMessage {
     /// RequestVote. With `pre`, the sender only asks whether it would be elected in that term.
     AskVote { term: Term, pre: bool, last: LogId },
-    /// The answer. If the vote is granted, it has the term of the request.
+    /// The reply to `AskVote`. A granted vote carries the term of the request.
     Vote {
         term: Term,
         pre: bool,
@@ -359,14 +378,14 @@ pub(super) enum RaftMessage {
         entries: Vec<RaftEntry>,
         commit: u64,
     },
-    /// The answer: the last entry that matches, or the one from which to continue.
+    /// The reply to `Append`: the last matching index on success, and the index to send next.
     Appended {
         term: Term,
         round: u64,
         matched: Option<u64>,
         next: u64,
     },
-    /// InstallSnapshot: part of the state after the entries up to `last`.
+    /// InstallSnapshot: one part of a snapshot that covers the entries up to `last`.
     Snapshot {
         term: Term,
         round: u64,
@@ -375,7 +394,7 @@ pub(super) enum RaftMessage {
         ends: bool,
         rows: Vec<SnapshotRow>,
     },
-    /// The answer: the part that is needed next.
+    /// The reply to `Snapshot`: the number of the snapshot part that the follower needs next.
     Part {
         term: Term,
         round: u64,
@@ -384,14 +403,14 @@ pub(super) enum RaftMessage {
     },
     /// Commands for the leader to append.
     Propose { commands: Vec<ReplicatedCommand> },
-    /// A client of the sender wants to read: which entry must be applied before?
+    /// Requests a read index for a client of the sender.
     Read { number: u64 },
-    /// The answer: all entries up to `index` must be applied.
+    /// The reply to `Read`: the read may run once all entries up to `index` are applied.
     ReadAt { number: u64, index: u64 },
 }
 
 impl RaftMessage {
-    pub(super) fn body(self) -> MessageBody {
-        MessageBody::say(self)
+    pub(super) fn into_body(self) -> MessageBody {
+        MessageBody::from_typed(self)
     }
 }

@@ -1,11 +1,13 @@
-//! Registers that a log of commands makes, the same on every node that applies it.
+//! The replicated state machine that Paxos and Raft share: registers driven by a log of commands.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `command` | commands, their queue, the batches that fill slots of the log, and requests of a node's own clients |
-//! | `state` | registers, sessions and members: the result of the chosen commands; snapshots |
+//! | `command` | commands, and the batches that fill the slots of the log |
+//! | `state` | the registers, sessions and members that result from the commands; snapshots |
+//! | `pending` | commands that wait for a slot, and requests that wait for their result |
 
 pub(crate) mod command;
+pub(crate) mod pending;
 pub(crate) mod state;
 
 use std::any::Any;
@@ -19,46 +21,47 @@ use crate::node::wire::{Message, MessageBody};
 use crate::node::{BodyHandler, MemberChange, Nanos, NodeSpec, Outbox};
 use crate::target::SplitMix64;
 
-pub(crate) fn change_members(change: &MemberChange) -> MessageBody {
+pub(crate) fn member_change_request(change: &MemberChange) -> MessageBody {
     match change {
         MemberChange::Add(node) => MessageBody::new("add_node").with("node", &**node),
         MemberChange::Remove(node) => MessageBody::new("remove_node").with("node", &**node),
     }
 }
 
-/// The initial members: those of the option `members`, or all nodes.
-pub(crate) fn members_of(
-    given: Option<&Vec<NodeId>>,
+/// Returns the initial members: the option `members` if set, or else all nodes. Fails if the option
+/// lists an unknown node.
+pub(crate) fn initial_members(
+    configured: Option<&Vec<NodeId>>,
     spec: &NodeSpec,
 ) -> Result<Vec<NodeId>, OptionError> {
-    let members = given.unwrap_or(&spec.nodes);
+    let members = configured.unwrap_or(&spec.nodes);
     match members.iter().find(|id| !spec.nodes.contains(*id)) {
-        Some(stranger) => {
-            let message = format!("{stranger} is none of the nodes");
+        Some(unknown) => {
+            let message = format!("{unknown} is not a node of this cluster");
             Err(OptionError::new("members", message))
         }
         None => Ok(members.clone()),
     }
 }
 
-/// Passes a message to a node: a peer's, or a client's, which is told of an error.
-pub(crate) fn receive<N, M: DeserializeOwned + Any + Clone>(
+/// Dispatches a message to the handler for peers or for clients. Only clients get error replies.
+pub(crate) fn dispatch_message<N, M: DeserializeOwned + Any + Clone>(
     node: &mut N,
     message: Message,
     is_peer: bool,
     now: Nanos,
     out: &mut Outbox,
-    hear: fn(&mut N, &NodeId, M, Nanos, &mut Outbox),
-    ask: BodyHandler<N>,
+    handle_peer: fn(&mut N, &NodeId, M, Nanos, &mut Outbox),
+    handle_client: BodyHandler<N>,
 ) {
     let Message { src, body, .. } = message;
     if is_peer {
-        // Malformed messages of peers get no answer: they could go back and forth.
-        if let Some(said) = body.hear() {
-            hear(node, &src, said, now, out);
+        // Ignore malformed messages from peers, since error replies could bounce back and forth.
+        if let Some(message) = body.into_typed() {
+            handle_peer(node, &src, message, now, out);
         }
     } else if body.kind() != "error"
-        && let Err(error) = ask(node, &src, &body, now, out)
+        && let Err(error) = handle_client(node, &src, &body, now, out)
     {
         out.send(&src, error.body().in_reply(body.msg_id()));
     }
@@ -68,7 +71,7 @@ pub(crate) fn receive<N, M: DeserializeOwned + Any + Clone>(
 /// Fowler, Noll and Vo, mixed as in SplitMix64).
 pub(crate) fn pseudo_random(node: &NodeId, counter: u64, bound: u64) -> u64 {
     let hash = fnv1a_hash_64(&[node.as_bytes(), &counter.to_le_bytes()].concat(), None);
-    SplitMix64::mix(hash) % bound.max(1)
+    SplitMix64::mix_bits(hash) % bound.max(1)
 }
 
 #[cfg(test)]
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scattered_numbers_differ_and_stay_below_their_bound() {
+    fn pseudo_random_numbers_differ_and_stay_below_their_bound() {
         let mut seen = std::collections::BTreeSet::new();
         for node in ["n1", "n2", "n3"] {
             for counter in 0..100 {

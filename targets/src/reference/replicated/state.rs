@@ -1,4 +1,4 @@
-//! The replicated state, which depends on the chosen commands alone.
+//! The replicated state machine. Its state depends only on the sequence of chosen commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,23 +11,24 @@ use super::command::{ReplicatedAction, ReplicatedCommand};
 use crate::node::wire::{ErrorCode, MessageBody, WireError, operation};
 
 const KEYS_MAX: usize = 100_000;
-/// The most commands of one origin that are remembered above the settled ones.
+/// The maximum number of applied commands that are remembered for deduplication, per originating
+/// node. Commands below that node's low-water mark (`settled`) do not count.
 const SESSION_MAX: usize = 50_000;
-/// How many of them one row of a snapshot contains.
-const SESSION_ROW: usize = 500;
+/// How many command numbers one snapshot row holds.
+const COMMANDS_PER_ROW: usize = 500;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ApplyOutcome {
     Value(Option<Scalar>),
     Done,
     Members(Vec<NodeId>),
-    /// It had no effect.
+    /// The command had no effect.
     Refused(WireError),
 }
 
 impl ApplyOutcome {
-    pub(crate) fn answer(self, act: &ReplicatedAction) -> MessageBody {
-        match (act, self) {
+    pub(crate) fn into_reply(self, action: &ReplicatedAction) -> MessageBody {
+        match (action, self) {
             (ReplicatedAction::Read { key }, Self::Value(value)) => {
                 operation::reply(&Operation::Read { key: key.clone() }, &Answer::Value(value))
             }
@@ -44,7 +45,8 @@ impl ApplyOutcome {
     }
 }
 
-/// The applied commands of one origin: those in `done`, and all below `settled`.
+/// The deduplication state for the commands of one originating node. A command is a duplicate if
+/// its number is in `done`, or below the low-water mark `settled`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct AppliedCommands {
     settled: u64,
@@ -52,16 +54,20 @@ struct AppliedCommands {
 }
 
 impl AppliedCommands {
-    fn is_over(&self, number: u64) -> bool {
+    fn is_duplicate(&self, number: u64) -> bool {
         number < self.settled || self.done.contains(&number)
     }
 
-    fn note(&mut self, number: u64, settled: u64) {
+    fn mark_applied(&mut self, number: u64, settled: u64) {
         self.done.insert(number);
+        // The originating node will never resend commands below `settled`, so their individual
+        // numbers can be dropped from `done`.
         if settled > self.settled {
             self.settled = settled;
             self.done = self.done.split_off(&settled);
         }
+        // If `done` exceeds its size limit, raise the low-water mark. That may discard a pending
+        // command as a duplicate, but never applies a command twice.
         while self.done.len() > SESSION_MAX
             && let Some(oldest) = self.done.pop_first()
         {
@@ -74,7 +80,8 @@ impl AppliedCommands {
 pub(crate) enum SnapshotRow {
     #[serde(rename = "v")]
     Value(Scalar, Scalar),
-    /// An origin, its settled commands, and some of its other applied ones.
+    /// Deduplication state: an originating node, its low-water mark (`settled`), and the numbers of
+    /// some of its applied commands above that mark.
     #[serde(rename = "s")]
     Session(NodeId, u64, Vec<u64>),
     #[serde(rename = "m")]
@@ -82,8 +89,9 @@ pub(crate) enum SnapshotRow {
 }
 
 impl SnapshotRow {
-    /// An upper bound of its size as JSON.
-    pub(crate) fn weight(&self) -> usize {
+    /// An upper bound on the row's size as JSON, in bytes.
+    pub(crate) fn max_json_size(&self) -> usize {
+        // A JSON escape takes at most six bytes per input byte.
         let bytes = |scalar: &Scalar| match scalar {
             Scalar::Int(_) => 0,
             Scalar::Text(text) => 6 * text.len(),
@@ -120,84 +128,93 @@ impl ReplicatedState {
     }
 
     /// Whether the command was applied, or must not be applied any more.
-    pub(crate) fn is_over(&self, origin: &NodeId, number: u64) -> bool {
+    pub(crate) fn is_duplicate(&self, origin: &NodeId, number: u64) -> bool {
         let session = self.sessions.get(origin);
-        session.is_some_and(|session| session.is_over(number))
+        session.is_some_and(|session| session.is_duplicate(number))
     }
 
-    /// Applies a chosen command. Returns `None` if it was applied before; with `again`, a planted bug,
-    /// it is applied once more.
-    pub(crate) fn apply(
+    /// Applies a chosen command. Returns `None` for a duplicate, unless `allow_duplicates` (a
+    /// planted bug) is set.
+    pub(crate) fn apply_command(
         &mut self,
         command: &ReplicatedCommand,
-        again: bool,
+        allow_duplicates: bool,
     ) -> Option<ApplyOutcome> {
         let ReplicatedCommand {
             origin,
             number,
             settled,
-            act,
+            action,
         } = command;
-        if self.is_over(origin, *number) && !again {
+        // A retried command can appear in the log twice. Applying it again could undo a later
+        // write, which breaks linearizability.
+        if self.is_duplicate(origin, *number) && !allow_duplicates {
             return None;
         }
         let session = self.sessions.entry(origin.clone()).or_default();
-        session.note(*number, *settled);
-        Some(self.act(act).unwrap_or_else(ApplyOutcome::Refused))
+        session.mark_applied(*number, *settled);
+        Some(
+            self.execute_action(action)
+                .unwrap_or_else(ApplyOutcome::Refused),
+        )
     }
 
-    fn act(&mut self, act: &ReplicatedAction) -> Result<ApplyOutcome, WireError> {
-        match act {
+    fn execute_action(&mut self, action: &ReplicatedAction) -> Result<ApplyOutcome, WireError> {
+        match action {
             ReplicatedAction::Read { key } => {
                 return Ok(ApplyOutcome::Value(self.values.get(key).cloned()));
             }
-            ReplicatedAction::Write { key, value } => self.write(key, value)?,
+            ReplicatedAction::Write { key, value } => self.write_value(key, value)?,
             ReplicatedAction::Cas { key, from, to } => {
-                let text = || format!("nothing was written to {key} yet");
-                let now = self.values.get(key);
-                let now = now.ok_or_else(|| WireError::new(ErrorCode::KeyDoesNotExist, text()))?;
-                if now != from {
-                    let text = format!("the value of {key} is {now}, not {from}");
+                let text = || format!("key {key} does not exist");
+                let current = self.values.get(key);
+                let current =
+                    current.ok_or_else(|| WireError::new(ErrorCode::KeyDoesNotExist, text()))?;
+                if current != from {
+                    let text = format!("the value of {key} is {current}, not {from}");
                     return Err(WireError::precondition(text));
                 }
-                self.write(key, to)?;
+                self.write_value(key, to)?;
             }
             ReplicatedAction::Add(_) | ReplicatedAction::Remove(_)
-                if act.change(&mut self.members) =>
+                if action.apply_member_change(&mut self.members) =>
             {
                 let members = self.members.iter().cloned().collect();
                 return Ok(ApplyOutcome::Members(members));
             }
             ReplicatedAction::Add(node) => {
-                let text = format!("{node} is a member already");
+                let text = format!("{node} is already a member");
                 return Err(WireError::precondition(text));
             }
             ReplicatedAction::Remove(node) => {
-                let text = format!("{node} is no member, or the only one");
+                let text =
+                    format!("can't remove {node}: it is not a member, or is the only member");
                 return Err(WireError::precondition(text));
             }
         }
         Ok(ApplyOutcome::Done)
     }
 
-    fn write(&mut self, key: &Scalar, value: &Scalar) -> Result<(), WireError> {
+    fn write_value(&mut self, key: &Scalar, value: &Scalar) -> Result<(), WireError> {
         if self.values.len() >= KEYS_MAX && !self.values.contains_key(key) {
-            let text = format!("there are {KEYS_MAX} keys already");
+            let text = format!("the store is full ({KEYS_MAX} keys)");
             return Err(WireError::unavailable(text));
         }
         self.values.insert(key.clone(), value.clone());
         Ok(())
     }
 
-    pub(crate) fn rows(&self) -> impl Iterator<Item = SnapshotRow> + '_ {
+    pub(crate) fn snapshot_rows(&self) -> impl Iterator<Item = SnapshotRow> + '_ {
         let members = self.members.iter().cloned().map(SnapshotRow::Member);
         let sessions = self.sessions.iter().flat_map(|(origin, session)| {
             let done: Vec<u64> = session.done.iter().copied().collect();
             let row =
                 |done: &[u64]| SnapshotRow::Session(origin.clone(), session.settled, done.to_vec());
-            // At least one row, even if there is nothing above the settled commands.
-            let first = row(done.get(..SESSION_ROW.min(done.len())).unwrap_or_default());
-            let rest: Vec<SnapshotRow> = done.chunks(SESSION_ROW).skip(1).map(row).collect();
+            // Emit at least one row even if `done` is empty, so that the `settled` mark is saved.
+            let first = row(done
+                .get(..COMMANDS_PER_ROW.min(done.len()))
+                .unwrap_or_default());
+            let rest: Vec<SnapshotRow> = done.chunks(COMMANDS_PER_ROW).skip(1).map(row).collect();
             std::iter::once(first).chain(rest)
         });
         let values = self.values.iter();
@@ -222,10 +239,11 @@ impl ReplicatedState {
     }
 }
 
-/// The maximum total weight of the rows in one part of a snapshot (a single row may be larger).
-const PART_WEIGHT_MAX: usize = 64 << 10;
+/// The maximum size of one part of a snapshot, in bytes. A part exceeds it only if it consists of a
+/// single larger row.
+const PART_BYTES_MAX: usize = 64 << 10;
 
-/// A replicated state in parts that fit into messages. `slot` is its position in the log.
+/// The state as of log position `slot`, split into parts that fit into messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateSnapshot {
     pub(crate) slot: u64,
@@ -233,15 +251,16 @@ pub(crate) struct StateSnapshot {
 }
 
 impl StateSnapshot {
-    pub(crate) fn of(state: &ReplicatedState, slot: u64) -> Self {
+    pub(crate) fn from_state(state: &ReplicatedState, slot: u64) -> Self {
         let mut parts: Vec<Vec<SnapshotRow>> = Vec::new();
-        let mut weight = PART_WEIGHT_MAX;
-        for row in state.rows() {
-            weight += row.weight();
-            match parts.last_mut().filter(|_| weight <= PART_WEIGHT_MAX) {
+        // Start as if a part were full, so that the first row opens a new one.
+        let mut size = PART_BYTES_MAX;
+        for row in state.snapshot_rows() {
+            size += row.max_json_size();
+            match parts.last_mut().filter(|_| size <= PART_BYTES_MAX) {
                 Some(part) => part.push(row),
                 None => {
-                    weight = row.weight();
+                    size = row.max_json_size();
                     parts.push(vec![row]);
                 }
             }
@@ -250,7 +269,7 @@ impl StateSnapshot {
         Self { slot, parts }
     }
 
-    pub(crate) fn state(&self) -> ReplicatedState {
+    pub(crate) fn to_state(&self) -> ReplicatedState {
         ReplicatedState::from_rows(self.parts.iter().flat_map(|part| part.iter()))
     }
 }
@@ -259,12 +278,12 @@ impl StateSnapshot {
 mod tests {
     use super::*;
 
-    fn command(number: u64, settled: u64, act: ReplicatedAction) -> ReplicatedCommand {
-        ReplicatedCommand::from(("n1".into(), number, settled, act))
+    fn command(number: u64, settled: u64, action: ReplicatedAction) -> ReplicatedCommand {
+        ReplicatedCommand::from(("n1".into(), number, settled, action))
     }
 
     #[test]
-    fn a_command_is_carried_out_once_unless_the_bug_is_there() {
+    fn a_duplicate_command_is_applied_only_with_the_planted_bug() {
         let write = |n: i64| ReplicatedAction::Write {
             key: "k".into(),
             value: n.into(),
@@ -272,27 +291,39 @@ mod tests {
         for bug in [false, true] {
             let mut state = ReplicatedState::new(["n1".into()]);
             let first = command(1, 0, write(1));
-            assert_eq!(state.apply(&first, bug), Some(ApplyOutcome::Done));
-            state.apply(&command(2, 0, write(2)), bug);
-            let again = state.apply(&first, bug);
+            assert_eq!(state.apply_command(&first, bug), Some(ApplyOutcome::Done));
+            state.apply_command(&command(2, 0, write(2)), bug);
+            let repeated = state.apply_command(&first, bug);
             let expected = if bug { 1 } else { 2 };
-            assert_eq!(again.is_none(), !bug);
+            assert_eq!(repeated.is_none(), !bug);
             assert_eq!(state.value(&"k".into()), Some(&expected.into()));
         }
     }
 
     #[test]
-    fn what_is_settled_is_forgotten_and_never_done_again() {
+    fn settled_commands_are_pruned_and_never_reapplied() {
         let mut state = ReplicatedState::new(["n1".into()]);
         let read = || ReplicatedAction::Read { key: "k".into() };
         for number in [5, 3, 9] {
-            assert!(state.apply(&command(number, 0, read()), false).is_some());
+            assert!(
+                state
+                    .apply_command(&command(number, 0, read()), false)
+                    .is_some()
+            );
         }
-        assert!(state.apply(&command(10, 9, read()), false).is_some());
+        assert!(
+            state
+                .apply_command(&command(10, 9, read()), false)
+                .is_some()
+        );
         let session = &state.sessions[&NodeId::from("n1")];
         assert_eq!(session.done, BTreeSet::from([9, 10]));
         for number in [3, 4, 8, 9, 10] {
-            assert!(state.apply(&command(number, 0, read()), false).is_none());
+            assert!(
+                state
+                    .apply_command(&command(number, 0, read()), false)
+                    .is_none()
+            );
         }
     }
 
@@ -304,29 +335,29 @@ mod tests {
             from: from.into(),
             to: to.into(),
         };
-        let code = |effect| match effect {
+        let code = |outcome| match outcome {
             Some(ApplyOutcome::Refused(error)) => Some(error.code),
             _ => None,
         };
-        let missing = state.apply(&command(1, 0, cas(1, 2)), false);
+        let missing = state.apply_command(&command(1, 0, cas(1, 2)), false);
         assert_eq!(code(missing), Some(ErrorCode::KeyDoesNotExist));
         let write = ReplicatedAction::Write {
             key: "k".into(),
             value: 1.into(),
         };
-        state.apply(&command(2, 0, write), false);
-        let other = state.apply(&command(3, 0, cas(3, 4)), false);
+        state.apply_command(&command(2, 0, write), false);
+        let other = state.apply_command(&command(3, 0, cas(3, 4)), false);
         assert_eq!(code(other), Some(ErrorCode::PreconditionFailed));
-        let done = state.apply(&command(4, 0, cas(1, 2)), false);
+        let done = state.apply_command(&command(4, 0, cas(1, 2)), false);
         assert_eq!(done, Some(ApplyOutcome::Done));
     }
 
     #[test]
     fn the_last_member_stays_and_no_member_joins_twice() {
         let mut state = ReplicatedState::new(["n1".into()]);
-        let mut refuses = |number, act| {
-            let effect = state.apply(&command(number, 0, act), false);
-            matches!(effect, Some(ApplyOutcome::Refused(_)))
+        let mut refuses = |number, action| {
+            let outcome = state.apply_command(&command(number, 0, action), false);
+            matches!(outcome, Some(ApplyOutcome::Refused(_)))
         };
         assert!(refuses(1, ReplicatedAction::Remove("n1".into())));
         assert!(refuses(2, ReplicatedAction::Add("n1".into())));
@@ -336,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_comes_back_from_its_rows() {
+    fn a_state_round_trips_through_snapshot_rows() {
         let mut state = ReplicatedState::new(["n1".into(), "n2".into()]);
         for number in 0..1_200 {
             let key = i64::try_from(number % 7).unwrap();
@@ -344,22 +375,22 @@ mod tests {
                 key: key.into(),
                 value: 1.into(),
             };
-            state.apply(&command(number, 0, write), false);
+            state.apply_command(&command(number, 0, write), false);
         }
         let read = ReplicatedAction::Read { key: 0.into() };
-        state.apply(&command(2_000, 2_001, read), false);
-        let rows: Vec<SnapshotRow> = state.rows().collect();
+        state.apply_command(&command(2_000, 2_001, read), false);
+        let rows: Vec<SnapshotRow> = state.snapshot_rows().collect();
         assert_eq!(ReplicatedState::from_rows(rows.iter()), state);
         for number in 3_000..4_200 {
-            state.apply(
+            state.apply_command(
                 &command(number, 0, ReplicatedAction::Read { key: 0.into() }),
                 false,
             );
         }
-        let rows: Vec<SnapshotRow> = state.rows().collect();
+        let rows: Vec<SnapshotRow> = state.snapshot_rows().collect();
         assert_eq!(ReplicatedState::from_rows(rows.iter()), state);
         for row in rows {
-            assert!(json!(row).to_string().len() <= row.weight());
+            assert!(json!(row).to_string().len() <= row.max_json_size());
         }
     }
 }

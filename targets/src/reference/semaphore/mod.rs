@@ -24,14 +24,14 @@ use crate::node::{
     Input, MILLISECOND, Machine, Nanos, NodeOptions, NodeSpec, Outbox, ReferenceTarget, Status,
     TopologyShape, configure,
 };
-use crate::reference::locks::{RelayNode, RequestOrigin, request_in};
-use crate::reference::target::{CRASHES, DAY_MS, planted_bugs, within};
+use crate::reference::locks::{RelayNode, RequestOrigin, extract_request};
+use crate::reference::target::{CRASHES, DAY_MS, int_in_range, planted_bugs};
 
-/// The semaphore, as a row of the catalogue.
+/// The `semaphore` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "semaphore",
     about: "counting semaphore with a coordinator, FIFO queue and leases",
-    claims: "permits are never over-granted, FIFO, no lost signals; available while the first \
+    claims: "no over-granted permits, FIFO grants, no lost signals; available while the first \
              node is up",
     operations: &[OperationKind::AcquirePermits, OperationKind::ReleasePermits],
     survives: CRASHES,
@@ -62,13 +62,13 @@ planted_bugs! {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
-    #[serde(deserialize_with = "within::<1, 1_000_000, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<1, 1_000_000, _, _>")]
     permits: u32,
     /// How long permits are held at most, in milliseconds.
-    #[serde(deserialize_with = "within::<1, DAY_MS, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<1, DAY_MS, _, _>")]
     lease_ms: u64,
-    /// How long a request waits in the queue, in milliseconds; less if its client says so.
-    #[serde(deserialize_with = "within::<1, DAY_MS, _, _>")]
+    /// How long a request waits in the queue, in milliseconds. A client may ask for less.
+    #[serde(deserialize_with = "int_in_range::<1, DAY_MS, _, _>")]
     wait_ms: u64,
 }
 
@@ -93,10 +93,10 @@ impl NodeOptions for Options {
             permits: self.permits,
             lease: self.lease_ms * MILLISECOND,
             wait: self.wait_ms * MILLISECOND,
-            bug: Bug::of(spec),
+            bug: Bug::from_spec(spec),
         };
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());
-        Ok(match RelayNode::of(spec) {
+        Ok(match RelayNode::from_spec(spec) {
             Some(relay) => Box::new(relay),
             None => Box::new(SemaphoreCoordinator::new(id, nodes, rules)),
         })
@@ -115,11 +115,12 @@ struct SemaphoreLogRecord {
 
 #[derive(Debug)]
 struct TimedSemaphore {
-    pool: SemaphoreState,
-    /// The number of its timer: its position in [`SemaphoreCoordinator::names`].
+    state: SemaphoreState,
+    /// The id of this semaphore's timer, which equals the semaphore's index in
+    /// [`SemaphoreCoordinator::names`].
     timer: u64,
-    /// When that timer is due, if it is set.
-    armed: Option<Nanos>,
+    /// When this semaphore's timer is due, or `None` if the timer is not set.
+    timer_deadline: Option<Nanos>,
 }
 
 /// The coordinator: owns all semaphores, answers requests, and logs what must survive a crash.
@@ -129,7 +130,7 @@ struct SemaphoreCoordinator {
     nodes: Vec<NodeId>,
     rules: SemaphoreRules,
     semaphores: BTreeMap<Scalar, TimedSemaphore>,
-    /// Every semaphore's name, in the order in which they were first asked for.
+    /// The names of all semaphores, in order of first use.
     names: Vec<Scalar>,
 }
 
@@ -144,34 +145,34 @@ impl SemaphoreCoordinator {
         }
     }
 
-    /// The semaphore of that name; a new one if it is asked for the first time.
-    fn entry(&mut self, name: &Scalar) -> &mut TimedSemaphore {
+    /// Returns the semaphore with this name, creating it on first use.
+    fn get_or_create(&mut self, name: &Scalar) -> &mut TimedSemaphore {
         self.semaphores.entry(name.clone()).or_insert_with(|| {
             self.names.push(name.clone());
             TimedSemaphore {
-                pool: SemaphoreState::default(),
+                state: SemaphoreState::default(),
                 timer: self.names.len() as u64 - 1,
-                armed: None,
+                timer_deadline: None,
             }
         })
     }
 
-    fn serve(
+    fn handle_client(
         &mut self,
         origin: &RequestOrigin,
         body: &MessageBody,
         now: Nanos,
         out: &mut Outbox,
     ) -> Result<(), WireError> {
-        let asked = operation::parse(body)?;
+        let operation = operation::parse(body)?;
         let rules = self.rules;
-        match &asked {
+        match &operation {
             Operation::AcquirePermits { key, permits } => {
-                self.check_room(key)?;
+                self.check_capacity(key)?;
                 let wait_ms: Option<u64> = body.field("wait_ms")?;
-                let patience = wait_ms.map(|ms| ms.saturating_mul(MILLISECOND));
-                self.change(key, now, out, |pool, _| {
-                    pool.acquire(origin.clone(), *permits, patience, now, &rules)
+                let timeout = wait_ms.map(|ms| ms.saturating_mul(MILLISECOND));
+                self.update_semaphore(key, now, out, |state, _| {
+                    state.enqueue_request(origin.clone(), *permits, timeout, now, &rules)
                 })
             }
             Operation::ReleasePermits {
@@ -179,14 +180,15 @@ impl SemaphoreCoordinator {
                 permits,
                 token,
             } => {
-                self.check_room(key)?;
+                self.check_capacity(key)?;
                 let token = token.ok_or_else(|| {
-                    WireError::precondition("a release needs the token of its permits")
+                    WireError::precondition("a release must include the token of the grant")
                 })?;
-                self.change(key, now, out, |pool, out| {
-                    let (token, claim) = pool.release(&origin.client, token, *permits, &rules)?;
-                    persist(key, token, claim, out);
-                    origin.answer(operation::reply(&asked, &Answer::Done), out);
+                self.update_semaphore(key, now, out, |state, out| {
+                    let (token, claim) =
+                        state.release_permits(&origin.client, token, *permits, &rules)?;
+                    persist_claim(key, token, claim, out);
+                    origin.send_reply(operation::reply(&operation, &Answer::Done), out);
                     Ok(())
                 })
             }
@@ -194,74 +196,85 @@ impl SemaphoreCoordinator {
         }
     }
 
-    fn check_room(&self, key: &Scalar) -> Result<(), WireError> {
+    fn check_capacity(&self, key: &Scalar) -> Result<(), WireError> {
         if self.names.len() < SEMAPHORES_MAX || self.semaphores.contains_key(key) {
             return Ok(());
         }
-        let text = format!("{SEMAPHORES_MAX} semaphores exist already");
+        let text = format!("too many semaphores (max {SEMAPHORES_MAX})");
         Err(WireError::new(ErrorCode::Abort, text))
     }
 
-    /// Changes a semaphore. Timeouts are handled before, and grants after the change.
-    fn change<T>(
+    /// Runs `apply` on the semaphore `name` and returns its result. Both before and after `apply`,
+    /// handles expired leases and timed-out requests, and grants free permits. Finally sets the
+    /// semaphore's timer.
+    fn update_semaphore<T>(
         &mut self,
         name: &Scalar,
         now: Nanos,
         out: &mut Outbox,
-        change: impl FnOnce(&mut SemaphoreState, &mut Outbox) -> T,
+        apply: impl FnOnce(&mut SemaphoreState, &mut Outbox) -> T,
     ) -> T {
         let rules = self.rules;
-        let entry = self.entry(name);
-        entry.settle(name, now, &rules, out);
-        let result = change(&mut entry.pool, out);
-        entry.settle(name, now, &rules, out);
-        if let Some(at) = entry.pool.next_deadline()
-            && entry.armed.is_none_or(|armed| at < armed)
+        let entry = self.get_or_create(name);
+        entry.expire_and_grant(name, now, &rules, out);
+        let result = apply(&mut entry.state, out);
+        entry.expire_and_grant(name, now, &rules, out);
+        // Timers cannot be cancelled, so set a new one only for an earlier deadline.
+        if let Some(deadline) = entry.state.next_deadline()
+            && entry.timer_deadline.is_none_or(|due| deadline < due)
         {
-            entry.armed = Some(at);
-            out.timer(at, entry.timer);
+            entry.timer_deadline = Some(deadline);
+            out.timer(deadline, entry.timer);
         }
         result
     }
 
-    fn timer(&mut self, timer: u64, now: Nanos, out: &mut Outbox) {
+    fn handle_timer(&mut self, timer: u64, now: Nanos, out: &mut Outbox) {
         let name = usize::try_from(timer).ok().and_then(|n| self.names.get(n));
         let Some(name) = name.cloned() else {
             return;
         };
-        let entry = self.entry(&name);
-        if entry.armed.is_some_and(|armed| armed <= now) {
-            entry.armed = None;
+        let entry = self.get_or_create(&name);
+        if entry.timer_deadline.is_some_and(|due| due <= now) {
+            entry.timer_deadline = None;
         }
-        self.change(&name, now, out, |_, _| {});
+        self.update_semaphore(&name, now, out, |_, _| {});
     }
 }
 
 impl TimedSemaphore {
-    /// Handles timeouts of leases and waits, and grants free permits.
-    fn settle(&mut self, name: &Scalar, now: Nanos, rules: &SemaphoreRules, out: &mut Outbox) {
-        let (lapsed, refused) = self.pool.expire(now);
-        for token in lapsed {
-            persist(name, token, None, out);
+    /// Reclaims expired leases, rejects timed-out requests, and grants free permits to the queue.
+    fn expire_and_grant(
+        &mut self,
+        name: &Scalar,
+        now: Nanos,
+        rules: &SemaphoreRules,
+        out: &mut Outbox,
+    ) {
+        let (expired, refused) = self.state.remove_expired(now);
+        for token in expired {
+            persist_claim(name, token, None, out);
         }
         for (origin, code) in refused {
-            let error = WireError::new(code, "the wait is over, and the request withdrawn");
-            origin.answer(error.body(), out);
+            let error = WireError::new(code, "timed out waiting for permits");
+            origin.send_reply(error.body(), out);
         }
-        while let Some((origin, token, claim)) = self.pool.grant(now, rules) {
-            let asked = Operation::AcquirePermits {
+        while let Some((origin, token, claim)) = self.state.try_grant_to_head(now, rules) {
+            let operation = Operation::AcquirePermits {
                 key: name.clone(),
                 permits: claim.permits,
             };
             let lease_ms = rules.lease / MILLISECOND;
             let answer = Answer::Grant(LockGrant { token, lease_ms });
-            persist(name, token, Some(claim), out);
-            origin.answer(operation::reply(&asked, &answer), out);
+            // The grant is durable before the reply leaves, so a restart cannot hand out the same
+            // permits again.
+            persist_claim(name, token, Some(claim), out);
+            origin.send_reply(operation::reply(&operation, &answer), out);
         }
     }
 }
 
-fn persist(semaphore: &Scalar, token: u64, claim: Option<PermitClaim>, out: &mut Outbox) {
+fn persist_claim(semaphore: &Scalar, token: u64, claim: Option<PermitClaim>, out: &mut Outbox) {
     let semaphore = semaphore.clone();
     out.persist(&SemaphoreLogRecord {
         semaphore,
@@ -273,8 +286,8 @@ fn persist(semaphore: &Scalar, token: u64, claim: Option<PermitClaim>, out: &mut
 impl Machine for SemaphoreCoordinator {
     fn recover(&mut self, record: &[u8]) -> serde_json::Result<()> {
         let record: SemaphoreLogRecord = serde_json::from_slice(record)?;
-        let entry = self.entry(&record.semaphore);
-        entry.pool.recover(record.token, record.claim);
+        let entry = self.get_or_create(&record.semaphore);
+        entry.state.restore_claim(record.token, record.claim);
         Ok(())
     }
 
@@ -283,18 +296,18 @@ impl Machine for SemaphoreCoordinator {
             Input::Start => {
                 let rules = self.rules;
                 for name in self.names.clone() {
-                    self.entry(&name).pool.restart_leases(now, &rules);
-                    self.change(&name, now, out, |_, _| {});
+                    self.get_or_create(&name).state.restart_leases(now, &rules);
+                    self.update_semaphore(&name, now, out, |_, _| {});
                 }
             }
             Input::Message(message) => {
-                if let Some((origin, body)) = request_in(message, &self.nodes, out)
-                    && let Err(error) = self.serve(&origin, &body, now, out)
+                if let Some((origin, body)) = extract_request(message, &self.nodes, out)
+                    && let Err(error) = self.handle_client(&origin, &body, now, out)
                 {
-                    origin.answer(error.body(), out);
+                    origin.send_reply(error.body(), out);
                 }
             }
-            Input::Timer(timer) => self.timer(timer, now, out),
+            Input::Timer(timer) => self.handle_timer(timer, now, out),
             Input::Link { .. } => {}
         }
     }
@@ -328,19 +341,20 @@ struct PermitClaim {
 #[derive(Clone, Debug)]
 struct PermitHold {
     claim: PermitClaim,
-    ends: Nanos,
+    expires_at: Nanos,
 }
 
 #[derive(Clone, Debug)]
 struct QueuedPermitRequest {
     origin: RequestOrigin,
     permits: u32,
-    until: Nanos,
-    /// Whether its client has a shorter timeout than others.
-    impatient: bool,
+    deadline: Nanos,
+    /// Whether the client asked for a shorter wait than the configured one.
+    has_short_timeout: bool,
 }
 
-/// A change to the permits of a token, to be persisted.
+/// A change to be logged: a grant's token, and the permits still held under it (`None` if there are
+/// none).
 type PermitChange = (u64, Option<PermitClaim>);
 
 #[derive(Clone, Debug, Default)]
@@ -349,142 +363,163 @@ struct SemaphoreState {
     token: u64,
     holds: BTreeMap<u64, PermitHold>,
     queue: VecDeque<QueuedPermitRequest>,
-    /// Releases while others waited, and whether the queue is stuck: for planted bugs.
+    /// For the planted bug `lost-signal`: the number of releases that happened while requests were
+    /// waiting.
     signals: u64,
-    asleep: bool,
+    /// For the planted bug `lost-signal`: whether granting is suspended until the next release.
+    is_stalled: bool,
 }
 
 impl SemaphoreState {
-    fn recover(&mut self, token: u64, claim: Option<PermitClaim>) {
+    fn restore_claim(&mut self, token: u64, claim: Option<PermitClaim>) {
+        // Tokens must keep increasing across restarts.
         self.token = self.token.max(token);
         match claim {
-            Some(claim) => drop(self.holds.insert(token, PermitHold { claim, ends: 0 })),
+            Some(claim) => drop(self.holds.insert(
+                token,
+                PermitHold {
+                    claim,
+                    expires_at: 0,
+                },
+            )),
             None => drop(self.holds.remove(&token)),
         }
     }
 
-    /// After a restart, holds get a full lease: nobody can have been promised more.
+    /// Gives every holder of permits a new full lease after a restart. This is safe, because any
+    /// lease promised before the crash expires earlier than the new one.
     fn restart_leases(&mut self, now: Nanos, rules: &SemaphoreRules) {
         for hold in self.holds.values_mut() {
-            hold.ends = now.saturating_add(rules.lease);
+            hold.expires_at = now.saturating_add(rules.lease);
         }
     }
 
-    fn acquire(
+    fn enqueue_request(
         &mut self,
         origin: RequestOrigin,
         permits: u32,
-        patience: Option<Nanos>,
+        timeout: Option<Nanos>,
         now: Nanos,
         rules: &SemaphoreRules,
     ) -> Result<(), WireError> {
+        // A request for more than the capacity could never be granted, and would block the queue.
         if permits == 0 || permits > rules.permits {
-            let text = format!("{permits} of {} permits can't be had", rules.permits);
+            let text = format!(
+                "can't acquire {permits} permits: the count must be from 1 to {}",
+                rules.permits
+            );
             return Err(WireError::precondition(text));
         }
         if self.queue.len() >= QUEUE_MAX {
-            let text = format!("{QUEUE_MAX} are waiting already");
+            let text = format!("the queue is full ({QUEUE_MAX} requests)");
             return Err(WireError::new(ErrorCode::Abort, text));
         }
-        let wait = patience.map_or(rules.wait, |patience| patience.min(rules.wait));
+        let wait = timeout.map_or(rules.wait, |timeout| timeout.min(rules.wait));
         self.queue.push_back(QueuedPermitRequest {
             origin,
             permits,
-            until: now.saturating_add(wait),
-            impatient: wait < rules.wait,
+            deadline: now.saturating_add(wait),
+            has_short_timeout: wait < rules.wait,
         });
         Ok(())
     }
 
-    fn release(
+    /// Releases some or all permits held under `token`. Returns the remaining claim, to be logged.
+    fn release_permits(
         &mut self,
         owner: &NodeId,
         token: u64,
         permits: u32,
         rules: &SemaphoreRules,
     ) -> Result<PermitChange, WireError> {
-        let held = self.holds.get_mut(&token).map(|hold| &mut hold.claim);
-        let held = held
+        let hold_claim = self.holds.get_mut(&token).map(|hold| &mut hold.claim);
+        let hold_claim = hold_claim
             .filter(|claim| claim.owner == *owner && (1..=claim.permits).contains(&permits))
             .ok_or_else(|| {
                 let text = format!("{owner} does not hold {permits} permits under token {token}");
                 WireError::precondition(text)
             })?;
-        held.permits -= permits;
-        let left = Some(held.clone()).filter(|claim| claim.permits > 0);
-        if left.is_none() {
+        hold_claim.permits -= permits;
+        let remaining = Some(hold_claim.clone()).filter(|claim| claim.permits > 0);
+        if remaining.is_none() {
             self.holds.remove(&token);
         }
         if rules.bug == Some(Bug::LostSignal) && !self.queue.is_empty() {
             self.signals += 1;
-            self.asleep = self.signals.is_multiple_of(3);
+            self.is_stalled = self.signals.is_multiple_of(3);
         }
-        Ok((token, left))
+        Ok((token, remaining))
     }
 
-    /// Ends expired leases and waits, never before their time. Returns the expired tokens, and the
-    /// refused requests with their errors.
-    fn expire(&mut self, now: Nanos) -> (Vec<u64>, Vec<(RequestOrigin, ErrorCode)>) {
-        let over = self.holds.iter().filter(|(_, hold)| hold.ends <= now);
-        let lapsed: Vec<u64> = over.map(|(token, _)| *token).collect();
-        for token in &lapsed {
+    /// Removes the holds and queued requests whose deadlines have passed. Returns the expired
+    /// tokens, and the timed-out requests with their error codes.
+    fn remove_expired(&mut self, now: Nanos) -> (Vec<u64>, Vec<(RequestOrigin, ErrorCode)>) {
+        let expired_holds = self.holds.iter().filter(|(_, hold)| hold.expires_at <= now);
+        let expired: Vec<u64> = expired_holds.map(|(token, _)| *token).collect();
+        for token in &expired {
             self.holds.remove(token);
         }
         let mut refused = Vec::new();
         self.queue.retain(|waiting| {
-            let over = waiting.until <= now;
-            if over {
-                let code = match waiting.impatient {
+            let is_expired = waiting.deadline <= now;
+            if is_expired {
+                // Use different error codes for a request that hit the client's own shorter
+                // timeout, and one that waited for the full configured time.
+                let code = match waiting.has_short_timeout {
                     true => ErrorCode::Abort,
                     false => ErrorCode::TemporarilyUnavailable,
                 };
                 refused.push((waiting.origin.clone(), code));
             }
-            !over
+            !is_expired
         });
-        self.asleep &= !self.queue.is_empty();
-        (lapsed, refused)
+        self.is_stalled &= !self.queue.is_empty();
+        (expired, refused)
     }
 
-    /// Grants the first request if there are enough permits. Returns client and hold.
-    fn grant(
+    /// Grants permits to the head of the queue if enough are free. Returns the client, the token
+    /// and the claim.
+    fn try_grant_to_head(
         &mut self,
         now: Nanos,
         rules: &SemaphoreRules,
     ) -> Option<(RequestOrigin, u64, PermitClaim)> {
-        let at = match rules.bug {
+        // Only the request at the head of the queue may be granted. If smaller requests could
+        // overtake a large one, the large one could starve.
+        let index = match rules.bug {
             Some(Bug::LifoWakeup) => self.queue.len().checked_sub(1)?,
             _ => 0,
         };
-        let permits = self.queue.get(at)?.permits;
-        let there_are = match rules.bug {
+        let permits = self.queue.get(index)?.permits;
+        let capacity = match rules.bug {
             Some(Bug::OverGrant) => rules.permits.saturating_add(1),
             _ => rules.permits,
         };
-        if self.asleep || self.held().saturating_add(permits) > there_are {
+        // The safety rule: the permits held never exceed the capacity.
+        if self.is_stalled || self.held_permits().saturating_add(permits) > capacity {
             return None;
         }
-        let next = self.queue.remove(at)?;
+        let next = self.queue.remove(index)?;
         self.token += 1;
         let owner = next.origin.client.clone();
         let claim = PermitClaim { owner, permits };
         let hold = PermitHold {
             claim: claim.clone(),
-            ends: now.saturating_add(rules.lease),
+            expires_at: now.saturating_add(rules.lease),
         };
         self.holds.insert(self.token, hold);
         Some((next.origin, self.token, claim))
     }
 
-    fn held(&self) -> u32 {
-        let held = self.holds.values().map(|hold| hold.claim.permits);
-        held.fold(0, u32::saturating_add)
+    fn held_permits(&self) -> u32 {
+        let permits = self.holds.values().map(|hold| hold.claim.permits);
+        permits.fold(0, u32::saturating_add)
     }
 
-    /// The next timeout: the end of a lease, or of a wait.
+    /// The earliest time at which a lease or a queued request expires.
     fn next_deadline(&self) -> Option<Nanos> {
-        let leases = self.holds.values().map(|hold| hold.ends);
-        let waits = self.queue.iter().map(|waiting| waiting.until);
+        let leases = self.holds.values().map(|hold| hold.expires_at);
+        let waits = self.queue.iter().map(|waiting| waiting.deadline);
         leases.chain(waits).min()
     }
 }

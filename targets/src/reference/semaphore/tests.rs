@@ -5,8 +5,8 @@ use crate::node::wire::MessageBody;
 use crate::node::{MILLISECOND, Machine};
 use crate::reference::locks::stage;
 
-/// A client's request: `acquire PERMITS WAIT_MS` or `release PERMITS TOKEN`.
-fn ask(kind: &str, numbers: &[u64]) -> MessageBody {
+/// Builds a client's request: `acquire PERMITS WAIT_MS` or `release PERMITS TOKEN`.
+fn request(kind: &str, numbers: &[u64]) -> MessageBody {
     let second = numbers.get(1).copied();
     let body = match kind {
         "acquire" => MessageBody::new("acquire_permits").with("wait_ms", second),
@@ -26,16 +26,16 @@ fn check(bug: Option<Bug>, scripts: &str) {
         let nodes = vec!["n1".into(), "n2".into()];
         Box::new(SemaphoreCoordinator::new("n1".into(), nodes, rules))
     };
-    stage::check(&coordinator, ask, scripts);
+    stage::check(&coordinator, request, scripts);
 }
 
 #[test]
-fn permits_are_granted_in_turn_and_never_more_than_there_are() {
+fn permits_are_granted_in_fifo_order_within_capacity() {
     check(None, SCRIPTS);
 }
 
 const SCRIPTS: &str = "
-    # Permits are granted while there are some and then in turn
+    # Permits are granted while available, then in FIFO order
     0 c1 acquire 2   -> c1:token 1
     1 c2 acquire 1   -> c2:token 2
     2 c3 acquire 2   ->
@@ -43,7 +43,7 @@ const SCRIPTS: &str = "
     4 c2 release 1 2 -> c2:ok
     5 c1 release 2 1 -> c1:ok c3:token 3 c4:token 4
 
-    # A request that waits in vain is refused and makes room for the next
+    # A request that times out is refused and unblocks the next
     0 c1 acquire 2     -> c1:token 1
     1 c2 acquire 3     ->
     9 c3 acquire 1     ->
@@ -54,7 +54,7 @@ const SCRIPTS: &str = "
     220 c5 acquire 4   -> c5:error 22
     220 c5 acquire 0   -> c5:error 22
 
-    # Permits are given back bit by bit by their owner under their token
+    # Only the owner may release permits, with its token, and may release some at a time
     0 c1 acquire 3   -> c1:token 1
     1 c2 release 1 1 -> c2:error 22
     1 c1 release 1 2 -> c1:error 22
@@ -67,14 +67,14 @@ const SCRIPTS: &str = "
     5 c1 release 1 1 -> c1:ok
     6 c1 release 1 1 -> c1:error 22
 
-    # Permits fall back at the end of their lease and not before
+    # Permits are reclaimed when their lease expires, and not before
     0 c1 acquire 3      -> c1:token 1
     900 c2 acquire 1    ->
     999 wait            ->
     1000 wait           -> c2:token 2
     1001 c1 release 3 1 -> c1:error 22
 
-    # What was granted survives a crash with a full lease and the queue does not
+    # Grants survive a crash with a full lease; the queue does not
     0 c1 acquire 2     -> c1:token 1
     1 c2 acquire 1     -> c2:token 2
     2 c3 acquire 1     ->
@@ -91,9 +91,9 @@ const SCRIPTS: &str = "
     1100 wait          -> c7:token 5
 ";
 
-/// With the bug, the last line of each script has another answer.
+/// With the bug, the last line of each script gets a different reply.
 #[test]
-fn each_planted_bug_shows() {
+fn each_planted_bug_changes_a_reply() {
     let lost_signal = "0 c1 acquire 3   -> c1:token 1
                        1 c2 acquire 1   ->
                        2 c3 acquire 1   ->
@@ -103,11 +103,11 @@ fn each_planted_bug_shows() {
                        6 c1 release 1 1 ->";
     let over_grant = "0 c1 acquire 3 -> c1:token 1
                       1 c2 acquire 1 ->";
-    for (bug, script, right, wrong) in [
+    for (bug, script, correct, buggy) in [
         (Bug::OverGrant, over_grant, "", "c2:token 2"),
         (Bug::LostSignal, lost_signal, "c1:ok c4:token 4", "c1:ok"),
     ] {
-        check(None, &format!("# No bug\n{script} {right}"));
-        check(Some(bug), &format!("# {bug:?}\n{script} {wrong}"));
+        check(None, &format!("# No bug\n{script} {correct}"));
+        check(Some(bug), &format!("# {bug:?}\n{script} {buggy}"));
     }
 }

@@ -1,10 +1,9 @@
-//! The steps of a transaction as values, for targets that store registers, lists and accounts under
-//! keys.
+//! Transactions as lists of single-key steps, for targets that store registers, lists and accounts.
 //!
-//! A key is empty, or contains the value of a register or a list. The account `a` of the bank `b`
-//! is the key `b/a`. Until its first transfer, it has the opening balance of [`Bank`]. Every
-//! condition (the expected value of a compare-and-set, a sufficient balance) concerns a single key,
-//! so the node with that key can decide it alone.
+//! A key is empty, or contains the value of a register or a list. Account `a` of bank `b` is stored
+//! under the key `b/a`. Until its first transfer, an account has the opening balance configured in
+//! [`Bank`]. Every precondition (the expected value of a compare-and-set, a sufficient balance)
+//! concerns a single key, so the node that stores that key can evaluate it alone.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -16,14 +15,14 @@ pub use crate::target::Bank;
 
 const STEPS_MAX: usize = 1_024;
 const LIST_MAX: usize = 10_000;
-/// The most accounts of a bank.
+/// The maximum number of accounts in a bank.
 pub const ACCOUNTS_MAX: i64 = 1_000;
 
 /// The operations that [`Statement::parse`] understands.
 pub const OPERATIONS: [OperationKind; 7] = [Read, Write, Cas, Transfer, Balances, Txn, TableTxn];
 
 impl Bank {
-    fn account(self, bank: &Scalar, account: &Scalar) -> Result<Scalar, WireError> {
+    fn account_key(self, bank: &Scalar, account: &Scalar) -> Result<Scalar, WireError> {
         match account {
             Scalar::Int(n) if (0..self.accounts).contains(n) => Ok(format!("{bank}/{n}").into()),
             _ => {
@@ -34,12 +33,12 @@ impl Bank {
     }
 }
 
-/// One step on one key.
+/// One step of a transaction, which reads or changes a single key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "kebab-case")]
 #[allow(
     missing_docs,
-    reason = "the steps are described, and name their fields"
+    reason = "variants and fields need no docs: their names are self-explanatory"
 )]
 pub enum TransactionStep {
     Read {
@@ -53,7 +52,7 @@ pub enum TransactionStep {
         key: Scalar,
         value: Scalar,
     },
-    /// Takes an element out of a list that has it.
+    /// Removes an element from a list. Fails if the list does not contain it.
     Remove {
         key: Scalar,
         value: Scalar,
@@ -64,7 +63,7 @@ pub enum TransactionStep {
         from: Scalar,
         to: Scalar,
     },
-    /// Adds to a balance, which must not become negative. It is `opening` before the first change.
+    /// Adds to a balance, which must not become negative. A missing key has the balance `opening`.
     Add {
         key: Scalar,
         by: i64,
@@ -73,7 +72,7 @@ pub enum TransactionStep {
 }
 
 impl TransactionStep {
-    /// The key.
+    /// The key that this step reads or changes.
     pub const fn key(&self) -> &Scalar {
         match self {
             Self::Read { key }
@@ -85,57 +84,60 @@ impl TransactionStep {
         }
     }
 
-    /// Whether it changes the key.
+    /// Whether this step changes its key.
     pub const fn writes(&self) -> bool {
         !matches!(self, Self::Read { .. })
     }
 
-    /// Whether it depends on the current value of the key.
+    /// Whether this step depends on the current value of its key.
     pub const fn reads(&self) -> bool {
         !matches!(self, Self::Write { .. } | Self::Append { .. })
     }
 
-    /// The value of the key after the step.
+    /// Returns the value of the key after this step, given its `current` value.
     ///
     /// # Errors
-    /// A definite error, if the step is impossible. The transaction then has no effect.
-    pub fn applied(&self, held: &ReadObservation) -> Result<ReadObservation, WireError> {
-        match (self, held) {
-            (Self::Read { .. }, held) => Ok(held.clone()),
+    /// A definite error, if the step's precondition does not hold or the key has the wrong type of
+    /// value. The transaction then has no effect.
+    pub fn applied(&self, current: &ReadObservation) -> Result<ReadObservation, WireError> {
+        match (self, current) {
+            (Self::Read { .. }, current) => Ok(current.clone()),
             (Self::Write { value, .. }, _) => Ok(ReadObservation::Value(value.clone())),
-            (Self::Cas { from, to, .. }, ReadObservation::Value(held)) if held == from => {
+            (Self::Cas { from, to, .. }, ReadObservation::Value(current)) if current == from => {
                 Ok(ReadObservation::Value(to.clone()))
             }
-            (Self::Cas { key, from, .. }, held) => Err(WireError::precondition(format!(
-                "{key} holds {held}, not {from}"
+            (Self::Cas { key, from, .. }, current) => Err(WireError::precondition(format!(
+                "{key} holds {current}, not {from}"
             ))),
             (Self::Append { value, .. }, ReadObservation::Nothing) => {
                 Ok(ReadObservation::List(vec![value.clone()]))
             }
             (Self::Append { value, .. }, ReadObservation::List(list)) if list.len() < LIST_MAX => {
-                let more = std::iter::once(value);
+                let appended = std::iter::once(value);
                 Ok(ReadObservation::List(
-                    list.iter().chain(more).cloned().collect(),
+                    list.iter().chain(appended).cloned().collect(),
                 ))
             }
             (Self::Remove { value, .. }, ReadObservation::List(list)) if list.contains(value) => {
-                let left = list.iter().filter(|element| *element != value);
-                Ok(ReadObservation::List(left.cloned().collect()))
+                let remaining = list.iter().filter(|element| *element != value);
+                Ok(ReadObservation::List(remaining.cloned().collect()))
             }
-            (Self::Remove { key, value }, _) => {
-                Err(WireError::precondition(format!("{key} has no {value}")))
-            }
-            (Self::Append { key, .. }, _) => Err(WireError::precondition(format!(
-                "{key} is no list, or one of {LIST_MAX} elements"
+            (Self::Remove { key, value }, _) => Err(WireError::precondition(format!(
+                "the list {key} does not contain {value}"
             ))),
-            (Self::Add { key, by, opening }, held) => {
-                let balance = balance(held, *opening);
+            (Self::Append { key, .. }, _) => Err(WireError::precondition(format!(
+                "can't append to {key}: it is not a list, or already has {LIST_MAX} elements"
+            ))),
+            (Self::Add { key, by, opening }, current) => {
+                let balance = account_balance(current, *opening);
                 let sum = balance.and_then(|balance| balance.checked_add(*by));
                 match sum.filter(|sum| *sum >= 0) {
                     Some(sum) => Ok(ReadObservation::Value(sum.into())),
                     None => {
-                        let held = balance.map_or_else(|| held.to_string(), |it| it.to_string());
-                        let text = format!("{key} holds {held}, to which {by} can't be added");
+                        let current = balance
+                            .map_or_else(|| current.to_string(), |amount| amount.to_string());
+                        let text =
+                            format!("can't add {by} to the balance of {key}, which is {current}");
                         Err(WireError::precondition(text))
                     }
                 }
@@ -144,16 +146,17 @@ impl TransactionStep {
     }
 }
 
-/// The balance of an account; `None` if it is not a number.
-const fn balance(held: &ReadObservation, opening: i64) -> Option<i64> {
-    match held {
+/// The balance of an account with the value `current`: `opening` if it is unset, `None` if it is
+/// not a number.
+const fn account_balance(current: &ReadObservation, opening: i64) -> Option<i64> {
+    match current {
         ReadObservation::Nothing => Some(opening),
         ReadObservation::Value(Scalar::Int(n)) => Some(*n),
         _ => None,
     }
 }
 
-/// A client's request as steps.
+/// A client's request, translated into steps.
 #[derive(Clone, Debug)]
 pub struct Statement {
     operation: Operation,
@@ -166,13 +169,13 @@ impl Statement {
     /// Parses a request.
     ///
     /// # Errors
-    /// A definite error, if it is not one of [`OPERATIONS`], malformed, or names accounts that do
-    /// not exist.
+    /// A definite error, if the request is not one of [`OPERATIONS`], is malformed, or refers to an
+    /// account that does not exist.
     pub fn parse(body: &MessageBody, bank: Bank) -> Result<Self, WireError> {
         let operation = operation::parse(body)?;
-        let steps = steps(&operation, bank)?;
+        let steps = operation_to_steps(&operation, bank)?;
         if steps.len() > STEPS_MAX {
-            let text = format!("a transaction has at most {STEPS_MAX} steps");
+            let text = format!("a transaction must not exceed {STEPS_MAX} steps");
             return Err(WireError::malformed(text));
         }
         Ok(Self {
@@ -182,22 +185,26 @@ impl Statement {
         })
     }
 
-    /// The reply, from what each step found before it changed anything.
+    /// Builds the reply to the client. `seen` holds, for each step, the value that its key had
+    /// before the step ran.
     pub fn reply(&self, seen: &[ReadObservation]) -> MessageBody {
         let answer = match &self.operation {
             Operation::Read { .. } => match seen.first() {
                 Some(ReadObservation::List(_)) => {
-                    return WireError::precondition("it is a list, which only a txn reads").body();
+                    return WireError::precondition(
+                        "the key holds a list; read it in a transaction",
+                    )
+                    .body();
                 }
                 Some(ReadObservation::Value(value)) => Answer::Value(Some(value.clone())),
                 _ => Answer::Value(None),
             },
-            Operation::Txn { micros } => Answer::Txn(answered(micros, seen)),
-            Operation::TableTxn { steps } => Answer::TableTxn(found(steps, seen)),
+            Operation::Txn { micros } => Answer::Txn(fill_read_results(micros, seen)),
+            Operation::TableTxn { steps } => Answer::TableTxn(fill_select_results(steps, seen)),
             Operation::Balances { .. } => {
                 let opening = self.bank.balance;
-                let held = seen.iter().map(|held| balance(held, opening));
-                Answer::Balances((0..).map(Scalar::Int).zip(held).collect())
+                let current = seen.iter().map(|current| account_balance(current, opening));
+                Answer::Balances((0..).map(Scalar::Int).zip(current).collect())
             }
             _ => Answer::Done,
         };
@@ -205,14 +212,17 @@ impl Statement {
     }
 }
 
-fn steps(operation: &Operation, bank: Bank) -> Result<Vec<TransactionStep>, WireError> {
-    let one = |step| Ok(vec![step]);
+fn operation_to_steps(
+    operation: &Operation,
+    bank: Bank,
+) -> Result<Vec<TransactionStep>, WireError> {
+    let single = |step| Ok(vec![step]);
     match operation.clone() {
-        Operation::Read { key } => one(TransactionStep::Read { key }),
-        Operation::Write { key, value } => one(TransactionStep::Write { key, value }),
-        Operation::Cas { key, from, to } => one(TransactionStep::Cas { key, from, to }),
-        Operation::Txn { micros } => Ok(micros.into_iter().map(step).collect()),
-        Operation::TableTxn { steps } => Ok(steps.into_iter().map(on_class).collect()),
+        Operation::Read { key } => single(TransactionStep::Read { key }),
+        Operation::Write { key, value } => single(TransactionStep::Write { key, value }),
+        Operation::Cas { key, from, to } => single(TransactionStep::Cas { key, from, to }),
+        Operation::Txn { micros } => Ok(micros.into_iter().map(micro_op_to_step).collect()),
+        Operation::TableTxn { steps } => Ok(steps.into_iter().map(table_step_to_step).collect()),
         Operation::Transfer { amount, .. } if amount < 0 => {
             Err(WireError::malformed("the amount must not be negative"))
         }
@@ -223,26 +233,27 @@ fn steps(operation: &Operation, bank: Bank) -> Result<Vec<TransactionStep>, Wire
             amount,
         } => {
             let add = |account, by| {
-                let (key, opening) = (bank.account(&key, account)?, bank.balance);
+                let (key, opening) = (bank.account_key(&key, account)?, bank.balance);
                 Ok(TransactionStep::Add { key, by, opening })
             };
+            // The debit fails if the balance is too low, which aborts the credit with it.
             Ok(vec![add(&from, -amount)?, add(&to, amount)?])
         }
         Operation::Balances { key } => {
             let read = |n| {
-                let key = bank.account(&key, &Scalar::Int(n))?;
+                let key = bank.account_key(&key, &Scalar::Int(n))?;
                 Ok(TransactionStep::Read { key })
             };
             (0..bank.accounts).map(read).collect()
         }
         other => Err(WireError::new(
             ErrorCode::NotSupported,
-            format!("no transaction does a {}", other.kind()),
+            format!("operation {} is not supported by this target", other.kind()),
         )),
     }
 }
 
-fn step(micro: MicroOp) -> TransactionStep {
+fn micro_op_to_step(micro: MicroOp) -> TransactionStep {
     match micro {
         MicroOp::Read { key, .. } => TransactionStep::Read { key },
         MicroOp::Append { key, value } => TransactionStep::Append { key, value },
@@ -250,8 +261,9 @@ fn step(micro: MicroOp) -> TransactionStep {
     }
 }
 
-/// A step on the list of all rows of a class.
-fn on_class(step: TableStep) -> TransactionStep {
+/// Converts a step of a table transaction (select, insert or delete) to a step on one key. All rows
+/// of one class, which is what a select's predicate matches, are stored as a list under one key.
+fn table_step_to_step(step: TableStep) -> TransactionStep {
     match step {
         TableStep::Select { class, .. } => TransactionStep::Read { key: class },
         TableStep::Insert { class, row } => TransactionStep::Append {
@@ -265,7 +277,7 @@ fn on_class(step: TableStep) -> TransactionStep {
     }
 }
 
-fn found(steps: &[TableStep], seen: &[ReadObservation]) -> Vec<TableStep> {
+fn fill_select_results(steps: &[TableStep], seen: &[ReadObservation]) -> Vec<TableStep> {
     let answer = |(step, seen): (&TableStep, &ReadObservation)| match (step, seen) {
         (TableStep::Select { class, .. }, seen) => TableStep::Select {
             class: class.clone(),
@@ -279,7 +291,7 @@ fn found(steps: &[TableStep], seen: &[ReadObservation]) -> Vec<TableStep> {
     steps.iter().zip(seen).map(answer).collect()
 }
 
-fn answered(micros: &[MicroOp], seen: &[ReadObservation]) -> Vec<MicroOp> {
+fn fill_read_results(micros: &[MicroOp], seen: &[ReadObservation]) -> Vec<MicroOp> {
     let answer = |(micro, seen): (&MicroOp, &ReadObservation)| match micro {
         MicroOp::Read { key, .. } => MicroOp::Read {
             key: key.clone(),
@@ -290,7 +302,7 @@ fn answered(micros: &[MicroOp], seen: &[ReadObservation]) -> Vec<MicroOp> {
     micros.iter().zip(seen).map(answer).collect()
 }
 
-/// Values as JSON, for a field of a message.
+/// Converts values to JSON, for a field of a message.
 pub fn to_json(values: &impl Serialize) -> Json {
     serde_json::json!(values)
 }

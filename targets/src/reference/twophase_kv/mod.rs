@@ -9,17 +9,17 @@
 //! | message | from, to | fields | meaning |
 //! |---|---|---|---|
 //! | `prepare` | coordinator, participant | `txn`, `steps` | lock these keys, and vote on these steps |
-//! | `prepared` | back | `txn`, `seen` | a vote to commit, which is durable, and what each step found |
+//! | `prepared` | back | `txn`, `seen` | a durable vote to commit, with the value that each step observed |
 //! | `refused` | back | `txn`, `code`, `text` | a key is locked, or a condition does not hold |
 //! | `commit`, `abort` | coordinator, participant | `txn` | the decision |
 //! | `committed` | back | `txn` | the decision is durable: the coordinator may forget the transaction |
 //! | `inquire` | participant, coordinator | `txn` | asks for the decision on a prepared transaction |
 //!
-//! A transaction has committed when the coordinator's record of it is durable. Then its client gets
-//! the answer. Aborts are not recorded: if a participant asks for an unknown transaction, the
-//! answer is that it aborted. Locks are held from the vote to the decision, also through a crash.
-//! So transactions are strictly serializable, and take effect at the last vote. No transaction
-//! waits for a lock: it aborts if a key is locked (error 30), so there are no deadlocks.
+//! A transaction has committed once the coordinator's commit record is durable; its client then
+//! gets the reply. Aborts are not logged: if a participant inquires about an unknown transaction,
+//! the answer is that it aborted. Locks are held from the vote to the decision, even across a
+//! crash. So transactions are strictly serializable, and take effect at the last vote. No
+//! transaction waits for a lock: it aborts if a key is locked (error 30), so there are no deadlocks.
 //!
 //! Messages may be lost, duplicated and reordered: each is repeated until it is answered, and a
 //! participant that has executed a transaction refuses to prepare it again.
@@ -42,10 +42,10 @@ use tribunal_results::options::OptionError;
 
 use self::machine::TwoPhaseNode;
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
-use crate::reference::target::{CRASHES_AND_LOST_MESSAGES, UNLIMITED, planted_bugs, within};
+use crate::reference::target::{CRASHES_AND_LOST_MESSAGES, UNLIMITED, int_in_range, planted_bugs};
 use crate::reference::transaction::{ACCOUNTS_MAX, Bank, OPERATIONS};
 
-/// The partitioned store, as a row of the catalogue.
+/// The `twophase-kv` target.
 pub static TARGET: ReferenceTarget = ReferenceTarget {
     name: "twophase-kv",
     about: "partitioned store with two-phase commit over strict two-phase locking",
@@ -61,9 +61,9 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
-    #[serde(deserialize_with = "within::<1, ACCOUNTS_MAX, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<1, ACCOUNTS_MAX, _, _>")]
     accounts: i64,
-    #[serde(deserialize_with = "within::<0, UNLIMITED, _, _>")]
+    #[serde(deserialize_with = "int_in_range::<0, UNLIMITED, _, _>")]
     balance: i64,
 }
 
@@ -87,7 +87,7 @@ planted_bugs! {
     { workload: "bank", anomalies: &["wrong-total"] }
     CommitBeforeVotes {
         name: "commit-before-votes",
-        about: "a coordinator waits only for the votes of participants that return reads",
+        about: "a coordinator commits without waiting for the votes of write-only participants",
     }
     NoWal {
         name: "no-wal",
@@ -113,7 +113,7 @@ impl NodeOptions for Options {
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());
-        let node = TwoPhaseNode::new(id, nodes, self.bank(), Bug::of(spec));
+        let node = TwoPhaseNode::new(id, nodes, self.bank(), Bug::from_spec(spec));
         Ok(Box::new(node))
     }
 }

@@ -11,10 +11,11 @@ use crate::reference::transaction::TransactionStep;
 
 const PREPARED_MAX: usize = 10_000;
 const KEYS_MAX: usize = 1_000_000;
-/// How many committed transactions of each coordinator are remembered by number.
+/// How many committed transaction numbers are remembered per coordinator, to detect delayed
+/// `prepare` messages.
 const COMMITTED_MAX: usize = 1_000;
 
-/// A transaction: its coordinator, and its number there.
+/// Identifies a transaction by its coordinator and its number there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct TxnId {
     pub(super) coordinator: NodeId,
@@ -24,7 +25,7 @@ pub(super) struct TxnId {
 #[derive(Clone, Debug)]
 pub(super) struct PreparedTransaction {
     pub(super) steps: Vec<TransactionStep>,
-    /// When it was prepared, or the coordinator was last asked for the decision.
+    /// When the transaction was prepared, or when its coordinator was last asked for the decision.
     pub(super) since: Nanos,
 }
 
@@ -35,21 +36,23 @@ struct KeyLock {
     readers: BTreeSet<TxnId>,
 }
 
-/// Committed transactions of one coordinator. A late message must not execute them again.
+/// The transactions of one coordinator that have committed here. They are remembered so that a
+/// delayed `prepare` message does not execute them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CommittedTransactions {
-    /// Transactions up to this number are forgotten, and never prepared again.
+    /// Transactions up to this number are no longer remembered individually, and any `prepare` for
+    /// them is rejected.
     floor: u64,
     numbers: BTreeSet<u64>,
 }
 
 impl CommittedTransactions {
-    fn has(&self, number: u64) -> bool {
-        number <= self.floor || self.numbers.contains(&number)
+    fn contains(&self, txn_number: u64) -> bool {
+        txn_number <= self.floor || self.numbers.contains(&txn_number)
     }
 
-    fn note(&mut self, number: u64) {
-        self.numbers.insert(number);
+    fn mark_committed(&mut self, txn_number: u64) {
+        self.numbers.insert(txn_number);
         if self.numbers.len() > COMMITTED_MAX {
             self.floor = self.numbers.pop_first().unwrap_or(self.floor);
         }
@@ -62,7 +65,7 @@ pub(super) struct Participant {
     pub(super) prepared: BTreeMap<TxnId, PreparedTransaction>,
     pub(super) committed: BTreeMap<NodeId, CommittedTransactions>,
     locks: BTreeMap<Scalar, KeyLock>,
-    /// The planted bug: reads ignore locks, and see prepared writes.
+    /// Planted bug: reads ignore locks and see prepared writes.
     dirty_reads: bool,
 }
 
@@ -74,35 +77,44 @@ impl Participant {
         }
     }
 
-    /// Locks the keys of a transaction's steps, and executes the steps without changing the keys.
-    /// Returns what each step found, and whether the transaction is new. Locks are held until
-    /// [`end`](Self::end). No transaction waits for a lock, so there are no deadlocks. After an
-    /// error, the transaction must abort.
-    pub(super) fn prepare(
+    /// Locks a transaction's keys and runs its steps without applying them. Returns the value that
+    /// each step observed, and whether the transaction is new. Locks are held until
+    /// [`commit_or_abort`](Self::commit_or_abort). After an error, the transaction must abort.
+    pub(super) fn prepare_transaction(
         &mut self,
         id: &TxnId,
         steps: &[TransactionStep],
         now: Nanos,
     ) -> Result<(Vec<ReadObservation>, bool), WireError> {
-        if let Some(part) = self.prepared.get(id) {
-            return Ok((self.execute(&part.steps)?.0, false));
+        // A retransmitted `prepare` gets the same vote: the locks have kept the values unchanged.
+        if let Some(txn) = self.prepared.get(id) {
+            return Ok((self.evaluate_steps(&txn.steps)?.0, false));
         }
+        // A delayed `prepare` must not run a committed transaction a second time.
         let committed = self.committed.get(&id.coordinator);
-        if committed.is_some_and(|committed| committed.has(id.number)) {
-            return Err(conflict("it has ended already"));
+        if committed.is_some_and(|committed| committed.contains(id.number)) {
+            return Err(conflict_error("the transaction has already completed"));
         }
-        if let Some(step) = steps.iter().find(|step| self.is_locked(step)) {
-            return Err(conflict(&format!("{} is locked", step.key())));
+        // No-wait locking: vote no instead of waiting, so there are no deadlocks.
+        if let Some(step) = steps.iter().find(|step| self.has_lock_conflict(step)) {
+            return Err(conflict_error(&format!("{} is locked", step.key())));
         }
         if self.prepared.len() >= PREPARED_MAX || self.data.len() >= KEYS_MAX {
-            return Err(conflict("too many keys, or transactions in doubt"));
+            return Err(conflict_error(
+                "the limit on keys or on in-doubt transactions is reached",
+            ));
         }
-        let (seen, _) = self.execute(steps)?;
-        self.add_prepared(id.clone(), steps.to_vec(), now);
+        let (seen, _) = self.evaluate_steps(steps)?;
+        self.lock_and_mark_prepared(id.clone(), steps.to_vec(), now);
         Ok((seen, true))
     }
 
-    pub(super) fn add_prepared(&mut self, id: TxnId, steps: Vec<TransactionStep>, now: Nanos) {
+    pub(super) fn lock_and_mark_prepared(
+        &mut self,
+        id: TxnId,
+        steps: Vec<TransactionStep>,
+        now: Nanos,
+    ) {
         for step in &steps {
             let dirty = self.dirty_reads && !step.writes();
             let lock = self.locks.entry(step.key().clone()).or_default();
@@ -116,26 +128,27 @@ impl Participant {
             .insert(id, PreparedTransaction { steps, since: now });
     }
 
-    /// Executes or drops a decided transaction. Returns whether it was prepared here.
-    pub(super) fn end(&mut self, id: &TxnId, commit: bool) -> bool {
-        let Some(part) = self.prepared.remove(id) else {
+    /// Commits or aborts a transaction. Returns whether it was prepared here.
+    pub(super) fn commit_or_abort(&mut self, id: &TxnId, commit: bool) -> bool {
+        let Some(txn) = self.prepared.remove(id) else {
             return false;
         };
         if commit {
             // The steps succeeded under the same locks before, so none fails now.
-            if let Ok((_, changed)) = self.execute(&part.steps) {
+            if let Ok((_, changed)) = self.evaluate_steps(&txn.steps) {
                 self.data.extend(changed);
             }
             let committed = self.committed.entry(id.coordinator.clone());
-            committed.or_default().note(id.number);
+            committed.or_default().mark_committed(id.number);
         }
-        for step in &part.steps {
-            self.unlock(step.key(), id);
+        // Strict two-phase locking: locks are released only after the decision.
+        for step in &txn.steps {
+            self.unlock_key(step.key(), id);
         }
         true
     }
 
-    fn unlock(&mut self, key: &Scalar, id: &TxnId) {
+    fn unlock_key(&mut self, key: &Scalar, id: &TxnId) {
         let Some(lock) = self.locks.get_mut(key) else {
             return;
         };
@@ -146,7 +159,7 @@ impl Participant {
         }
     }
 
-    fn is_locked(&self, step: &TransactionStep) -> bool {
+    fn has_lock_conflict(&self, step: &TransactionStep) -> bool {
         let Some(lock) = self.locks.get(step.key()) else {
             return false;
         };
@@ -157,40 +170,41 @@ impl Participant {
         }
     }
 
-    /// What each step finds, and the final values of the keys.
-    fn execute(
+    /// Runs steps without changing the store. Returns the value that each observed, and the new
+    /// values of written keys.
+    fn evaluate_steps(
         &self,
         steps: &[TransactionStep],
     ) -> Result<(Vec<ReadObservation>, BTreeMap<Scalar, ReadObservation>), WireError> {
         let mut changed: BTreeMap<Scalar, ReadObservation> = BTreeMap::new();
         let mut seen = Vec::with_capacity(steps.len());
         for step in steps {
-            let held = match changed.get(step.key()) {
-                Some(held) => held.clone(),
-                None => self.held(step),
+            let value = match changed.get(step.key()) {
+                Some(value) => value.clone(),
+                None => self.current_value(step),
             };
             if step.writes() {
-                changed.insert(step.key().clone(), step.applied(&held)?);
+                changed.insert(step.key().clone(), step.applied(&value)?);
             }
-            seen.push(held);
+            seen.push(value);
         }
         Ok((seen, changed))
     }
 
-    fn held(&self, step: &TransactionStep) -> ReadObservation {
-        let mut held = self.data.get(step.key()).cloned().unwrap_or_default();
+    fn current_value(&self, step: &TransactionStep) -> ReadObservation {
+        let mut value = self.data.get(step.key()).cloned().unwrap_or_default();
         if !step.writes() && self.dirty_reads {
             let writer = self.locks.get(step.key()).and_then(|l| l.writer.as_ref());
-            let part = writer.and_then(|writer| self.prepared.get(writer));
-            let steps = part.into_iter().flat_map(|part| &part.steps);
+            let txn = writer.and_then(|writer| self.prepared.get(writer));
+            let steps = txn.into_iter().flat_map(|txn| &txn.steps);
             for other in steps.filter(|other| other.key() == step.key()) {
-                held = other.applied(&held).unwrap_or(held);
+                value = other.applied(&value).unwrap_or(value);
             }
         }
-        held
+        value
     }
 }
 
-fn conflict(why: &str) -> WireError {
-    WireError::new(ErrorCode::TxnConflict, why)
+fn conflict_error(reason: &str) -> WireError {
+    WireError::new(ErrorCode::TxnConflict, reason)
 }

@@ -1,4 +1,5 @@
-//! Where a SQL database is: an address, a file, or a program.
+//! Parses the location of a SQL database: a server URL, a SQLite file, or a program that opens the
+//! database.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -8,7 +9,7 @@ use tribunal_results::Reason;
 use super::program::SqlProgram;
 use super::server::SqlServer;
 use crate::systems::sql::{SqlConnection, SqlDialect, SqlUpsert};
-use crate::target::{Failure, Pending, locked};
+use crate::target::{Failure, Pending, lock_mutex};
 
 /// The first bytes of every SQLite file.
 const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
@@ -19,7 +20,7 @@ const SQLITE_SCRIPT: &str = include_str!("sqlite.py");
 pub struct SqlLevel {
     /// Its name in the database, such as `repeatable read`.
     pub name: String,
-    /// The statements.
+    /// The SQL statements that begin a transaction at this isolation level.
     pub begin: Vec<String>,
 }
 
@@ -31,13 +32,14 @@ enum SqlProtocol {
     Program,
 }
 
-/// A SQL database that runs already, or that a program opens.
+/// A SQL database that is already running, or that a program opens.
 pub struct SqlDatabase {
     protocol: SqlProtocol,
-    /// A URL, or the words of a program.
-    words: Vec<String>,
+    /// A URL, or a program with its arguments.
+    argv: Vec<String>,
     program: Mutex<Option<Arc<SqlProgram>>>,
-    /// Resolved for the first session: a stored plan must load without its certificates.
+    /// The server's connection settings. They are resolved on first use, so that a stored plan can
+    /// be loaded even if the certificate files that its URL names are missing.
     server: OnceLock<Result<SqlServer, Reason>>,
 }
 
@@ -52,33 +54,33 @@ impl std::fmt::Debug for SqlDatabase {
 }
 
 impl SqlDatabase {
-    /// The database at `postgres://…`, `mysql://…` or `sqlite:FILE`, in a SQLite file, or behind a
-    /// program.
+    /// Parses the address of a database: `postgres://…`, `mysql://…`, `sqlite:FILE`, the path of a
+    /// SQLite file, or the command line of a program.
     ///
     /// # Errors
-    /// What is wrong with the address.
+    /// The address is invalid.
     pub fn at(address: &str) -> Result<Self, String> {
         let scheme = address.split_once("://").map(|(scheme, _)| scheme);
-        let (protocol, words) = match scheme {
+        let (protocol, argv) = match scheme {
             Some("postgres" | "postgresql") => (SqlProtocol::Postgres, vec![address.to_owned()]),
             Some("mysql" | "mariadb") => (SqlProtocol::MySql, vec![address.to_owned()]),
             Some(other) if !other.contains(char::is_whitespace) => {
                 return Err(format!(
-                    "no database is known at `{other}://`; there are postgres://, mysql:// and \
-                     sqlite:FILE, and any other can have a program"
+                    "unknown database scheme `{other}://`; use postgres://, mysql:// or \
+                     sqlite:FILE, or give a program for any other database"
                 ));
             }
-            _ => match sqlite_file(address) {
+            _ => match sqlite_file_path(address) {
                 Some(file) => {
-                    let words = ["python3", "-c", SQLITE_SCRIPT, file];
-                    (SqlProtocol::Sqlite, words.map(str::to_owned).to_vec())
+                    let argv = ["python3", "-c", SQLITE_SCRIPT, file];
+                    (SqlProtocol::Sqlite, argv.map(str::to_owned).to_vec())
                 }
-                None => (SqlProtocol::Program, program(address)?),
+                None => (SqlProtocol::Program, parse_command_line(address)?),
             },
         };
         Ok(Self {
             protocol,
-            words,
+            argv,
             program: Mutex::default(),
             server: OnceLock::new(),
         })
@@ -86,37 +88,37 @@ impl SqlDatabase {
 
     /// The file of a SQLite database.
     pub fn file(&self) -> Option<&Path> {
-        let file = self.words.last().map(Path::new);
+        let file = self.argv.last().map(Path::new);
         file.filter(|_| self.protocol == SqlProtocol::Sqlite)
     }
 
-    /// The levels that its protocol has, the weakest first.
+    /// The isolation levels that the database supports, the weakest first.
     pub fn levels(&self) -> Vec<SqlLevel> {
         let level = |name: &str, begin: &[&str]| SqlLevel {
             name: name.to_owned(),
             begin: begin.iter().map(|it| it.replace("{level}", name)).collect(),
         };
-        let all = [
+        let names = [
             "read uncommitted",
             "read committed",
             "repeatable read",
             "serializable",
         ];
         match self.protocol {
-            // There, the first is the same as the second.
-            SqlProtocol::Postgres => (all[1..].iter())
+            // PostgreSQL treats `read uncommitted` as `read committed`.
+            SqlProtocol::Postgres => (names[1..].iter())
                 .map(|name| level(name, &["begin isolation level {level}"]))
                 .collect(),
             SqlProtocol::MySql => {
                 let begin = ["set transaction isolation level {level}", "begin"];
-                all.map(|name| level(name, &begin)).into()
+                names.map(|name| level(name, &begin)).into()
             }
             SqlProtocol::Sqlite => vec![level("serializable", &["begin"])],
             SqlProtocol::Program => vec![level("default", &["begin"])],
         }
     }
 
-    /// A statement that returns the version, if the protocol has one.
+    /// The SQL statement that returns the database's version.
     pub const fn version_query(&self) -> &'static str {
         match self.protocol {
             SqlProtocol::Sqlite => "select 'SQLite ' || sqlite_version()",
@@ -124,45 +126,51 @@ impl SqlDatabase {
         }
     }
 
-    pub(super) fn dialect(&self, begin: Vec<String>, prefix: &str) -> SqlDialect {
+    pub(super) fn sql_dialect(&self, begin: Vec<String>, prefix: &str) -> SqlDialect {
         let is_mysql = self.protocol == SqlProtocol::MySql;
         SqlDialect {
             begin,
             prefix: prefix.to_owned(),
-            upsert: SqlUpsert::Look { concat: is_mysql },
+            upsert: SqlUpsert::SelectFirst { concat: is_mysql },
             doubles_backslashes: is_mysql,
-            or_nothing: "",
+            or_ignore: "",
         }
     }
 
     /// Opens a session.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The connection failed, or the program cannot be started.
     pub fn open(&self) -> Pending<'_, Result<Box<dyn SqlConnection>, Reason>> {
-        // Boxed, so that the crates that call this do not compile the clients again.
+        // The future is boxed so that calling crates do not each compile the database clients again.
         Box::pin(self.connect())
     }
 
     async fn connect(&self) -> Result<Box<dyn SqlConnection>, Reason> {
-        let url = self.words.first().map(String::as_str).unwrap_or_default();
+        let url = self.argv.first().map(String::as_str).unwrap_or_default();
         match self.protocol {
-            SqlProtocol::Postgres => self.open_server(|| SqlServer::postgres(url)).await,
-            SqlProtocol::MySql => self.open_server(|| SqlServer::mysql(url)).await,
+            SqlProtocol::Postgres => {
+                self.connect_to_server(|| SqlServer::from_postgres_url(url))
+                    .await
+            }
+            SqlProtocol::MySql => {
+                self.connect_to_server(|| SqlServer::from_mysql_url(url))
+                    .await
+            }
             SqlProtocol::Sqlite | SqlProtocol::Program => {
                 let failed = |e: std::io::Error| Reason::new("no-connection", e.to_string());
-                let mut program = locked(&self.program);
-                let running = match program.take().filter(|it| !it.has_ended()) {
+                let mut program = lock_mutex(&self.program);
+                let running = match program.take().filter(|it| !it.has_exited()) {
                     Some(running) => running,
-                    None => Arc::new(SqlProgram::start(&self.words).map_err(failed)?),
+                    None => Arc::new(SqlProgram::start(&self.argv).map_err(failed)?),
                 };
-                let session = program.insert(running).open();
+                let session = program.insert(running).open_session();
                 Ok(Box::new(session))
             }
         }
     }
 
-    async fn open_server(
+    async fn connect_to_server(
         &self,
         resolve: impl FnOnce() -> Result<SqlServer, Reason>,
     ) -> Result<Box<dyn SqlConnection>, Reason> {
@@ -170,31 +178,32 @@ impl SqlDatabase {
         server.as_ref().map_err(Reason::clone)?.connect().await
     }
 
-    /// Ends its program, if it has one, so that others can open the files of the database. It starts
-    /// again when it is needed.
+    /// Stops the helper program through which the database is accessed, if there is one, so that
+    /// other processes can open the database files. The program is restarted when it is next
+    /// needed.
     pub async fn close(&self) {
-        let program = locked(&self.program).take();
+        let program = lock_mutex(&self.program).take();
         if let Some(program) = program.and_then(Arc::into_inner) {
-            program.end().await;
+            program.shut_down().await;
         }
     }
 
     /// Runs a statement in a session of its own.
     ///
     /// # Errors
-    /// Why it failed.
+    /// The connection or the statement failed.
     pub async fn run(&self, statement: &str) -> Result<Vec<super::SqlRow>, Reason> {
         let mut session = self.open().await?;
         session.run(statement).await.map_err(Failure::reason)
     }
 }
 
-fn sqlite_file(address: &str) -> Option<&str> {
-    let named = address.strip_prefix("sqlite:");
-    if let Some(file) = named {
+fn sqlite_file_path(address: &str) -> Option<&str> {
+    let explicit = address.strip_prefix("sqlite:");
+    if let Some(file) = explicit {
         return Some(file.strip_prefix("//").unwrap_or(file));
     }
-    let ending = Path::new(address).extension()?.to_str()?;
+    let extension = Path::new(address).extension()?.to_str()?;
     let has_magic = || {
         let start = std::fs::File::open(address).and_then(|mut file| {
             let mut start = [0; 16];
@@ -202,21 +211,22 @@ fn sqlite_file(address: &str) -> Option<&str> {
         });
         start.is_ok_and(|start| start == *SQLITE_MAGIC)
     };
-    let ending = ending.to_lowercase();
-    let is_file = ["db", "sqlite", "sqlite3"].contains(&ending.as_str()) && !address.contains(' ');
+    let extension = extension.to_lowercase();
+    let is_file =
+        ["db", "sqlite", "sqlite3"].contains(&extension.as_str()) && !address.contains(' ');
     (is_file || has_magic()).then_some(address)
 }
 
-/// The words of a program.
-fn program(address: &str) -> Result<Vec<String>, String> {
-    let words = shlex::split(address).filter(|words| !words.is_empty());
-    // The address is not quoted, since it may contain a password.
-    let words = words.ok_or("the database is neither an address nor a command")?;
+/// Splits a command line into the program and its arguments.
+fn parse_command_line(address: &str) -> Result<Vec<String>, String> {
+    let argv = shlex::split(address).filter(|argv| !argv.is_empty());
+    // The error message does not include the address, since the address may contain a password.
+    let argv = argv.ok_or("the database is neither a URL nor a valid command line")?;
     let is_setting = |word: &String| word.contains('=') && !word.contains('/');
-    if words.first().is_some_and(is_setting) {
+    if argv.first().is_some_and(is_setting) {
         return Err(
             "`name=value` is not supported as an address; write a URL such as postgres://…".into(),
         );
     }
-    Ok(words)
+    Ok(argv)
 }

@@ -1,14 +1,15 @@
-//! `sql`: a SQL database that runs already, by its address, its file, or a program that opens it.
+//! `sql`: an already running SQL database, given by its address, its file, or a program that opens
+//! it.
 //!
-//! It works in tables of its own, which a run creates at its beginning and drops at its end.
+//! A run uses its own tables, which it creates at the start and drops at the end.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `address` | finds out what is at an address, and opens sessions |
+//! | `address` | parses an address, and opens sessions |
 //! | `server` | sessions with PostgreSQL and MySQL servers |
 //! | `tables` | creates tables, and drops only those |
-//! | `program` | sessions by a program of the user's own |
-//! | `sqlite.py` | such a program for SQLite |
+//! | `program` | sessions through a user's program |
+//! | `sqlite.py` | the built-in program for SQLite |
 
 mod address;
 mod program;
@@ -32,7 +33,7 @@ use crate::systems::sql::{self, SqlDialect};
 pub use crate::systems::sql::{SqlConnection, SqlRow};
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
-/// The target.
+/// The target `sql`.
 pub static TARGET: Typed<RunningDatabase> = Typed::unconfigured();
 
 #[derive(Clone, Debug, Deserialize)]
@@ -45,12 +46,13 @@ struct Options {
     /// The statements that begin a transaction, instead of the usual ones for the level.
     #[serde(default)]
     begin: Vec<String>,
-    /// What the names of its tables begin with. The default differs in each run.
-    #[serde(default = "prefix")]
+    /// The prefix for the names of the tables that the run creates. The default is different in
+    /// each run.
+    #[serde(default = "default_prefix")]
     tables: String,
 }
 
-fn prefix() -> String {
+fn default_prefix() -> String {
     unique_table_name() + "_"
 }
 
@@ -86,30 +88,35 @@ const TABLES: [(&str, &str); 3] = [
     ),
 ];
 
-/// The level of that name; the strongest if none is given.
-fn level_of(
+/// Returns the isolation level with this name, or the strongest one if no name is given.
+fn select_isolation_level(
     database: &SqlDatabase,
     isolation: Option<String>,
     begin: Vec<String>,
 ) -> Result<SqlLevel, OptionError> {
     let mut levels = database.levels();
-    let wrong = |why: &str| OptionError::new("isolation", why);
+    let invalid = |message: &str| OptionError::new("isolation", message);
     let Some(name) = isolation.map(|name| name.replace('-', " ")) else {
-        return levels.pop().ok_or_else(|| wrong("there is none"));
+        return levels
+            .pop()
+            .ok_or_else(|| invalid("the database has no isolation levels"));
     };
     if !begin.is_empty() {
         return Ok(SqlLevel { name, begin });
     }
     let known: Vec<&str> = levels.iter().map(|level| level.name.as_str()).collect();
-    let why = format!("no level {name:?}; there are {}", known.join(", "));
+    let message = format!(
+        "unknown isolation level {name:?}; the levels are {}",
+        known.join(", ")
+    );
     let level = levels.into_iter().find(|level| level.name == name);
-    level.ok_or_else(|| wrong(&why))
+    level.ok_or_else(|| invalid(&message))
 }
 
 impl Configured for RunningDatabase {
     const FACTS: Facts = Facts {
         name: "sql",
-        about: "a SQL database that runs already, by its address, its file or a program",
+        about: "a SQL database that is already running, given as a URL, a file or a program",
         claims: "the isolation level set by its option `isolation`",
         operations: &[Txn, TableTxn],
         ..Facts::DEFAULT
@@ -123,8 +130,8 @@ impl Configured for RunningDatabase {
             tables,
         } = decode(options)?;
         let database =
-            SqlDatabase::at(&database).map_err(|why| OptionError::new("database", why))?;
-        let level = level_of(&database, isolation, begin)?;
+            SqlDatabase::at(&database).map_err(|reason| OptionError::new("database", reason))?;
+        let level = select_isolation_level(&database, isolation, begin)?;
         Ok(Self {
             database,
             level,
@@ -139,7 +146,10 @@ impl Configured for RunningDatabase {
     ) -> Result<Vec<tribunal_results::OperationKind>, OptionError> {
         match nodes {
             [_] => Ok(Self::FACTS.operations.to_vec()),
-            _ => Err(OptionError::new("", "it has one address: take `nodes: 1`")),
+            _ => Err(OptionError::new(
+                "",
+                "this target has a single address; set `nodes: 1`",
+            )),
         }
     }
 
@@ -151,7 +161,8 @@ impl Configured for RunningDatabase {
         assume.isolation = Some(self.level.name.replace(' ', "-"));
     }
 
-    /// Creates the tables. One that exists already is an error: it belongs to somebody.
+    /// Creates the run's tables. Fails if a table already exists, since this run does not own that
+    /// table.
     async fn reset(&self, _: &NodeSpec) -> io::Result<()> {
         for (name, columns) in TABLES {
             let name = format!("{}{name}", self.tables);
@@ -162,11 +173,11 @@ impl Configured for RunningDatabase {
     }
 
     async fn close(&self) {
-        // If the server is gone, nobody can drop them now.
+        // If the server is unreachable, the tables cannot be dropped and remain in the database.
         self.created.drop_all(&self.database).await;
     }
 
-    /// A process that only stands for the server.
+    /// Starts only a placeholder process, since the server is already running.
     fn launch(&self, _: &NodeSpec) -> Launch {
         Launch {
             program: Some("sleep".into()),
@@ -176,9 +187,9 @@ impl Configured for RunningDatabase {
     }
 
     async fn status(&self, _: Option<&NodeId>, _: SocketAddr) -> io::Result<Status> {
-        let ask = format!("select count(*) from {}lists", self.tables);
-        let answer = self.database.run(&ask).await;
-        answer.map_err(|why| io::Error::other(why.text))?;
+        let query = format!("select count(*) from {}lists", self.tables);
+        let answer = self.database.run(&query).await;
+        answer.map_err(|reason| io::Error::other(reason.text))?;
         Ok(Status::new(true, "server", ""))
     }
 
@@ -187,7 +198,7 @@ impl Configured for RunningDatabase {
             connection: self.database.open().await?,
             dialect: self
                 .database
-                .dialect(self.level.begin.clone(), &self.tables),
+                .sql_dialect(self.level.begin.clone(), &self.tables),
             is_usable: true,
         }))
     }
@@ -202,8 +213,9 @@ struct DatabaseClient {
 impl Client for DatabaseClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
         Box::pin(async move {
-            let outcome = sql::perform(&mut *self.connection, &self.dialect, operation).await;
-            // After a failed commit, nobody knows whether the transaction is still open.
+            let outcome =
+                sql::run_transaction(&mut *self.connection, &self.dialect, operation).await;
+            // After an indeterminate commit, the transaction may still be open.
             self.is_usable = !matches!(outcome, Outcome::Info(_)) && self.connection.is_usable();
             outcome
         })
@@ -221,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_tells_what_is_there() {
+    fn the_address_determines_the_protocol() {
         let levels = |address: &str| -> Vec<String> {
             let database = SqlDatabase::at(address).unwrap();
             database

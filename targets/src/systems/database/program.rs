@@ -1,4 +1,4 @@
-//! Sessions by a program: it reads a statement of a session from each line, and writes an answer for each.
+//! Sessions through a program, which reads one statement per line and writes one answer for each.
 //!
 //! A line is `{"session": 2, "sql": "select 1"}`; `"sql": null` ends the session. An answer is
 //! `{"session": 2, "rows": [[1]]}` or `{"session": 2, "error": "…"}`. An error of `commit` means that
@@ -21,10 +21,10 @@ use tokio::time::timeout;
 use tribunal_results::Reason;
 
 use crate::systems::sql::{SqlConnection, SqlRow};
-use crate::target::{Failure, Pending, locked};
+use crate::target::{Failure, Pending, lock_mutex};
 
-/// Statements that wait to be written. Each session has one at most.
-const WAITING_MAX: usize = 1_024;
+/// The maximum number of queued statements. Each session has at most one.
+const QUEUE_MAX: usize = 1_024;
 
 #[derive(Debug, Deserialize)]
 struct SqlAnswer {
@@ -35,12 +35,12 @@ struct SqlAnswer {
     unknown: bool,
 }
 
-/// The sessions that wait for an answer, or why there will be none.
+/// The sessions that wait for an answer, or the reason why the program no longer answers.
 type WaitingSessions = Mutex<Result<HashMap<u64, oneshot::Sender<SqlAnswer>>, String>>;
 
-const ENDED: &str = "the program has ended";
-/// How long a program may take to close its files after its last line.
-const END_WITHIN: Duration = Duration::from_secs(2);
+const ENDED: &str = "the database program has exited";
+/// How long a program may take to close its files after its input has ended.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running program, which is killed when this is dropped.
 #[derive(Debug)]
@@ -52,10 +52,10 @@ pub(super) struct SqlProgram {
 }
 
 impl SqlProgram {
-    pub(super) fn start(words: &[String]) -> io::Result<Self> {
-        let (program, args) = words
+    pub(super) fn start(argv: &[String]) -> io::Result<Self> {
+        let (program, args) = argv
             .split_first()
-            .ok_or_else(|| io::Error::other("there is no program"))?;
+            .ok_or_else(|| io::Error::other("the database command is empty"))?;
         let mut child = Command::new(program)
             .args(args)
             .stdin(Stdio::piped())
@@ -70,13 +70,13 @@ impl SqlProgram {
                 };
                 io::Error::new(e.kind(), format!("cannot start {program}: {e}{hint}"))
             })?;
-        let missing = || io::Error::other("a pipe to the program is missing");
+        let missing = || io::Error::other("cannot open the database program's standard streams");
         let stdin = child.stdin.take().ok_or_else(missing)?;
         let stdout = child.stdout.take().ok_or_else(missing)?;
-        let (lines, asked) = mpsc::channel(WAITING_MAX);
+        let (lines, queue) = mpsc::channel(QUEUE_MAX);
         let waiting: Arc<WaitingSessions> = Arc::new(Mutex::new(Ok(HashMap::new())));
-        tokio::spawn(write_lines(stdin, asked));
-        tokio::spawn(read_answers(stdout, Arc::clone(&waiting)));
+        tokio::spawn(write_lines(stdin, queue));
+        tokio::spawn(dispatch_responses(stdout, Arc::clone(&waiting)));
         Ok(Self {
             child,
             lines,
@@ -85,21 +85,21 @@ impl SqlProgram {
         })
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        locked(&self.waiting).is_err()
+    pub(super) fn has_exited(&self) -> bool {
+        lock_mutex(&self.waiting).is_err()
     }
 
-    /// Lets it end by itself, as its input does.
-    pub(super) async fn end(self) {
+    /// Closes the program's input, and waits for it to exit.
+    pub(super) async fn shut_down(self) {
         let Self {
             mut child, lines, ..
         } = self;
         drop(lines);
         // If it takes longer, it is killed.
-        let _late = timeout(END_WITHIN, child.wait()).await;
+        let _timed_out = timeout(EXIT_TIMEOUT, child.wait()).await;
     }
 
-    pub(super) fn open(self: &Arc<Self>) -> ProgramSession {
+    pub(super) fn open_session(self: &Arc<Self>) -> ProgramSession {
         ProgramSession {
             number: self.sessions.fetch_add(1, Ordering::Relaxed),
             program: Arc::clone(self),
@@ -108,54 +108,56 @@ impl SqlProgram {
     }
 }
 
-async fn write_lines(mut stdin: ChildStdin, mut asked: mpsc::Receiver<String>) {
-    while let Some(line) = asked.recv().await {
+async fn write_lines(mut stdin: ChildStdin, mut queue: mpsc::Receiver<String>) {
+    while let Some(line) = queue.recv().await {
         if stdin.write_all(line.as_bytes()).await.is_err() {
             return;
         }
     }
 }
 
-/// Reads an answer. Lines that do not begin with a brace are none; a program may print them.
-fn answer_of(line: &str) -> Result<Option<SqlAnswer>, String> {
+/// Parses an answer. Lines that do not begin with a brace are other output, and are ignored.
+fn parse_response_line(line: &str) -> Result<Option<SqlAnswer>, String> {
     if !line.trim_start().starts_with('{') {
         return Ok(None);
     }
-    let wrong = |why: String| {
+    let invalid = |reason: String| {
         let start: String = line.chars().take(200).collect();
-        format!("the program answered `{start}`: {why}")
+        format!("the program answered `{start}`: {reason}")
     };
     match serde_json::from_str::<SqlAnswer>(line) {
-        Err(e) => Err(wrong(e.to_string())),
-        Ok(answer) if answer.rows.is_none() && answer.error.is_none() => {
-            Err(wrong("it has neither `rows` nor `error`".to_owned()))
-        }
+        Err(e) => Err(invalid(e.to_string())),
+        Ok(answer) if answer.rows.is_none() && answer.error.is_none() => Err(invalid(
+            "the response has neither `rows` nor `error`".to_owned(),
+        )),
         Ok(answer) => Ok(Some(answer)),
     }
 }
 
-/// Hands the answers out. When the program ends, or writes nonsense, all that wait learn it.
-async fn read_answers(stdout: ChildStdout, waiting: Arc<WaitingSessions>) {
+/// Dispatches answers to sessions. When the program exits or writes an invalid answer, all waiting
+/// sessions fail.
+async fn dispatch_responses(stdout: ChildStdout, waiting: Arc<WaitingSessions>) {
     let mut lines = BufReader::new(stdout).lines();
-    let mut why = ENDED.to_owned();
+    let mut reason = ENDED.to_owned();
     while let Ok(Some(line)) = lines.next_line().await {
-        match answer_of(&line) {
+        match parse_response_line(&line) {
             Ok(None) => {}
             Ok(Some(answer)) => {
-                let mut all = locked(&waiting);
-                let sender = all.as_mut().ok();
-                if let Some(sender) = sender.and_then(|all| all.remove(&answer.session)) {
-                    // This fails if nobody waits any more.
-                    let _gone = sender.send(answer);
+                let mut sessions = lock_mutex(&waiting);
+                let sender = sessions.as_mut().ok();
+                if let Some(sender) = sender.and_then(|sessions| sessions.remove(&answer.session)) {
+                    // This fails if the session has stopped waiting.
+                    let _delivered = sender.send(answer);
                 }
             }
-            Err(wrong) => {
-                why = wrong;
+            Err(error) => {
+                reason = error;
                 break;
             }
         }
     }
-    *locked(&waiting) = Err(why);
+    // Dropping the senders wakes every waiting session.
+    *lock_mutex(&waiting) = Err(reason);
 }
 
 /// One session of the program.
@@ -163,22 +165,24 @@ async fn read_answers(stdout: ChildStdout, waiting: Arc<WaitingSessions>) {
 pub(super) struct ProgramSession {
     number: u64,
     program: Arc<SqlProgram>,
-    /// A transaction may still be open, which the next one would commit.
+    /// Whether the session must not be reused: a transaction may still be open, and the next
+    /// `commit` would commit its writes.
     is_spoiled: bool,
 }
 
 impl ProgramSession {
-    async fn ask(&self, statement: &str) -> Result<Vec<SqlRow>, Failure> {
+    async fn execute_statement(&self, statement: &str) -> Result<Vec<SqlRow>, Failure> {
         let (sender, answer) = oneshot::channel();
-        match &mut *locked(&self.program.waiting) {
+        match &mut *lock_mutex(&self.program.waiting) {
             Ok(waiting) => waiting.insert(self.number, sender),
-            Err(why) => return Err(Failure::not_sent(why)),
+            Err(reason) => return Err(Failure::not_sent(reason)),
         };
         let line = json!({ "session": self.number, "sql": statement }).to_string() + "\n";
         let sent = self.program.lines.send(line).await;
         sent.map_err(|_| Failure::not_sent(ENDED))?;
-        let ended = |_| match &*locked(&self.program.waiting) {
-            Err(why) => Failure::lost(why),
+        // From here on, the program may execute the statement even if it never answers.
+        let ended = |_| match &*lock_mutex(&self.program.waiting) {
+            Err(reason) => Failure::lost(reason),
             Ok(_) => Failure::lost(ENDED),
         };
         let SqlAnswer {
@@ -189,16 +193,17 @@ impl ProgramSession {
         } = answer.await.map_err(ended)?;
         match error {
             None => Ok((rows.iter().flatten())
-                .map(|row| row.iter().map(cell).collect())
+                .map(|row| row.iter().map(cell_to_text).collect())
                 .collect()),
+            // By the protocol, an error is definite unless the program marks it as unknown.
             Some(text) if unknown => Err(Failure::Unknown(Reason::new("unknown", text))),
             Some(text) => Err(Failure::Refused(Reason::new("refused", text))),
         }
     }
 }
 
-/// A cell as text, as the protocols of servers give it.
-fn cell(value: &Json) -> Option<String> {
+/// Converts a JSON cell to text, as a database server would return it; `None` for null.
+fn cell_to_text(value: &Json) -> Option<String> {
     match value {
         Json::Null => None,
         Json::String(text) => Some(text.clone()),
@@ -208,7 +213,7 @@ fn cell(value: &Json) -> Option<String> {
 
 impl SqlConnection for ProgramSession {
     fn run<'a>(&'a mut self, statement: &'a str) -> Pending<'a, Result<Vec<SqlRow>, Failure>> {
-        Box::pin(self.ask(statement))
+        Box::pin(self.execute_statement(statement))
     }
 
     fn spoil(&mut self) {
@@ -223,25 +228,25 @@ impl SqlConnection for ProgramSession {
 impl Drop for ProgramSession {
     fn drop(&mut self) {
         let line = json!({ "session": self.number, "sql": null }).to_string() + "\n";
-        // A program that does not read any more is killed soon.
+        // If the queue is full, the program has stopped reading and will be killed anyway.
         let _full = self.program.lines.try_send(line);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::answer_of;
+    use super::parse_response_line;
 
     #[test]
-    fn an_answer_is_told_from_what_a_program_prints() {
+    fn answers_are_distinguished_from_other_output() {
         for answer in [
             r#"{"session": 1, "rows": [[1, null]]}"#,
             r#"{"session": 1, "error": "no"}"#,
         ] {
-            assert_eq!(answer_of(answer).unwrap().unwrap().session, 1);
+            assert_eq!(parse_response_line(answer).unwrap().unwrap().session, 1);
         }
         for printed in ["", "ready", "[1]"] {
-            assert!(answer_of(printed).unwrap().is_none(), "{printed}");
+            assert!(parse_response_line(printed).unwrap().is_none(), "{printed}");
         }
         for wrong in [
             "{'session': 1, 'rows': []}",
@@ -252,8 +257,8 @@ mod tests {
             r#"{"session": 1, "sql": "commit"}"#,
             r#"{"session": 1, "rows""#,
         ] {
-            let why = answer_of(wrong).unwrap_err();
-            assert!(why.contains(wrong), "{why}");
+            let reason = parse_response_line(wrong).unwrap_err();
+            assert!(reason.contains(wrong), "{reason}");
         }
     }
 }

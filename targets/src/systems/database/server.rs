@@ -1,4 +1,4 @@
-//! A database server at a URL, for the protocols that this build has.
+//! A database server at a URL, for the protocols that this build supports.
 
 use tribunal_results::Reason;
 
@@ -8,7 +8,7 @@ use crate::systems::mariadb::MySqlLogin;
 use crate::systems::postgres::PostgresLogin;
 use crate::systems::sql::SqlConnection;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
-use crate::systems::sql::url::process_variable;
+use crate::systems::sql::url::read_env_variable;
 
 pub(super) enum SqlServer {
     #[cfg(feature = "postgres")]
@@ -19,27 +19,27 @@ pub(super) enum SqlServer {
 
 impl SqlServer {
     #[cfg(feature = "postgres")]
-    pub(super) fn postgres(url: &str) -> Result<Self, Reason> {
-        let login = PostgresLogin::from_url(url, &process_variable);
+    pub(super) fn from_postgres_url(url: &str) -> Result<Self, Reason> {
+        let login = PostgresLogin::from_url(url, &read_env_variable);
         let login = login.map_err(|text| Reason::new("wrong-address", text))?;
         Ok(Self::Postgres(login))
     }
 
     #[cfg(not(feature = "postgres"))]
-    pub(super) fn postgres(_: &str) -> Result<Self, Reason> {
+    pub(super) fn from_postgres_url(_: &str) -> Result<Self, Reason> {
         let text = "Tribunal was built without the feature `postgres`";
         Err(Reason::new("not-supported", text))
     }
 
     #[cfg(feature = "mariadb")]
-    pub(super) fn mysql(url: &str) -> Result<Self, Reason> {
-        let login = MySqlLogin::from_url(url, &process_variable);
+    pub(super) fn from_mysql_url(url: &str) -> Result<Self, Reason> {
+        let login = MySqlLogin::from_url(url, &read_env_variable);
         let login = login.map_err(|text| Reason::new("wrong-address", text))?;
         Ok(Self::MySql(Box::new(login)))
     }
 
     #[cfg(not(feature = "mariadb"))]
-    pub(super) fn mysql(_: &str) -> Result<Self, Reason> {
+    pub(super) fn from_mysql_url(_: &str) -> Result<Self, Reason> {
         let text = "Tribunal was built without the feature `mariadb`";
         Err(Reason::new("not-supported", text))
     }

@@ -1,4 +1,4 @@
-//! The tables that one run has created in a database that belongs to somebody else.
+//! The tables that a run has created in a database that it does not own.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
@@ -8,10 +8,10 @@ use tokio::time::timeout;
 use tribunal_results::Reason;
 
 use super::SqlDatabase;
-use crate::target::{Failure, locked};
+use crate::target::{Failure, lock_mutex};
 
-/// The limit for creating or dropping one table, including the connection.
-const STATEMENT_WITHIN: Duration = Duration::from_secs(15);
+/// The timeout for the statement that creates or drops one table.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns a name such as `tribunal_9a29b3c4`. It does not come from the run's seed, since two runs
 /// with the same seed may share a database. It is short, since Firebird 3 allows 31 characters.
@@ -20,8 +20,9 @@ pub fn unique_table_name() -> String {
     format!("tribunal_{:08x}", random as u32)
 }
 
-/// Creates tables, and drops only those. A table counts as created once the database has confirmed
-/// it: after a lost answer, it is safer to leave a table behind than to drop somebody else's.
+/// Creates tables, and later drops only the tables that it created. A table counts as created only
+/// once the database has confirmed the creation. If the response is lost, leaving the table behind
+/// is safer than dropping a table that might belong to someone else.
 #[derive(Debug, Default)]
 pub struct OwnedTables {
     names: Mutex<Vec<String>>,
@@ -38,48 +39,55 @@ impl OwnedTables {
         name: &str,
         columns: &str,
     ) -> Result<(), Reason> {
-        let created = run_bounded(database, &format!("create table {name} ({columns})")).await;
+        let created = run_with_timeout(database, &format!("create table {name} ({columns})")).await;
         created.map_err(|reason| {
             let text = format!("cannot create the table {name}: {}", reason.text);
             Reason::new(reason.code, text)
         })?;
-        locked(&self.names).push(name.to_owned());
+        lock_mutex(&self.names).push(name.to_owned());
         Ok(())
     }
 
-    /// Takes responsibility for a table that another part of this run will create.
+    /// Checks that the name is free, and registers it for cleanup. Another part of this run creates
+    /// the table later.
     ///
     /// # Errors
     /// The name is taken, or the database cannot create tables.
     pub async fn reserve(&self, database: &SqlDatabase, name: &str) -> Result<(), Reason> {
         self.create(database, name, "id integer").await?;
-        run_bounded(database, &format!("drop table {name}")).await
+        run_with_timeout(database, &format!("drop table {name}")).await
     }
 
     /// Tries to drop each table, and returns the names of those that may remain.
     pub async fn drop_all(&self, database: &SqlDatabase) -> Vec<String> {
-        let names = locked(&self.names).clone();
+        let names = lock_mutex(&self.names).clone();
         for name in names {
-            match run_bounded(database, &format!("drop table {name}")).await {
-                Ok(()) => locked(&self.names).retain(|other| *other != name),
-                // Each further table would only add its timeout.
+            match run_with_timeout(database, &format!("drop table {name}")).await {
+                Ok(()) => lock_mutex(&self.names).retain(|other| *other != name),
+                // The database is unreachable. Give up, since trying the remaining tables would
+                // only time out once for each.
                 Err(reason) if reason.code == "no-connection" => break,
                 Err(_) => {}
             }
         }
-        locked(&self.names).clone()
+        lock_mutex(&self.names).clone()
     }
 
-    /// Gives up responsibility for all tables, which their creator has dropped.
+    /// Forgets all registered tables without dropping them. Call this after another part of the run
+    /// has already dropped them.
     pub fn release(&self) {
-        locked(&self.names).clear();
+        lock_mutex(&self.names).clear();
     }
 }
 
-async fn run_bounded(database: &SqlDatabase, statement: &str) -> Result<(), Reason> {
-    let late = |_| Reason::new("no-connection", "the server does not answer");
-    // Connecting has a limit of its own, which the URL can set.
+async fn run_with_timeout(database: &SqlDatabase, statement: &str) -> Result<(), Reason> {
+    let timed_out = |_| Reason::new("no-connection", "the database did not respond in time");
+    // Connecting is not covered by `STATEMENT_TIMEOUT`: it has its own timeout, which the URL can
+    // set.
     let mut session = database.open().await?;
-    let answer = timeout(STATEMENT_WITHIN, session.run(statement)).await;
-    answer.map_err(late)?.map(drop).map_err(Failure::reason)
+    let answer = timeout(STATEMENT_TIMEOUT, session.run(statement)).await;
+    answer
+        .map_err(timed_out)?
+        .map(drop)
+        .map_err(Failure::reason)
 }

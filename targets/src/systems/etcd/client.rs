@@ -7,12 +7,13 @@ use std::time::Duration;
 use serde_json::json;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
-use super::gateway::{EtcdLock, Gateway, encoded};
+use super::gateway::{EtcdLock, Gateway, encode_base64};
 use super::{EtcdReadMode, Options, SetUpdateMode};
-use crate::systems::stored;
+use crate::systems::to_json_bytes;
 use crate::target::{Client, ClientSpec, Failure, Pending};
 
-/// Tickets for locks: etcd has no place in a queue before the lock itself is requested.
+/// The next ticket for a client that asks for its place in a lock's queue. etcd has no separate
+/// request for joining the queue, so this process numbers the tickets itself.
 static NEXT_TICKET: AtomicU64 = AtomicU64::new(1);
 
 pub(super) struct EtcdClient {
@@ -22,31 +23,34 @@ pub(super) struct EtcdClient {
     timeout: Duration,
 }
 
-pub(super) async fn open(options: Options, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
+pub(super) async fn open_client(
+    options: Options,
+    spec: &ClientSpec,
+) -> Result<Box<dyn Client>, Reason> {
     let (node, address) = (&spec.node, spec.address);
-    let lost = |e| Reason::new("no-connection", format!("{node} at {address}: {e}"));
+    let no_connection = |e| Reason::new("no-connection", format!("{node} at {address}: {e}"));
     Ok(Box::new(EtcdClient {
-        gateway: Gateway::open(address).await.map_err(lost)?,
+        gateway: Gateway::open(address).await.map_err(no_connection)?,
         address,
         options,
         timeout: spec.timeout,
     }))
 }
 
-fn refused(text: impl Into<String>) -> Failure {
-    Failure::Refused(Reason::new("precondition-failed", text))
+fn precondition_failed(message: impl Into<String>) -> Failure {
+    Failure::Refused(Reason::new("precondition-failed", message))
 }
 
-fn register(key: &Scalar) -> String {
+fn register_key(key: &Scalar) -> String {
     format!("register/{key}")
 }
 
-fn set(key: &Scalar) -> String {
+fn set_key(key: &Scalar) -> String {
     format!("set/{key}")
 }
 
-/// Parses a stored value. If it is not what clients store, the outcome is unknown.
-fn restored<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+/// Parses a stored value. Fails if it is not in the format that clients write.
+fn parse_stored_value<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(bytes).map_err(|e| {
         let text = format!("{e}: {}", String::from_utf8_lossy(bytes));
         Failure::bad_answer(text)
@@ -54,16 +58,19 @@ fn restored<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> 
 }
 
 impl EtcdClient {
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
-        let ended = match operation {
-            Operation::Read { key } => self.read(key).await,
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
+        let result = match operation {
+            Operation::Read { key } => self.read_register(key).await,
             Operation::Write { key, value } => {
-                let put = self.gateway.put(&register(key), &stored(value)).await;
+                let put = self
+                    .gateway
+                    .put_key(&register_key(key), &to_json_bytes(value))
+                    .await;
                 put.map(|()| Answer::Done)
             }
-            Operation::Cas { key, from, to } => self.cas(key, from, to).await,
-            Operation::Members { key } => self.members(key).await.map(Answer::Values),
-            Operation::Add { key, value } => self.add(key, value).await,
+            Operation::Cas { key, from, to } => self.compare_and_set(key, from, to).await,
+            Operation::Members { key } => self.read_set(key).await.map(Answer::Values),
+            Operation::Add { key, value } => self.add_to_set(key, value).await,
             Operation::Request { .. } => {
                 let ticket = NEXT_TICKET.fetch_add(1, Ordering::Relaxed);
                 Ok(Answer::Ticket(ticket))
@@ -71,55 +78,72 @@ impl EtcdClient {
             Operation::Acquire {
                 lock,
                 ticket: Some(_),
-            } => self.acquire(lock).await,
-            Operation::Renew { token, .. } => self.renew(*token).await,
+            } => self.acquire_and_confirm(lock).await,
+            Operation::Renew { token, .. } => self.renew_lease(*token).await,
             Operation::Release { lock, token } => {
-                let unlocked = self.gateway.unlock(&lock.to_string(), *token).await;
-                unlocked.and_then(|lasted| match lasted {
+                let unlocked = self.gateway.release_lock(&lock.to_string(), *token).await;
+                unlocked.and_then(|was_held| match was_held {
                     true => Ok(Answer::Done),
-                    false => Err(refused("its lease was gone")),
+                    false => Err(precondition_failed("the lock's lease no longer existed")),
                 })
             }
             _ => Err(Failure::unsupported(operation)),
         };
-        ended.map_or_else(|failure| failure.outcome(operation), Outcome::Ok)
+        result.map_or_else(|failure| failure.outcome(operation), Outcome::Ok)
     }
 
-    async fn read(&mut self, key: &Scalar) -> Result<Answer, Failure> {
+    async fn read_register(&mut self, key: &Scalar) -> Result<Answer, Failure> {
         let serializable = self.options.reads == EtcdReadMode::Serializable;
-        let value = self.gateway.value(&register(key), serializable).await?;
-        let value = value.map(|bytes| restored(&bytes)).transpose()?;
+        let value = self
+            .gateway
+            .read_key(&register_key(key), serializable)
+            .await?;
+        let value = value.map(|bytes| parse_stored_value(&bytes)).transpose()?;
         Ok(Answer::Value(value))
     }
 
-    async fn cas(&mut self, key: &Scalar, from: &Scalar, to: &Scalar) -> Result<Answer, Failure> {
-        let key = register(key);
-        let expected = encoded(stored(from));
-        let compare = json!({ "key": encoded(&key), "target": "VALUE", "result": "EQUAL", "value": expected });
-        match self.gateway.put_if(compare, &key, &stored(to)).await? {
+    async fn compare_and_set(
+        &mut self,
+        key: &Scalar,
+        from: &Scalar,
+        to: &Scalar,
+    ) -> Result<Answer, Failure> {
+        let key = register_key(key);
+        let expected = encode_base64(to_json_bytes(from));
+        let compare = json!({ "key": encode_base64(&key), "target": "VALUE", "result": "EQUAL", "value": expected });
+        match self
+            .gateway
+            .put_key_if(compare, &key, &to_json_bytes(to))
+            .await?
+        {
             true => Ok(Answer::Done),
-            false => Err(refused(format!("it does not hold {from}"))),
+            // etcd evaluated the comparison and skipped the put, so this is a definite failure.
+            false => Err(precondition_failed(format!(
+                "the current value is not {from}"
+            ))),
         }
     }
 
-    async fn members(&mut self, key: &Scalar) -> Result<Vec<Scalar>, Failure> {
+    async fn read_set(&mut self, key: &Scalar) -> Result<Vec<Scalar>, Failure> {
         let serializable = self.options.reads == EtcdReadMode::Serializable;
-        match self.gateway.value(&set(key), serializable).await? {
-            Some(bytes) => restored(&bytes),
+        match self.gateway.read_key(&set_key(key), serializable).await? {
+            Some(bytes) => parse_stored_value(&bytes),
             None => Ok(Vec::new()),
         }
     }
 
-    async fn acquire(&mut self, lock: &Scalar) -> Result<Answer, Failure> {
-        let held = self.lock(&lock.to_string()).await?;
+    async fn acquire_and_confirm(&mut self, lock: &Scalar) -> Result<Answer, Failure> {
+        let held = self.acquire_lock(&lock.to_string()).await?;
         let grant = self.gateway.confirm_lock(&held, self.options.trust).await?;
         Ok(Answer::Grant(grant))
     }
 
-    /// Acquires a lock. If the request was lost, the lease is revoked on another connection: then
-    /// the client definitely does not hold the lock.
-    async fn lock(&mut self, lock: &str) -> Result<EtcdLock, Failure> {
-        let locked = self.gateway.lock(lock, &self.options, self.timeout).await;
+    /// Acquires a lock. If the request is indeterminate, revokes its lease on a new connection.
+    async fn acquire_lock(&mut self, lock: &str) -> Result<EtcdLock, Failure> {
+        let locked = self
+            .gateway
+            .request_lock(lock, &self.options, self.timeout)
+            .await;
         let (lease, reason) = match locked {
             Ok(held) => return Ok(held),
             Err((lease, Failure::Unknown(reason))) => (lease, reason),
@@ -129,71 +153,81 @@ impl EtcdClient {
             return Err(Failure::Unknown(reason));
         };
         self.gateway = gateway;
-        Err(match self.gateway.revoke(lease).await {
+        // A lock cannot outlive its lease. Once the lease is revoked, the client neither holds the
+        // lock nor can get it later, so the failure is definite.
+        Err(match self.gateway.revoke_lease(lease).await {
             Ok(_) => Failure::Refused(reason),
             Err(_) => Failure::Unknown(reason),
         })
     }
 
-    async fn renew(&mut self, lease: u64) -> Result<Answer, Failure> {
-        let left = self.gateway.keep_alive(lease).await?;
-        let ttl = left.ok_or_else(|| refused("its lease is gone"))?;
+    async fn renew_lease(&mut self, lease: u64) -> Result<Answer, Failure> {
+        let remaining = self.gateway.renew_lease(lease).await?;
+        let ttl =
+            remaining.ok_or_else(|| precondition_failed("the lock's lease no longer exists"))?;
         Ok(Answer::Grant(tribunal_results::LockGrant {
             token: lease,
             lease_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         }))
     }
 
-    /// Adds an element under the lock of its set. Nothing is changed before the set is written back.
-    async fn add(&mut self, key: &Scalar, value: &Scalar) -> Result<Answer, Failure> {
-        let lock = set(key);
-        let held = self.lock(&lock).await.map_err(without_effect)?;
-        let ended = self.add_under(&held, key, value).await;
-        if !matches!(ended, Err(Failure::Unknown(_))) {
+    /// Adds an element under the lock of its set. Only the final write changes the set, so every
+    /// earlier failure is definite.
+    async fn add_to_set(&mut self, key: &Scalar, value: &Scalar) -> Result<Answer, Failure> {
+        let lock = set_key(key);
+        let held = self
+            .acquire_lock(&lock)
+            .await
+            .map_err(into_definite_failure)?;
+        let result = self.add_under_lock(&held, key, value).await;
+        // After an indeterminate write the connection is unusable, so the lock is not released. It
+        // is freed when its lease expires.
+        if !matches!(result, Err(Failure::Unknown(_))) {
             // If the lock cannot be released, its lease expires.
-            let _ = self.gateway.unlock(&lock, held.lease).await;
+            let _ = self.gateway.release_lock(&lock, held.lease).await;
         }
-        ended
+        result
     }
 
-    async fn add_under(
+    async fn add_under_lock(
         &mut self,
         held: &EtcdLock,
         key: &Scalar,
         value: &Scalar,
     ) -> Result<Answer, Failure> {
-        let mut members = self.members(key).await.map_err(without_effect)?;
+        let mut members = self.read_set(key).await.map_err(into_definite_failure)?;
         tokio::time::sleep(self.options.think.0).await;
         members.push(value.clone());
-        let (key, members) = (set(key), stored(&members));
+        let (key, members) = (set_key(key), to_json_bytes(&members));
         let written = match self.options.guard {
-            SetUpdateMode::Lock => self.gateway.put(&key, &members).await.map(|()| true),
+            SetUpdateMode::Lock => self.gateway.put_key(&key, &members).await.map(|()| true),
             SetUpdateMode::Fenced => {
+                // The lock's key exists, with a creation revision above 0, exactly while it is held.
                 let compare = json!({
-                    "key": encoded(&held.key), "target": "CREATE", "result": "GREATER",
+                    "key": encode_base64(&held.key), "target": "CREATE", "result": "GREATER",
                     "create_revision": "0",
                 });
-                self.gateway.put_if(compare, &key, &members).await
+                self.gateway.put_key_if(compare, &key, &members).await
             }
         };
         match written? {
             true => Ok(Answer::Done),
             false => {
-                let text = "the lock was lost meanwhile";
+                let text = "the lock was lost before the write";
                 Err(Failure::Refused(Reason::new("lock-lost", text)))
             }
         }
     }
 }
 
-/// The failure of a request that precedes the change: nothing was changed.
-fn without_effect(failure: Failure) -> Failure {
+/// Marks a failure as definite. Use only for requests that precede the operation's write.
+fn into_definite_failure(failure: Failure) -> Failure {
     Failure::Refused(failure.reason())
 }
 
 impl Client for EtcdClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn is_usable(&mut self) -> bool {

@@ -1,7 +1,7 @@
 //! The v3 JSON gateway: requests to etcd, and what their failures mean.
 //!
-//! In the JSON form of protocol buffers, bytes are base64, 64-bit integers are texts, and fields
-//! that are zero or empty are omitted. Every answer has a header with the store's revision.
+//! In the JSON form of protocol buffers, bytes are base64, 64-bit integers are strings, and zero or
+//! empty fields are omitted. Every answer has a header with the store's revision.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,33 +18,34 @@ use super::{LockProof, Options};
 use crate::custom::http::client::{HttpConnection, HttpResponse};
 use crate::target::Failure;
 
-/// How much of an invalid answer errors quote, in characters.
+/// How many characters of an invalid answer an error quotes.
 const QUOTED_MAX: usize = 200;
 
-/// The status codes of gRPC for requests that had no effect: invalid argument, not found,
-/// permission denied, failed precondition, out of range, unauthenticated. Others, such as
-/// *unavailable* (the leader was lost, the request timed out), may also follow a proposal.
-const DEFINITE: [u64; 6] = [3, 5, 7, 9, 11, 16];
-/// gRPC's *not found*, as the code of a reason: the lease does not exist.
+/// The gRPC status codes of requests that had no effect: invalid argument, not found, permission
+/// denied, failed precondition, out of range, unauthenticated. Others, such as *unavailable* (the
+/// leader was lost, the request timed out), may follow a proposal that still commits.
+const DEFINITE_CODES: [u64; 6] = [3, 5, 7, 9, 11, 16];
+/// The reason code for gRPC's *not found*: the lease does not exist.
 const NO_LEASE: &str = "etcd-5";
 
 #[derive(Debug)]
 pub(super) struct Gateway {
     connection: HttpConnection,
-    /// An answer is missing or invalid. A late one could be taken for that of another request.
+    /// Whether a response is still outstanding. If so, the connection must not be reused, since the
+    /// late response could be mistaken for that of another request.
     is_lost: bool,
 }
 
-pub(super) fn encoded(bytes: impl AsRef<[u8]>) -> String {
+pub(super) fn encode_base64(bytes: impl AsRef<[u8]>) -> String {
     STANDARD.encode(bytes)
 }
 
-pub(super) fn decoded(field: &Json) -> Option<Vec<u8>> {
+pub(super) fn decode_base64(field: &Json) -> Option<Vec<u8>> {
     STANDARD.decode(field.as_str()?).ok()
 }
 
-/// Parses an integer of an answer, which is 0 if it was omitted.
-pub(super) fn integer(field: Option<&Json>) -> Option<u64> {
+/// Parses an integer field of a response. An omitted field is 0.
+pub(super) fn parse_integer(field: Option<&Json>) -> Option<u64> {
     match field {
         None => Some(0),
         Some(Json::String(text)) => text.parse().ok(),
@@ -52,29 +53,30 @@ pub(super) fn integer(field: Option<&Json>) -> Option<u64> {
     }
 }
 
-/// Returns the content of a successful answer.
-fn judge(reply: &HttpResponse) -> Result<Json, Failure> {
+/// Returns the body of a successful answer, or classifies the error as definite or indeterminate.
+fn parse_response(reply: &HttpResponse) -> Result<Json, Failure> {
     let quoted = || {
         let text = String::from_utf8_lossy(&reply.body);
         text.trim().chars().take(QUOTED_MAX).collect::<String>()
     };
-    let bad = || Failure::bad_answer(quoted());
-    let said: Json = serde_json::from_slice(&reply.body).map_err(|_| bad())?;
-    // The answers of streams are wrapped, and may be errors with the status 200.
-    let error = said.get("error").filter(|error| error.is_object());
-    let refused = error.unwrap_or(&said);
-    let code = refused.get("code").or(refused.get("grpc_code"));
+    let bad_answer = || Failure::bad_answer(quoted());
+    let response: Json = serde_json::from_slice(&reply.body).map_err(|_| bad_answer())?;
+    // Streaming RPCs wrap their answers, and may report an error with the status 200.
+    let error = response.get("error").filter(|error| error.is_object());
+    let status = error.unwrap_or(&response);
+    let code = status.get("code").or(status.get("grpc_code"));
     if error.is_some() || reply.status != 200 {
-        let code = code.and_then(Json::as_u64).ok_or_else(bad)?;
+        let code = code.and_then(Json::as_u64).ok_or_else(bad_answer)?;
         let reason = Reason::new(format!("etcd-{code}"), quoted());
-        return Err(match DEFINITE.contains(&code) {
+        return Err(match DEFINITE_CODES.contains(&code) {
             true => Failure::Refused(reason),
             false => Failure::Unknown(reason),
         });
     }
-    let body = said.get("result").unwrap_or(&said);
+    let body = response.get("result").unwrap_or(&response);
+    // Without a header, the answer is not from etcd and confirms nothing.
     let has_header = body.get("header").is_some_and(Json::is_object);
-    has_header.then(|| body.clone()).ok_or_else(bad)
+    has_header.then(|| body.clone()).ok_or_else(bad_answer)
 }
 
 impl Gateway {
@@ -88,20 +90,20 @@ impl Gateway {
     }
 
     /// Sends a request, and returns the content of a successful answer.
-    pub(super) async fn call(&mut self, path: &str, body: &Json) -> Result<Json, Failure> {
-        let request = (self.connection.request().method("POST").uri(path))
+    pub(super) async fn post_json(&mut self, path: &str, body: &Json) -> Result<Json, Failure> {
+        let request = (self.connection.request_builder().method("POST").uri(path))
             .body(Full::new(Bytes::from(body.to_string())))
             .map_err(Failure::not_sent)?;
-        // This must also hold if the future is dropped.
+        // Set before the await, so that it stays set if the future is dropped.
         self.is_lost = true;
-        let said = judge(&self.connection.send(request).await?);
+        let response = parse_response(&self.connection.send_request(request).await?);
         self.is_lost = false;
-        said
+        response
     }
 
-    /// Sends a GET, which only the status of a node needs.
-    pub(super) async fn get(&mut self, path: &str) -> std::io::Result<Json> {
-        let reply = self.connection.get(path).await?;
+    /// Sends a GET, and returns the JSON body. Used for `/health` and `/version`.
+    pub(super) async fn get_json(&mut self, path: &str) -> std::io::Result<Json> {
+        let reply = self.connection.send_get(path).await?;
         Ok(serde_json::from_slice(&reply.body)?)
     }
 
@@ -109,156 +111,165 @@ impl Gateway {
         !self.is_lost && !self.connection.is_closed()
     }
 
-    /// Reads a key: through a quorum, or if `serializable` from this node's own data.
-    pub(super) async fn value(
+    /// Reads a key. The read is linearizable and goes through a quorum, unless `serializable` is
+    /// set, in which case the node answers from its local data.
+    pub(super) async fn read_key(
         &mut self,
         key: &str,
         serializable: bool,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let asked = json!({ "key": encoded(key), "serializable": serializable });
-        let said = self.call("/v3/kv/range", &asked).await?;
-        let bad = || Failure::bad_answer(&said);
-        let Some(found) = said.pointer("/kvs/0") else {
-            // The answer must also count no keys.
-            return match integer(said.get("count")) {
+        let request = json!({ "key": encode_base64(key), "serializable": serializable });
+        let response = self.post_json("/v3/kv/range", &request).await?;
+        let bad_answer = || Failure::bad_answer(&response);
+        let Some(entry) = response.pointer("/kvs/0") else {
+            // The response has no value. Report the key as missing only if the field `count`
+            // confirms that no key matched.
+            return match parse_integer(response.get("count")) {
                 Some(0) => Ok(None),
-                _ => Err(bad()),
+                _ => Err(bad_answer()),
             };
         };
-        let value = match found.get("value") {
+        let value = match entry.get("value") {
             None => Some(Vec::new()),
-            Some(value) => decoded(value),
+            Some(value) => decode_base64(value),
         };
-        value.map(Some).ok_or_else(bad)
+        value.map(Some).ok_or_else(bad_answer)
     }
 
     /// Whether a key existed at this revision of the store.
-    pub(super) async fn existed(&mut self, key: &str, revision: u64) -> Result<bool, Failure> {
-        let asked = json!({ "key": encoded(key), "revision": revision.to_string() });
-        let said = self.call("/v3/kv/range", &asked).await?;
-        Ok(integer(said.get("count")) != Some(0))
+    pub(super) async fn existed_at(&mut self, key: &str, revision: u64) -> Result<bool, Failure> {
+        let request = json!({ "key": encode_base64(key), "revision": revision.to_string() });
+        let response = self.post_json("/v3/kv/range", &request).await?;
+        Ok(parse_integer(response.get("count")) != Some(0))
     }
 
-    pub(super) async fn put(&mut self, key: &str, value: &[u8]) -> Result<(), Failure> {
-        let asked = json!({ "key": encoded(key), "value": encoded(value) });
-        self.call("/v3/kv/put", &asked).await.map(drop)
+    pub(super) async fn put_key(&mut self, key: &str, value: &[u8]) -> Result<(), Failure> {
+        let request = json!({ "key": encode_base64(key), "value": encode_base64(value) });
+        self.post_json("/v3/kv/put", &request).await.map(drop)
     }
 
     /// Writes a value if a comparison holds, and returns whether it did.
-    pub(super) async fn put_if(
+    pub(super) async fn put_key_if(
         &mut self,
         compare: Json,
         key: &str,
         value: &[u8],
     ) -> Result<bool, Failure> {
-        let put = json!({ "key": encoded(key), "value": encoded(value) });
-        let asked = json!({ "compare": [compare], "success": [{ "request_put": put }] });
-        let said = self.call("/v3/kv/txn", &asked).await?;
-        Ok(said.get("succeeded") == Some(&Json::Bool(true)))
+        let put = json!({ "key": encode_base64(key), "value": encode_base64(value) });
+        let request = json!({ "compare": [compare], "success": [{ "request_put": put }] });
+        let response = self.post_json("/v3/kv/txn", &request).await?;
+        // `succeeded` is omitted when it is false.
+        Ok(response.get("succeeded") == Some(&Json::Bool(true)))
     }
 }
 
-/// The share of an operation's time for waiting. The rest is needed to revoke.
-const WAITING_SHARE: f64 = 0.6;
+/// The fraction of an operation's timeout that may be spent waiting for a lock. The remaining time
+/// is reserved for revoking the lease if the lock is not granted.
+const LOCK_WAIT_FRACTION: f64 = 0.6;
 
-/// A lock that etcd reported as acquired by its Lock RPC. The holder is the client with the oldest
-/// key below the lock's name, while its lease lasts.
+/// A lock that etcd's Lock RPC has reported as acquired. Each contender creates a key prefixed with
+/// the lock's name. The client with the oldest such key holds the lock until its lease ends.
 ///
-/// The token of a hold is the number of its lease. The name of the key follows from it, so any
-/// connection can release the hold. Tokens identify holds, but are not ordered.
+/// The lock token is the lease id. The key's name is derived from the lease id, so the lock can be
+/// released over any connection. Tokens identify acquisitions, but are not ordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EtcdLock {
     pub(super) lease: u64,
-    /// The key that exists as long as the hold lasts.
+    /// The etcd key that exists for as long as this client holds the lock.
     pub(super) key: String,
-    /// The store's revision at which etcd found no earlier key.
+    /// The store's revision at which the lock was granted, because no older contender's key existed.
     revision: u64,
     /// When the lease was requested.
-    asked: Instant,
+    requested_at: Instant,
     ttl: Duration,
 }
 
-fn name_of(lock: &str) -> String {
+fn lock_name(lock: &str) -> String {
     format!("lock/{lock}")
 }
 
-fn key_of(lock: &str, lease: u64) -> String {
-    format!("{}/{lease:x}", name_of(lock))
+fn lock_key(lock: &str, lease: u64) -> String {
+    format!("{}/{lease:x}", lock_name(lock))
 }
 
-/// The revision at which the lock was granted to this key, if the answer says that it was.
-fn granted_at(said: &Json, key: &str) -> Option<u64> {
-    let granted = decoded(said.get("key")?)? == key.as_bytes();
-    integer(said.pointer("/header/revision")).filter(|revision| granted && *revision > 0)
+/// The revision at which the lock was granted, if the answer grants it to this key.
+fn grant_revision(response: &Json, key: &str) -> Option<u64> {
+    let granted = decode_base64(response.get("key")?)? == key.as_bytes();
+    parse_integer(response.pointer("/header/revision")).filter(|revision| granted && *revision > 0)
 }
 
 impl Gateway {
-    /// Gets a lease, and waits for the lock. `within` is the timeout of the operation. If the
-    /// outcome is unknown, the client may hold the lock or get it later, as long as the lease in the
-    /// error lasts.
-    pub(super) async fn lock(
+    /// Creates a lease, and waits for the lock. `limit` is the operation's timeout. An error
+    /// includes the lease id: after an indeterminate failure, the client may hold or still get the
+    /// lock until that lease ends.
+    pub(super) async fn request_lock(
         &mut self,
         lock: &str,
         options: &Options,
-        within: Duration,
+        limit: Duration,
     ) -> Result<EtcdLock, (u64, Failure)> {
-        let asked = Instant::now();
-        // Without a lease there is no lock, whether or not the request for one had an effect.
-        let granted = self.grant(options.lease_ttl).await;
+        let requested_at = Instant::now();
+        // The lock is not requested without a lease, so any failure here is definite.
+        let granted = self.grant_lease(options.lease_ttl).await;
         let (lease, ttl) = granted.map_err(|it| (0, Failure::Refused(it.reason())))?;
-        let request = json!({ "name": encoded(name_of(lock)), "lease": lease.to_string() });
-        let key = key_of(lock, lease);
-        let waiting = self.call("/v3/lock/lock", &request);
-        let failure = match timeout(within.mul_f64(WAITING_SHARE), waiting).await {
-            Ok(Ok(said)) => match granted_at(&said, &key) {
+        let request = json!({ "name": encode_base64(lock_name(lock)), "lease": lease.to_string() });
+        let key = lock_key(lock, lease);
+        let waiting = self.post_json("/v3/lock/lock", &request);
+        let failure = match timeout(limit.mul_f64(LOCK_WAIT_FRACTION), waiting).await {
+            Ok(Ok(response)) => match grant_revision(&response, &key) {
                 Some(revision) => {
                     return Ok(EtcdLock {
                         lease,
                         key,
                         revision,
-                        asked,
+                        requested_at,
                         ttl,
                     });
                 }
-                None => Failure::bad_answer(&said),
+                None => Failure::bad_answer(&response),
             },
             Ok(Err(failure)) => failure,
             Err(_) => {
-                let text = format!("the lock was not free within {within:?}");
+                // The request is still queued at the server and may yet be granted, so this is
+                // indeterminate until the caller revokes the lease.
+                let text = format!("the lock was not granted within {limit:?}");
                 Failure::Unknown(Reason::new("temporarily-unavailable", text))
             }
         };
         Err((lease, failure))
     }
 
-    async fn grant(&mut self, ttl: u64) -> Result<(u64, Duration), Failure> {
-        let asked = json!({ "TTL": ttl.to_string() });
-        let said = self.call("/v3/lease/grant", &asked).await?;
-        let bad = || Failure::bad_answer(&said);
-        match (integer(said.get("ID")), integer(said.get("TTL"))) {
+    async fn grant_lease(&mut self, ttl: u64) -> Result<(u64, Duration), Failure> {
+        let request = json!({ "TTL": ttl.to_string() });
+        let response = self.post_json("/v3/lease/grant", &request).await?;
+        let bad_answer = || Failure::bad_answer(&response);
+        match (
+            parse_integer(response.get("ID")),
+            parse_integer(response.get("TTL")),
+        ) {
             (Some(lease @ 1..), Some(ttl @ 1..)) => Ok((lease, Duration::from_secs(ttl))),
-            _ => Err(bad()),
+            _ => Err(bad_answer()),
         }
     }
 
-    /// Extends a lease, and returns how long it lasts; `None` if it is gone.
-    pub(super) async fn keep_alive(&mut self, lease: u64) -> Result<Option<Duration>, Failure> {
-        let asked = json!({ "ID": lease.to_string() });
-        let said = match self.call("/v3/lease/keepalive", &asked).await {
+    /// Renews a lease, and returns its new time to live; `None` if the lease no longer exists.
+    pub(super) async fn renew_lease(&mut self, lease: u64) -> Result<Option<Duration>, Failure> {
+        let request = json!({ "ID": lease.to_string() });
+        let response = match self.post_json("/v3/lease/keepalive", &request).await {
             Err(failure) if failure.code() == NO_LEASE => return Ok(None),
-            said => said?,
+            response => response?,
         };
-        match integer(said.get("TTL")) {
+        match parse_integer(response.get("TTL")) {
             Some(0) => Ok(None),
             Some(ttl) => Ok(Some(Duration::from_secs(ttl))),
-            None => Err(Failure::bad_answer(said)),
+            None => Err(Failure::bad_answer(response)),
         }
     }
 
     /// Revokes a lease, which releases everything held with it. Returns whether it still existed.
-    pub(super) async fn revoke(&mut self, lease: u64) -> Result<bool, Failure> {
-        let asked = json!({ "ID": lease.to_string() });
-        match self.call("/v3/lease/revoke", &asked).await {
+    pub(super) async fn revoke_lease(&mut self, lease: u64) -> Result<bool, Failure> {
+        let request = json!({ "ID": lease.to_string() });
+        match self.post_json("/v3/lease/revoke", &request).await {
             Ok(_) => Ok(true),
             Err(failure) if failure.code() == NO_LEASE => Ok(false),
             Err(failure) => Err(failure),
@@ -266,37 +277,42 @@ impl Gateway {
     }
 
     /// Releases a lock, and returns whether it was held until then.
-    pub(super) async fn unlock(&mut self, lock: &str, lease: u64) -> Result<bool, Failure> {
-        let asked = json!({ "key": encoded(key_of(lock, lease)) });
-        self.call("/v3/lock/unlock", &asked).await?;
-        // The lease is not needed any more. If it is gone, the hold had ended before.
-        Ok(self.revoke(lease).await.unwrap_or(true))
+    pub(super) async fn release_lock(&mut self, lock: &str, lease: u64) -> Result<bool, Failure> {
+        let request = json!({ "key": encode_base64(lock_key(lock, lease)) });
+        self.post_json("/v3/lock/unlock", &request).await?;
+        // Revoke the lease, which is no longer needed. If the lease no longer exists, the client
+        // had already lost the lock.
+        Ok(self.revoke_lease(lease).await.unwrap_or(true))
     }
 
-    /// Returns how long a client may rely on a lock that etcd has just reported as acquired.
-    /// Extends the lease, and counts the time from the beginning of the operation, as checkers do.
+    /// Renews the lease of a lock that etcd has just reported as acquired, and returns a grant that
+    /// says how long the client may rely on the lock. Like the checkers, it measures that duration
+    /// from the start of the operation.
     ///
-    /// If the lease is gone, a client that trusts etcd's answer relies on the lock anyway. This
-    /// counts only if the store's own history shows that the hold did not exist at the very
-    /// revision at which it was granted. Otherwise, the client was merely too slow to check.
+    /// If the lease has already expired, the result is normally a failure: the client was merely
+    /// too slow to renew it. The exception is a false grant, where the store's history shows that
+    /// the lock's key did not exist at the revision of the grant. If `trust` is
+    /// [`LockProof::Answer`], a false grant is returned as a success, since a client that trusts
+    /// etcd's response would use the lock.
     pub(super) async fn confirm_lock(
         &mut self,
         held: &EtcdLock,
         trust: LockProof,
     ) -> Result<LockGrant, Failure> {
-        let waited = held.asked.elapsed();
-        let believed = |ttl: Duration| LockGrant {
+        let waited = held.requested_at.elapsed();
+        let grant_for = |ttl: Duration| LockGrant {
             token: held.lease,
             lease_ms: u64::try_from((waited + ttl).as_millis()).unwrap_or(u64::MAX),
         };
-        if let Some(ttl) = self.keep_alive(held.lease).await? {
-            return Ok(believed(ttl));
+        if let Some(ttl) = self.renew_lease(held.lease).await? {
+            return Ok(grant_for(ttl));
         }
-        let lied = trust == LockProof::Answer && !self.existed(&held.key, held.revision).await?;
-        match lied {
-            true => Ok(believed(held.ttl)),
+        let was_false_grant =
+            trust == LockProof::Answer && !self.existed_at(&held.key, held.revision).await?;
+        match was_false_grant {
+            true => Ok(grant_for(held.ttl)),
             false => {
-                let text = "the Lock RPC was answered, but the lease is gone";
+                let text = "etcd granted the lock, but its lease no longer exists";
                 Err(Failure::Refused(Reason::new("lease-expired", text)))
             }
         }
@@ -307,39 +323,39 @@ impl Gateway {
 mod tests {
     use super::*;
 
-    fn judged(status: u16, body: &str) -> Result<Json, Failure> {
-        judge(&HttpResponse {
+    fn parse_reply(status: u16, body: &str) -> Result<Json, Failure> {
+        parse_response(&HttpResponse {
             status,
             body: Bytes::copy_from_slice(body.as_bytes()),
         })
     }
 
     #[test]
-    fn only_codes_that_say_that_nothing_was_done_are_refusals() {
+    fn only_definite_codes_are_refusals() {
         let error = |code| format!(r#"{{"error":"no","message":"no","code":{code}}}"#);
         for code in [3, 5, 9] {
-            let said = judged(400, &error(code));
+            let response = parse_reply(400, &error(code));
             assert!(
-                matches!(said, Err(Failure::Refused(ref r)) if r.code == format!("etcd-{code}")),
-                "{said:?}"
+                matches!(response, Err(Failure::Refused(ref r)) if r.code == format!("etcd-{code}")),
+                "{response:?}"
             );
         }
         for code in [2, 4, 8, 10, 13, 14] {
-            let said = judged(503, &error(code));
-            assert!(matches!(said, Err(Failure::Unknown(_))), "{said:?}");
+            let response = parse_reply(503, &error(code));
+            assert!(matches!(response, Err(Failure::Unknown(_))), "{response:?}");
         }
         let stream = r#"{"error":{"grpc_code":5,"http_code":404,"message":"lease not found"}}"#;
-        assert_eq!(judged(200, stream).unwrap_err().code(), NO_LEASE);
+        assert_eq!(parse_reply(200, stream).unwrap_err().code(), NO_LEASE);
     }
 
     #[test]
     fn integers_are_texts_and_left_out_if_zero() {
-        assert_eq!(integer(None), Some(0));
+        assert_eq!(parse_integer(None), Some(0));
         assert_eq!(
-            integer(Some(&json!("7587863548921241856"))),
+            parse_integer(Some(&json!("7587863548921241856"))),
             Some(7_587_863_548_921_241_856)
         );
-        assert_eq!(integer(Some(&json!("-1"))), None);
-        assert_eq!(integer(Some(&json!({}))), None);
+        assert_eq!(parse_integer(Some(&json!("-1"))), None);
+        assert_eq!(parse_integer(Some(&json!({}))), None);
     }
 }

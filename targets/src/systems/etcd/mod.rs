@@ -1,4 +1,4 @@
-//! `etcd`: the installed etcd, unmodified, with a client of ours for its JSON gateway.
+//! `etcd`: the installed etcd, unmodified, with our own client for its JSON gateway.
 //!
 //! Each node is one unmodified process with an address of its own; peers are at port 2380. The
 //! requests of each operation:
@@ -6,7 +6,7 @@
 //! | operation | requests |
 //! |---|---|
 //! | `read`, `write`, `cas` | range, put, and a transaction that compares the value |
-//! | `acquire`, `renew`, `release` | a lease and the Lock RPC; keepalive; Unlock, and the lease revoked |
+//! | `acquire`, `renew`, `release` | a lease grant and the Lock RPC; a lease keepalive; the Unlock RPC and a lease revocation |
 //! | `add` | lock, range, put (or a transaction that compares the lock's key), unlock |
 //! | `members` | range |
 //!
@@ -31,14 +31,14 @@ use tribunal_results::OperationKind::{
 use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::{NodeId, Reason};
 
-use self::gateway::{Gateway, integer};
+use self::gateway::{Gateway, parse_integer};
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed};
 
 earlier_names!(systems::etcd);
 
-/// The target.
+/// The target `etcd`.
 pub static TARGET: Typed<Etcd> = Typed::unconfigured();
 
 /// The target `etcd` with its options.
@@ -60,7 +60,7 @@ impl Configured for Etcd {
         name: "etcd",
         about: "etcd, unmodified: registers, sets, and locks through its Lock RPC",
         claims: "linearizable reads, writes and compare-and-sets; locks with leases, which are \
-                 safe only if a transaction checks them",
+                 safe only if each write checks the lock in a transaction",
         operations: &[
             Read, Write, Cas, Request, Acquire, Renew, Release, Add, Members,
         ],
@@ -89,7 +89,7 @@ impl Configured for Etcd {
         members.sort();
         let members = members.iter().map(|(id, at)| format!("{id}={}", peer(*at)));
         let members = members.collect::<Vec<_>>().join(",");
-        let said = [
+        let flags = [
             ("--name", spec.id.to_string()),
             ("--data-dir", spec.data.join("etcd").display().to_string()),
             (
@@ -107,68 +107,73 @@ impl Configured for Etcd {
         ];
         Launch {
             program: Some(PROGRAM.path(self.options.binary.as_deref())),
-            args: said.into_iter().flat_map(|(k, v)| [k.into(), v]).collect(),
-            // After SIGTERM, it would first look for another leader, for seconds.
+            args: flags.into_iter().flat_map(|(k, v)| [k.into(), v]).collect(),
+            // On SIGTERM, etcd first spends seconds trying to transfer its leadership.
             stop: StopMethod::Signal(Signal::SIGKILL as i32),
             ..Launch::default()
         }
     }
 
     async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        status(address).await
+        query_status(address).await
     }
 
     async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
         let mut gateway = Gateway::open(address).await.ok()?;
-        let said = gateway.get("/version").await.ok()?;
-        Some(said.get("etcdserver")?.as_str()?.to_owned())
+        let response = gateway.get_json("/version").await.ok()?;
+        Some(response.get("etcdserver")?.as_str()?.to_owned())
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open(self.options.clone(), spec).await
+        client::open_client(self.options.clone(), spec).await
     }
 }
 
-/// Asks a node for its role, and if there is a leader also for its health, which requires a quorum.
-async fn status(address: SocketAddr) -> io::Result<Status> {
+/// Queries a node's role and, if there is a leader, its health, which requires a quorum.
+async fn query_status(address: SocketAddr) -> io::Result<Status> {
     let mut gateway = Gateway::open(address).await?;
     let failed = |failure: Failure| io::Error::other(failure.reason().to_string());
-    let asked = gateway.call("/v3/maintenance/status", &json!({})).await;
-    let said = asked.map_err(failed)?;
-    let own = integer(said.pointer("/header/member_id"));
-    let leader = integer(said.get("leader")).filter(|leader| *leader != 0);
-    let term = integer(said.get("raftTerm")).unwrap_or_default();
+    let result = gateway
+        .post_json("/v3/maintenance/status", &json!({}))
+        .await;
+    let response = result.map_err(failed)?;
+    let member_id = parse_integer(response.pointer("/header/member_id"));
+    let leader = parse_integer(response.get("leader")).filter(|leader| *leader != 0);
+    let term = parse_integer(response.get("raftTerm")).unwrap_or_default();
     let Some(leader) = leader else {
-        let detail = format!("it knows of no leader in term {term}");
+        let detail = format!("the node knows no leader in term {term}");
         return Ok(Status::new(false, "candidate", detail));
     };
-    let listed = gateway.call("/v3/cluster/member/list", &json!({})).await;
-    let members = listed.map_err(failed)?;
+    let member_list = gateway
+        .post_json("/v3/cluster/member/list", &json!({}))
+        .await;
+    let members = member_list.map_err(failed)?;
     let members = members.get("members").and_then(Json::as_array);
     let mut members = members.into_iter().flatten();
-    let named = members.find(|member| integer(member.get("ID")) == Some(leader));
-    let named = named.and_then(|member| Some(member.get("name")?.as_str()?.into()));
-    let health = gateway.get("/health").await?;
+    let leader_name = members.find(|member| parse_integer(member.get("ID")) == Some(leader));
+    let leader_name = leader_name.and_then(|member| Some(member.get("name")?.as_str()?.into()));
+    let health = gateway.get_json("/health").await?;
     let healthy = health
         .get("health")
         .is_some_and(|it| *it == "true" || *it == true);
     Ok(Status {
         ready: healthy,
-        role: match own == Some(leader) {
+        role: match member_id == Some(leader) {
             true => "leader".into(),
             false => "follower".into(),
         },
-        leader: named,
+        leader: leader_name,
         detail: match healthy {
             true => format!("term {term}"),
-            false => format!("it is not healthy: {health}"),
+            false => format!("the node is not healthy: {health}"),
         },
         members: None,
     })
 }
 
-/// The shortest and the longest lease, in seconds. etcd extends shorter ones.
-const TTL: std::ops::RangeInclusive<u64> = 2..=3_600;
+/// The valid lease durations, in seconds. etcd would silently raise a shorter duration to its own
+/// minimum.
+const TTL_RANGE: std::ops::RangeInclusive<u64> = 2..=3_600;
 /// The longest pause of a client in the middle of a critical section.
 const THINK_MAX: Duration = Duration::from_secs(60);
 
@@ -187,10 +192,10 @@ pub enum EtcdReadMode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LockProof {
-    /// The answer to the Lock RPC, as its documentation says.
+    /// The response to the Lock RPC, as etcd's documentation promises.
     #[default]
     Answer,
-    /// That its lease still existed when it was extended after that answer.
+    /// A successful renewal of the lease after the Lock RPC has returned.
     Lease,
 }
 
@@ -201,11 +206,12 @@ pub enum SetUpdateMode {
     /// Lock, read, write, unlock.
     #[default]
     Lock,
-    /// The same, but the write is a transaction that checks whether the lock is still held.
+    /// Lock, read, write, unlock, where the write is a transaction that succeeds only if the lock
+    /// is still held.
     Fenced,
 }
 
-/// The options.
+/// The options of the target.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -227,15 +233,22 @@ impl Options {
     /// Parses and checks the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
-        if !TTL.contains(&options.lease_ttl) {
-            let text = format!("from {} to {} seconds", TTL.start(), TTL.end());
+        if !TTL_RANGE.contains(&options.lease_ttl) {
+            let text = format!(
+                "must be from {} to {} seconds",
+                TTL_RANGE.start(),
+                TTL_RANGE.end()
+            );
             return Err(OptionError::new("lease_ttl", text));
         }
         if options.think.0 > THINK_MAX {
-            return Err(OptionError::new("think", format!("at most {THINK_MAX:?}")));
+            return Err(OptionError::new(
+                "think",
+                format!("must be at most {THINK_MAX:?}"),
+            ));
         }
         Ok(options)
     }

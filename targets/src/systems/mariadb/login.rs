@@ -9,17 +9,18 @@ use mysql_async::{ClientIdentity, DriverError, Error, IoError, OptsBuilder, SslO
 use rustls::CertificateError;
 use url::Url;
 
-use super::client::{MariaDbConnection, base_options, describe_error};
+use super::client::{MariaDbConnection, base_connection_options, describe_error};
 use crate::systems::sql::url::{
-    Environment, connect_within, parse_connect_timeout, percent_decode, split_query,
-    unknown_parameter,
+    Environment, parse_connect_timeout, percent_decode, split_query, unknown_parameter_error,
+    with_connect_timeout,
 };
 use crate::target::tls::{ClientCertificate, ServerVerification, TlsSettings, TrustRoots};
 
 const DEFAULT_PORT: u16 = 3306;
 
-/// Parameters of other drivers about what this client does not have: pools, prepared statements,
-/// and conversions of dates. URLs are often copied from an application. In the form of [`fold`].
+/// Parameters of other drivers that do not apply to this client (pools, prepared statements, date
+/// conversions), in normalized form. They are ignored, since URLs are often copied from an
+/// application.
 const INAPPLICABLE: &[&str] = &[
     "poolmin",
     "poolmax",
@@ -45,9 +46,11 @@ const INAPPLICABLE: &[&str] = &[
     "uselegacydatetimecode",
 ];
 
-/// `mysql_async` 0.37 skips the check of the host name only if the text of the error contains
-/// "NotValidForName". The text of current rustls does not, but it quotes the expected name. rustls
-/// checks the issuer first, so that check still applies.
+/// A dummy host name that works around a bug in `mysql_async` 0.37 when host name verification is
+/// disabled. The driver ignores a name mismatch only if the error text contains "NotValidForName".
+/// Current rustls no longer uses that word, but its error quotes the expected host name, so
+/// expecting this name puts the word into the text. The certificate's issuer is still verified,
+/// since rustls checks it before the name.
 const UNCHECKED_NAME: &str = "NotValidForName.invalid";
 
 /// The values of `ssl-mode`.
@@ -65,12 +68,12 @@ enum MySqlSslMode {
 struct MySqlParameters {
     mode: Option<MySqlSslMode>,
     allows_cleartext: bool,
-    /// The others, by their names in the form of [`fold`].
+    /// All other parameters, by their normalized names.
     values: BTreeMap<String, String>,
 }
 
-/// Drivers spell the same word `ssl-mode`, `ssl_mode` and `sslMode`.
-fn fold(word: &str) -> String {
+/// Normalizes a name, since drivers spell it `ssl-mode`, `ssl_mode` or `sslMode`.
+fn normalize_name(word: &str) -> String {
     word.to_lowercase().replace(['-', '_'], "")
 }
 
@@ -85,7 +88,10 @@ impl MySqlParameters {
             );
             let unsupported =
                 || format!("this value of the URL parameter `{name}` is not supported");
-            match (fold(&name).as_str(), fold(&value).as_str()) {
+            match (
+                normalize_name(&name).as_str(),
+                normalize_name(&value).as_str(),
+            ) {
                 ("sslmode" | "ssl" | "tls" | "usessl" | "requiressl", mode) => {
                     let mode = match mode {
                         "disabled" | "disable" | "false" | "0" => Disabled,
@@ -105,7 +111,9 @@ impl MySqlParameters {
                         .parse::<u32>()
                         .map_err(|_| unsupported())?
                         .div_ceil(1000);
-                    parameters.values.insert(fold(&name), seconds.to_string());
+                    parameters
+                        .values
+                        .insert(normalize_name(&name), seconds.to_string());
                 }
                 ("enablecleartextplugin", flag) => {
                     parameters.allows_cleartext = flag.parse().map_err(|_| unsupported())?;
@@ -115,7 +123,7 @@ impl MySqlParameters {
                     | "sslkey"),
                     _,
                 ) => drop(parameters.values.insert(key.to_owned(), value)),
-                // The client behaves like this anyway.
+                // Accept and ignore these settings, since they match what this client always does.
                 ("charset" | "characterencoding", "utf8" | "utf8mb4")
                 | (
                     "useunicode" | "allowpublickeyretrieval" | "multistatements" | "tcpnodelay",
@@ -134,7 +142,7 @@ impl MySqlParameters {
                     _,
                 ) => return Err(unsupported()),
                 (key, _) if INAPPLICABLE.contains(&key) => {}
-                _ => return Err(unknown_parameter(&name)),
+                _ => return Err(unknown_parameter_error(&name)),
             }
         }
         Ok(parameters)
@@ -144,12 +152,13 @@ impl MySqlParameters {
         self.values.get(name).map(String::as_str)
     }
 
-    /// The effective mode, and its settings unless the connection is plain.
+    /// Returns the effective `ssl-mode`, and the TLS settings unless the connection is unencrypted.
     fn tls_settings(&self) -> Result<(MySqlSslMode, Option<TlsSettings>), String> {
         use MySqlSslMode::{Disabled, Preferred, Required, VerifyCa, VerifyIdentity};
         let file = |name| self.get(name).map(PathBuf::from);
         let roots = file("sslca").map(TrustRoots::File);
         let client = ClientCertificate::from_paths(file("sslcert"), file("sslkey"))?;
+        // Without `ssl-mode`, a CA file implies verification, and a client certificate implies TLS.
         let mode = self.mode.unwrap_or(match (&roots, &client) {
             (Some(_), _) => VerifyCa,
             (None, Some(_)) => Required,
@@ -185,7 +194,8 @@ impl MySqlParameters {
 }
 
 fn ssl_options(settings: TlsSettings) -> Result<SslOpts, String> {
-    // The driver builds its own configuration, but its errors do not name the file.
+    // Validate the files here: the driver builds its own configuration, but its errors do not name
+    // the file.
     settings.client_config()?;
     let identity = (settings.client).map(|it| ClientIdentity::new(it.chain.into(), it.key.into()));
     let options = SslOpts::default().with_client_identity(identity);
@@ -194,27 +204,34 @@ fn ssl_options(settings: TlsSettings) -> Result<SslOpts, String> {
         ServerVerification::Issuer(roots) => (roots, true),
         ServerVerification::Full(roots) => (roots, false),
     };
-    let roots = roots.load()?.into_iter().map(|root| root.to_vec().into());
+    let roots = roots
+        .load_certificates()?
+        .into_iter()
+        .map(|root| root.to_vec().into());
     Ok(options
         .with_disable_built_in_roots(true)
         .with_root_certs(roots.collect())
         .with_danger_skip_domain_validation(skips_name))
 }
 
-/// Where a server is, and how to log in.
+/// The address, credentials and TLS settings of a MySQL server.
 pub(crate) struct MySqlLogin {
     options: OptsBuilder,
     tls: Option<SslOpts>,
-    /// Cleared once TLS has worked: a broken connection must not lead to a plain one then.
+    /// Whether the client may fall back to plain text. Cleared once a TLS connection has succeeded,
+    /// so that a later broken connection cannot cause a downgrade.
     is_tls_optional: AtomicBool,
-    /// Set after a fallback. A server logs each aborted handshake, and blocks a host after many.
+    /// Whether to connect in plain text without trying TLS first. Set after TLS has failed and
+    /// plain text has worked, because a server logs each aborted handshake and blocks a host after
+    /// many.
     skips_tls: AtomicBool,
     has_connected: AtomicBool,
     timeout: Duration,
 }
 
 impl MySqlLogin {
-    /// Parses `mysql://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&…`, and reads the files it names.
+    /// Parses `mysql://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&…`, and reads the certificate
+    /// files that it refers to.
     pub(crate) fn from_url(url: &str, environment: Environment<'_>) -> Result<Self, String> {
         let url = Url::parse(url).map_err(|e| e.to_string())?;
         let parameters = MySqlParameters::parse(url.query().unwrap_or_default())?;
@@ -225,7 +242,7 @@ impl MySqlLogin {
         let password = parameter("password")
             .or(url.password().map(percent_decode).transpose()?)
             .or_else(|| environment("MYSQL_PWD"));
-        let options = base_options(
+        let options = base_connection_options(
             host.trim_matches(['[', ']']),
             url.port().unwrap_or(DEFAULT_PORT),
         )
@@ -248,25 +265,26 @@ impl MySqlLogin {
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbConnection, String> {
-        let connect = || async { self.negotiate().await?.detect_cluster().await };
-        let mut result = connect_within(self.timeout, connect()).await;
-        // `mysql_async` drops a final zero byte of the server's random challenge, so one ed25519 login
-        // in 256 is denied. Only credentials that have worked are retried, to avoid account lockouts.
+        let connect = || async { self.negotiate_tls().await?.detect_cluster().await };
+        let mut result = with_connect_timeout(self.timeout, connect()).await;
+        // Retry once after "Access denied". `mysql_async` drops a trailing zero byte from the
+        // server's random challenge, so one in 256 ed25519 logins is wrongly denied. To avoid
+        // account lockouts, retry only credentials that have worked before.
         if result
             .as_ref()
             .is_err_and(|error| error.contains("Access denied"))
             && self.has_connected.load(Ordering::Relaxed)
         {
-            result = connect_within(self.timeout, connect()).await;
+            result = with_connect_timeout(self.timeout, connect()).await;
         }
         self.has_connected
             .fetch_or(result.is_ok(), Ordering::Relaxed);
         result
     }
 
-    async fn negotiate(&self) -> Result<MariaDbConnection, String> {
+    async fn negotiate_tls(&self) -> Result<MariaDbConnection, String> {
         let attempt =
-            |tls: Option<SslOpts>| MariaDbConnection::to(self.options.clone().ssl_opts(tls));
+            |tls: Option<SslOpts>| MariaDbConnection::connect(self.options.clone().ssl_opts(tls));
         let skips_tls = self.skips_tls.load(Ordering::Relaxed);
         let Some(tls) = self.tls.as_ref().filter(|_| !skips_tls) else {
             return attempt(None).await.map_err(|e| describe_error(&e));
@@ -285,23 +303,26 @@ impl MySqlLogin {
             return attempt(Some(tls)).await.map_err(|e| describe_error(&e));
         }
         let lacks_tls = matches!(error, Error::Driver(DriverError::NoClientSslFlagFromServer));
+        // Fall back to plain text only if TLS is optional, and only if TLS itself failed: an error
+        // of the server, such as a wrong password, is final.
         if !self.is_tls_optional.load(Ordering::Relaxed)
             || !(lacks_tls || matches!(error, Error::Io(_)))
         {
             return Err(describe_error(&error));
         }
-        let handshake_error = rustls_error(&error).map(|it| format!("TLS failed: {it}; "));
+        let handshake_error = as_rustls_error(&error).map(|it| format!("TLS failed: {it}; "));
         let connection = attempt(None).await.map_err(|plain_error| {
             handshake_error.clone().unwrap_or_default() + &describe_error(&plain_error)
         })?;
-        // A connection that merely broke says nothing about the next one.
+        // Skip TLS from now on only if the server lacks TLS or the handshake failed. After any
+        // other I/O error, TLS may well work on the next connection.
         self.skips_tls
             .store(lacks_tls || handshake_error.is_some(), Ordering::Relaxed);
         Ok(connection)
     }
 }
 
-fn rustls_error(error: &Error) -> Option<&rustls::Error> {
+fn as_rustls_error(error: &Error) -> Option<&rustls::Error> {
     match error {
         Error::Io(IoError::Io(cause)) => cause.get_ref()?.downcast_ref(),
         _ => None,
@@ -310,7 +331,7 @@ fn rustls_error(error: &Error) -> Option<&rustls::Error> {
 
 fn is_name_mismatch(error: &Error) -> bool {
     matches!(
-        rustls_error(error),
+        as_rustls_error(error),
         Some(rustls::Error::InvalidCertificate(
             CertificateError::NotValidForNameContext { .. }
         ))

@@ -24,24 +24,24 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 use self::galera::Galera;
 pub(crate) use self::login::MySqlLogin;
 use crate::node::{Launch, NodeSpec, Status};
-use crate::systems::name_of;
-use crate::systems::sql::{SqlDialect, SqlUpsert, not_as_root};
+use crate::systems::serialized_name;
+use crate::systems::sql::{SqlDialect, SqlUpsert, wrap_as_non_root};
 use crate::target::program::{self, Program};
 use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
 
-/// The target.
+/// The target `mariadb`.
 pub static TARGET: Typed<MariaDb> = Typed::unconfigured();
 
 /// The target `mariadb` with its options.
 #[derive(Debug)]
 pub struct MariaDb {
     options: Options,
-    /// Whether the cluster exists. Then the first server joins it when it starts again, since a
-    /// second cluster would have other contents.
-    is_founded: AtomicBool,
+    /// Whether the Galera cluster has been created. If so, the first server rejoins the cluster
+    /// when it restarts, instead of bootstrapping a second cluster that would diverge.
+    is_bootstrapped: AtomicBool,
 }
 
-/// The level, by its name in the literature (Adya 1999), by which histories are judged.
+/// The isolation level against which histories are checked, named as in the literature (Adya 1999).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum MariaDbIsolation {
@@ -56,27 +56,28 @@ enum MariaDbIsolation {
 #[serde(default, deny_unknown_fields)]
 struct Options {
     isolation: MariaDbIsolation,
-    /// Whether a transaction is refused if it writes something that was changed since its snapshot
+    /// Whether a transaction is aborted if it writes a row that has changed since its snapshot
     /// (`innodb_snapshot_isolation`); the server's default if absent.
     snapshot_isolation: Option<bool>,
-    /// The settings of a Galera cluster; the only node is a single server if absent.
+    /// The settings of a Galera cluster. If absent, the run has one standalone server.
     galera: Option<Galera>,
     /// The path of the server; searched in `PATH` if absent.
     server: Option<String>,
     /// The path of the program that creates the data directory; searched in `PATH` if absent.
     installer: Option<String>,
-    /// The directory of a MariaDB release, or the path of its server, instead of both.
+    /// The directory of a MariaDB release, or the path of its server; replaces `server` and
+    /// `installer`.
     binary: Option<String>,
 }
 
 impl Options {
-    fn read(options: &Json) -> Result<Self, OptionError> {
-        let read: Self = decode(options)?;
-        read.galera.iter().try_for_each(Galera::check)?;
-        Ok(read)
+    fn from_json(options: &Json) -> Result<Self, OptionError> {
+        let parsed: Self = decode(options)?;
+        parsed.galera.iter().try_for_each(Galera::check)?;
+        Ok(parsed)
     }
 
-    fn dialect(&self) -> SqlDialect {
+    fn sql_dialect(&self) -> SqlDialect {
         SqlDialect {
             begin: vec!["start transaction".into()],
             prefix: String::new(),
@@ -84,21 +85,23 @@ impl Options {
                 or_replace: "on duplicate key update v = values(v)",
                 or_append: "on duplicate key update v = concat(v, ',', values(v))",
             },
-            or_nothing: "on duplicate key update v = v",
+            or_ignore: "on duplicate key update v = v",
             doubles_backslashes: true,
         }
     }
 
-    fn programs(&self) -> Result<MariaDbPrograms, String> {
+    fn find_programs(&self) -> Result<MariaDbPrograms, String> {
         match &self.binary {
-            Some(binary) => MariaDbPrograms::of(binary),
-            None => MariaDbPrograms::find(self.server.as_deref(), self.installer.as_deref()),
+            Some(binary) => MariaDbPrograms::from_binary(binary),
+            None => {
+                MariaDbPrograms::find_installed(self.server.as_deref(), self.installer.as_deref())
+            }
         }
     }
 
-    /// The first statement of every client.
-    fn preamble(&self) -> String {
-        let name = name_of(&self.isolation).replace('-', " ");
+    /// The statement that every client runs first. It sets the session's isolation level.
+    fn session_init_statement(&self) -> String {
+        let name = serialized_name(&self.isolation).replace('-', " ");
         format!("set session transaction isolation level {name}")
     }
 }
@@ -115,23 +118,26 @@ impl Configured for MariaDb {
     };
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        let options = Options::read(options)?;
+        let options = Options::from_json(options)?;
         Ok(Self {
             options,
-            is_founded: AtomicBool::new(false),
+            is_bootstrapped: AtomicBool::new(false),
         })
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
         let options = &self.options;
-        let programs = options.programs()?;
-        options.galera.iter().try_for_each(Galera::installed)?;
-        Ok(Some(format!("MariaDB {}", programs.version()?)))
+        let programs = options.find_programs()?;
+        options
+            .galera
+            .iter()
+            .try_for_each(Galera::check_installed)?;
+        Ok(Some(format!("MariaDB {}", programs.server_version()?)))
     }
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
         if nodes.len() > 1 && self.options.galera.is_none() {
-            let text = "several servers replicate only as a Galera cluster; take the option \
+            let text = "several servers replicate only as a Galera cluster; set the option \
                         `galera: {}`, or `nodes: 1`";
             return Err(OptionError::new("", text));
         }
@@ -140,20 +146,24 @@ impl Configured for MariaDb {
 
     fn assume(&self, assume: &mut Assumptions) {
         Bank::default().assume(assume);
-        assume.isolation = Some(name_of(&self.options.isolation));
+        assume.isolation = Some(serialized_name(&self.options.isolation));
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
-        // Missing programs were reported before the run.
-        let programs = self.options.programs().unwrap_or_else(|_| MariaDbPrograms {
-            server: "mariadbd".into(),
-            installer: "mariadb-install-db".into(),
-            base: None,
-        });
+        // Missing programs were already reported before the run, so a lookup error needs no
+        // handling here.
+        let programs = self
+            .options
+            .find_programs()
+            .unwrap_or_else(|_| MariaDbPrograms {
+                server: "mariadbd".into(),
+                installer: "mariadb-install-db".into(),
+                base: None,
+            });
         let path = |path: &Path| path.display().to_string();
         let is_first = spec.nodes.first() == Some(&spec.id);
-        let founds = is_first && !self.is_founded.load(Ordering::Relaxed);
-        let how = match (&self.options.galera, founds) {
+        let bootstraps = is_first && !self.is_bootstrapped.load(Ordering::Relaxed);
+        let start_mode = match (&self.options.galera, bootstraps) {
             (None, _) => "alone",
             (Some(_), true) => "founds",
             (Some(_), false) => "joins",
@@ -166,7 +176,7 @@ impl Configured for MariaDb {
             path(&programs.server),
             spec.data.display().to_string(),
             spec.listen.port().to_string(),
-            how.to_owned(),
+            start_mode.to_owned(),
             programs.base.as_deref().map(path).unwrap_or_default(),
         ];
         if let Some(on) = self.options.snapshot_isolation {
@@ -175,8 +185,8 @@ impl Configured for MariaDb {
         }
         let mut program = "sh".to_owned();
         if let Some(galera) = &self.options.galera {
-            args.extend(galera.arguments(spec, founds));
-            (program, args) = not_as_root(&program, args);
+            args.extend(galera.server_arguments(spec, bootstraps));
+            (program, args) = wrap_as_non_root(&program, args);
         }
         Launch {
             program: Some(PathBuf::from(program)),
@@ -187,18 +197,22 @@ impl Configured for MariaDb {
 
     async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
         if self.options.galera.is_none() {
-            return client::status(address).await;
+            return client::query_server_status(address).await;
         }
-        let status = client::status_in_cluster(address).await?;
-        // A server that is ready belongs to the cluster, whichever it is.
-        self.is_founded.fetch_or(status.ready, Ordering::Relaxed);
+        let status = client::query_galera_status(address).await?;
+        // Any ready server proves that the cluster exists.
+        self.is_bootstrapped
+            .fetch_or(status.ready, Ordering::Relaxed);
         Ok(status)
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        let (dialect, preamble) = (self.options.dialect(), self.options.preamble());
+        let (dialect, preamble) = (
+            self.options.sql_dialect(),
+            self.options.session_init_statement(),
+        );
         let in_cluster = self.options.galera.is_some();
-        client::open(spec, dialect, preamble, in_cluster).await
+        client::open_client(spec, dialect, preamble, in_cluster).await
     }
 }
 
@@ -214,9 +228,9 @@ static INSTALLER: Program = Program {
     install: "apt-get install mariadb-server",
 };
 
-/// Where the directory of a MariaDB release has the server.
+/// Where a MariaDB release has the server, relative to its directory.
 const SERVERS: [&str; 3] = ["bin/mariadbd", "sbin/mariadbd", "mariadbd"];
-/// Where it has the program that creates a data directory.
+/// Where a release has the program that creates a data directory.
 const INSTALLERS: [&str; 3] = [
     "scripts/mariadb-install-db",
     "bin/mariadb-install-db",
@@ -233,7 +247,7 @@ struct MariaDbPrograms {
 
 impl MariaDbPrograms {
     /// Finds the installed programs, or those at these paths.
-    fn find(server: Option<&str>, installer: Option<&str>) -> Result<Self, String> {
+    fn find_installed(server: Option<&str>, installer: Option<&str>) -> Result<Self, String> {
         Ok(Self {
             installer: INSTALLER.find(installer)?,
             server: SERVER.find(server)?,
@@ -241,32 +255,35 @@ impl MariaDbPrograms {
         })
     }
 
-    /// Finds the programs of the directory, or of the server, at this path.
-    fn of(binary: &str) -> Result<Self, String> {
+    /// Finds the programs from a release directory, or from the path of its server.
+    fn from_binary(binary: &str) -> Result<Self, String> {
         let path = Path::new(binary);
         if path.is_dir() {
-            return Self::within(path);
+            return Self::from_release_directory(path);
         }
         let server = program::find(binary)?;
         let folders = server.ancestors().skip(1).take(2);
-        let beside = folders.filter_map(|folder| Self::within(folder).ok());
-        // A link may lead to the same server.
-        let own = beside.filter_map(|it| Some((it.server.canonicalize().ok()?, it)));
+        let releases = folders.filter_map(|folder| Self::from_release_directory(folder).ok());
+        // Compare canonical paths, since either may be a symbolic link.
+        let release = releases.filter_map(|it| Some((it.server.canonicalize().ok()?, it)));
         let real = server.canonicalize().map_err(|e| e.to_string())?;
-        match own.into_iter().find(|(found, _)| *found == real) {
-            Some((_, own)) => Ok(own),
-            None => Self::find(Some(binary), None),
+        match release
+            .into_iter()
+            .find(|(path_found, _)| *path_found == real)
+        {
+            Some((_, release)) => Ok(release),
+            None => Self::find_installed(Some(binary), None),
         }
     }
 
-    fn within(folder: &Path) -> Result<Self, String> {
-        let find = |places: &[&str]| {
-            let mut paths = places.iter().map(|place| folder.join(place));
+    fn from_release_directory(folder: &Path) -> Result<Self, String> {
+        let find = |candidates: &[&str]| {
+            let mut paths = candidates.iter().map(|candidate| folder.join(candidate));
             paths.find(|path| path.is_file()).ok_or_else(|| {
                 format!(
                     "{} has no `{}`; give the directory of an unpacked MariaDB, with `{}` and `{}`",
                     folder.display(),
-                    places.join("` or `"),
+                    candidates.join("` or `"),
                     SERVERS[0],
                     INSTALLERS[0],
                 )
@@ -280,7 +297,7 @@ impl MariaDbPrograms {
     }
 
     /// The version of the server, such as `10.11.4`.
-    fn version(&self) -> Result<String, String> {
+    fn server_version(&self) -> Result<String, String> {
         let version = SERVER.version(&self.server)?;
         let mut words = version.split_whitespace();
         let number = words.find(|word| word.starts_with(|c: char| c.is_ascii_digit()));
@@ -300,15 +317,15 @@ mod tests {
 
     #[test]
     fn several_servers_need_galera() {
-        let why = TARGET.understands(&json!({}), &["n1".into(), "n2".into()]);
-        let why = why.unwrap_err().message;
+        let error = TARGET.understands(&json!({}), &["n1".into(), "n2".into()]);
+        let error = error.unwrap_err().message;
         assert!(
-            why.contains("nodes: 1") && why.contains("galera: {}"),
-            "{why}"
+            error.contains("nodes: 1") && error.contains("galera: {}"),
+            "{error}"
         );
     }
 
-    fn launched(target: &MariaDb, id: &str) -> Vec<String> {
+    fn launch_args(target: &MariaDb, id: &str) -> Vec<String> {
         let id = id.into();
         target
             .launch(&NodeSpec {
@@ -326,36 +343,38 @@ mod tests {
             "repeatable-read",
             "serializable",
         ] {
-            let said = json!({ "isolation": name });
-            let preamble = Options::read(&said).unwrap().preamble();
+            let options = json!({ "isolation": name });
+            let preamble = Options::from_json(&options)
+                .unwrap()
+                .session_init_statement();
             assert!(preamble.ends_with(&name.replace('-', " ")), "{preamble}");
             let mut assume = Assumptions::default();
-            TARGET.assume(&said, &mut assume);
+            TARGET.assume(&options, &mut assume);
             assert_eq!(assume.isolation.as_deref(), Some(name));
         }
     }
 
     #[test]
-    fn a_server_is_told_whether_to_refuse_what_its_snapshot_does_not_hold() {
-        for (on, said) in [(true, "ON"), (false, "OFF")] {
-            let made = MariaDb::configure(&json!({ "snapshot_isolation": on }));
-            let args = launched(&made.unwrap(), "n1");
-            let said = format!("--innodb-snapshot-isolation={said}");
-            assert_eq!(args.last(), Some(&said));
+    fn snapshot_isolation_is_passed_to_the_server() {
+        for (on, expected) in [(true, "ON"), (false, "OFF")] {
+            let system = MariaDb::configure(&json!({ "snapshot_isolation": on }));
+            let args = launch_args(&system.unwrap(), "n1");
+            let expected = format!("--innodb-snapshot-isolation={expected}");
+            assert_eq!(args.last(), Some(&expected));
         }
     }
 
     #[test]
     fn only_the_first_server_founds_a_cluster_and_only_while_there_was_none() {
         let cluster = MariaDb::configure(&json!({ "galera": {} })).unwrap();
-        let founds = |id| launched(&cluster, id).contains(&"--wsrep-new-cluster".to_owned());
-        assert_eq!([founds("n1"), founds("n2")], [true, false]);
-        cluster.is_founded.store(true, Ordering::Relaxed);
-        assert_eq!([founds("n1"), founds("n2")], [false, false]);
+        let bootstraps = |id| launch_args(&cluster, id).contains(&"--wsrep-new-cluster".to_owned());
+        assert_eq!([bootstraps("n1"), bootstraps("n2")], [true, false]);
+        cluster.is_bootstrapped.store(true, Ordering::Relaxed);
+        assert_eq!([bootstraps("n1"), bootstraps("n2")], [false, false]);
     }
 
     #[test]
-    fn a_directory_has_all_programs_or_it_is_said_what_is_missing() {
+    fn a_directory_has_all_programs_or_the_missing_one_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().display().to_string();
         let make = |name: &str| {
@@ -365,10 +384,10 @@ mod tests {
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o755)).unwrap();
             file
         };
-        let missing = MariaDbPrograms::of(&path).unwrap_err();
+        let missing = MariaDbPrograms::from_binary(&path).unwrap_err();
         assert!(missing.contains("no `bin/mariadbd`"), "{missing}");
         let server = make("bin/mariadbd");
-        let missing = MariaDbPrograms::of(&path).unwrap_err();
+        let missing = MariaDbPrograms::from_binary(&path).unwrap_err();
         assert!(
             missing.contains("no `scripts/mariadb-install-db`"),
             "{missing}"
@@ -378,14 +397,14 @@ mod tests {
             installer: make("scripts/mariadb-install-db"),
             base: Some(folder.path().to_owned()),
         };
-        assert_eq!(MariaDbPrograms::of(&path).as_ref(), Ok(&expected));
+        assert_eq!(MariaDbPrograms::from_binary(&path).as_ref(), Ok(&expected));
         // The path of the server is enough to find the rest.
         assert_eq!(
-            MariaDbPrograms::of(&server.display().to_string()),
+            MariaDbPrograms::from_binary(&server.display().to_string()),
             Ok(expected)
         );
         assert!(
-            MariaDbPrograms::of("/no/such")
+            MariaDbPrograms::from_binary("/no/such")
                 .unwrap_err()
                 .contains("/no/such")
         );

@@ -1,15 +1,15 @@
-# Starts a MariaDB server: makes its data first, if there is none.
-# Arguments: installer, server, data, port, how it joins a cluster (alone: there is none; founds: it
-# is the first; joins: the others have what it needs), the directory that has the rest of another
-# version (or nothing), then options for the server.
+# Starts a MariaDB server, and first creates its data directory if there is none.
+# Arguments: installer, server, data, port, start mode (alone: no cluster; founds: bootstrap the
+# cluster; joins: get the data from the others), the base directory of another release (or nothing),
+# then options for the server.
 set -eu
 install=$1 server=$2 dir=$3 port=$4 how=$5 base=$6
 shift 6
 data=$dir/mariadb
-# It refuses to run as root unless told to; what it owns then is root's. Of a number without a name,
-# `id -un` prints the number, too, and fails.
+# The server runs as root only if the user is named explicitly. For a user id without a name, `id
+# -un` prints the number, but fails.
 user=$(id -un 2>/dev/null) || user=$(id -u)
-# A server that starts empties this folder of what look like its own files.
+# A starting server deletes files in this folder that look like its own.
 export TMPDIR="$dir/tmp"
 mkdir -p "$data" "$TMPDIR"
 
@@ -31,9 +31,9 @@ SQL
     complete "$dir"
 fi
 
-# After a crash only the data itself know how far they are: told that, a server is sent what it
-# lacks, and whichever has most can go on if all have crashed. It tells only a server that is given the
-# cluster's options, too, and that can have its socket.
+# After a crash, the replication position must be recovered from the data. With it, a server
+# receives only what it lacks, and the most advanced one can continue if all have crashed. Recovery
+# needs the cluster's options, too, and a usable socket.
 if [ "$how" != alone ] && [ -f "$data/grastate.dat" ]; then
     said=$("$server" --no-defaults ${base:+"--basedir=$base"} --user="$user" --datadir="$data" \
         --skip-networking --socket=socket --innodb-buffer-pool-size=64M \
@@ -42,7 +42,7 @@ if [ "$how" != alone ] && [ -f "$data/grastate.dat" ]; then
     [ -z "$at" ] || set -- "$@" --wsrep-start-position="$at"
 fi
 
-# The path of a socket is short: it is one within the data.
+# Socket paths must be short, so this one is relative to the data directory.
 exec "$server" --no-defaults ${base:+"--basedir=$base"} --user="$user" --datadir="$data" --port="$port" \
     --bind-address=0.0.0.0 --socket=socket --pid-file=pid \
     --skip-name-resolve --max-connections=200 \

@@ -1,7 +1,7 @@
 //! One connection to a server, for one batch of requests at a time.
 //!
-//! No client library is used, since it must be known for certain whether anything of a request was
-//! sent: libraries that reconnect and repeat requests by themselves do not tell.
+//! No client library is used, because the client must know for certain whether any part of a
+//! request was sent. Libraries that reconnect and retry by themselves hide that.
 
 use std::net::SocketAddr;
 use std::task::Poll;
@@ -14,33 +14,34 @@ use tokio::io::{
 use tokio::net::TcpStream;
 use tribunal_results::Reason;
 
-use crate::target::{Failure, peek, write_request};
+use crate::target::{Failure, peek_readable, write_request};
 
-/// The greeting of a client. It asks for an error if nobody receives a message.
+/// The client's greeting. `no_responders` requests an error if a message has no subscriber.
 const CONNECT: &str =
     r#"CONNECT {"verbose":false,"pedantic":false,"headers":true,"no_responders":true}"#;
-/// The status that reports that nobody received a message.
+/// The status of a message that had no subscriber.
 const NO_RESPONDERS: u16 = 503;
-/// The status that reports that a message does not exist.
+/// The status for a message that does not exist.
 const NOT_FOUND: u16 = 404;
-/// The code of the reason for this.
+/// The reason code for [`NOT_FOUND`].
 pub(super) const MISSING: &str = "not-found";
 
 #[derive(Debug)]
 pub(super) struct NatsConnection {
     stream: BufReader<TcpStream>,
     server: String,
-    /// The subject of answers, without the number of the request. No other connection has the same.
+    /// The prefix of the reply subjects, which is unique to this connection.
     inbox: String,
-    asked: usize,
-    /// An answer is missing or invalid. A late one could be taken for that of another request.
+    next_request: usize,
+    /// Whether a response is missing or was invalid. If so, the connection must not be reused,
+    /// since a late response could be mistaken for that of another request.
     is_lost: bool,
 }
 
-fn not_nats(said: &impl fmt::Debug) -> io::Error {
+fn not_nats_error(received: &impl fmt::Debug) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("not a NATS server: {said:?}"),
+        format!("not a NATS server: {received:?}"),
     )
 }
 
@@ -50,99 +51,118 @@ impl NatsConnection {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let mut stream = BufReader::new(stream);
-        let said = match frame(&mut stream).await? {
-            NatsFrame::Info(said) => said,
-            other => return Err(not_nats(&other)),
+        let info = match read_frame(&mut stream).await? {
+            NatsFrame::Info(info) => info,
+            other => return Err(not_nats_error(&other)),
         };
-        let inbox = inbox(&said).ok_or_else(|| not_nats(&said))?;
-        let server = said.get("server_name").and_then(Json::as_str);
+        let inbox = unique_inbox(&info).ok_or_else(|| not_nats_error(&info))?;
+        let server = info.get("server_name").and_then(Json::as_str);
+        // The PONG confirms that the server has processed the greeting and the subscription.
         let hello = format!("{CONNECT}\r\nSUB {inbox}.* 1\r\nPING\r\n");
         stream.get_mut().write_all(hello.as_bytes()).await?;
-        let mut opened = Self {
+        let mut connection = Self {
             server: server.unwrap_or_default().to_owned(),
             stream,
             inbox,
-            asked: 0,
+            next_request: 0,
             is_lost: false,
         };
-        match opened.next().await? {
-            NatsFrame::Pong => Ok(opened),
-            other => Err(not_nats(&other)),
+        match connection.next_frame().await? {
+            NatsFrame::Pong => Ok(connection),
+            other => Err(not_nats_error(&other)),
         }
     }
 
     /// The name of the server; empty if it has none.
-    pub(super) fn server(&self) -> &str {
+    pub(super) fn server_name(&self) -> &str {
         &self.server
     }
 
-    pub(super) async fn ask(&mut self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Failure> {
-        self.ask_with(subject, "", payload).await
+    pub(super) async fn request(
+        &mut self,
+        subject: &str,
+        payload: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        self.request_with_header(subject, "", payload).await
     }
 
-    /// Like [`ask`](Self::ask), with a header.
-    pub(super) async fn ask_with(
+    /// Like [`request`](Self::request), with a header.
+    pub(super) async fn request_with_header(
         &mut self,
         subject: &str,
         header: &str,
         payload: &[u8],
     ) -> Result<Vec<u8>, Failure> {
-        let mut answers = self.ask_all(subject, header, &[payload.to_vec()]).await?;
+        let mut answers = self
+            .pipeline_requests(subject, header, &[payload.to_vec()])
+            .await?;
         let first = answers.pop();
-        first.ok_or_else(|| Failure::bad_answer("nothing"))
+        first.ok_or_else(|| Failure::bad_answer("the server sent no response"))
     }
 
-    /// Sends requests at once, and waits. If an answer is missing, all are unknown.
-    pub(super) async fn ask_all(
+    /// Sends one request for each payload without waiting in between, and then waits for all
+    /// responses. If any response is missing, the whole batch is indeterminate.
+    pub(super) async fn pipeline_requests(
         &mut self,
         subject: &str,
         header: &str,
         payloads: &[Vec<u8>],
     ) -> Result<Vec<Vec<u8>>, Failure> {
-        let first = self.asked;
-        self.asked += payloads.len();
+        let first = self.next_request;
+        self.next_request += payloads.len();
         let numbered = payloads.iter().zip(first..);
         let bytes: Vec<u8> = numbered
             .flat_map(|(payload, n)| {
-                publish(subject, &format!("{}.{n}", self.inbox), header, payload)
+                encode_publish(subject, &format!("{}.{n}", self.inbox), header, payload)
             })
             .collect();
-        // This must also hold if the future is dropped.
+        // Set before the await, so that it stays set if the future is dropped.
         self.is_lost = true;
+        // The failure is definite only if not a single byte was written.
         write_request(self.stream.get_mut(), &bytes).await?;
-        let answers = self.answers(first, payloads.len()).await?;
+        let answers = self.read_responses(first, payloads.len()).await?;
         self.is_lost = false;
-        let answers = answers.into_iter().map(judge).collect::<Result<_, _>>()?;
+        let answers = answers
+            .into_iter()
+            .map(into_payload)
+            .collect::<Result<_, _>>()?;
         Ok(answers)
     }
 
-    /// Reads the answers to `count` requests from `first` on, in this order.
-    async fn answers(&mut self, first: usize, count: usize) -> Result<Vec<NatsMessage>, Failure> {
+    /// Reads the answers to the `count` requests numbered from `first`, and returns them in request
+    /// order.
+    async fn read_responses(
+        &mut self,
+        first: usize,
+        count: usize,
+    ) -> Result<Vec<NatsMessage>, Failure> {
         let mut answers: Vec<Option<NatsMessage>> = vec![None; count];
         let mut missing = count;
         while missing > 0 {
-            let message = match self.next().await.map_err(Failure::lost)? {
+            let message = match self.next_frame().await.map_err(Failure::lost)? {
                 NatsFrame::Message(message) => message,
-                NatsFrame::Pong | NatsFrame::Done => continue,
+                NatsFrame::Pong | NatsFrame::Ok => continue,
                 other => return Err(Failure::bad_answer(format!("{other:?}"))),
             };
+            // Answers may arrive in any order; the last token of the subject identifies the
+            // request.
             let number = message.subject.strip_prefix(&self.inbox);
             let number = number.and_then(|rest| rest.strip_prefix('.')?.parse::<usize>().ok());
-            let place = number.and_then(|n| n.checked_sub(first));
-            // The inbox belongs to this connection, and each request is answered once.
-            let Some(place @ None) = place.and_then(|place| answers.get_mut(place)) else {
+            let slot = number.and_then(|n| n.checked_sub(first));
+            // The inbox is private and each request is answered once, so anything else is invalid.
+            let Some(slot @ None) = slot.and_then(|slot| answers.get_mut(slot)) else {
                 return Err(Failure::bad_answer(&message));
             };
-            *place = Some(message);
+            *slot = Some(message);
             missing -= 1;
         }
         Ok(answers.into_iter().flatten().collect())
     }
 
-    /// Reads the next frame. Answers pings, and skips news about other servers.
-    async fn next(&mut self) -> io::Result<NatsFrame> {
+    /// Reads the next frame. Answers pings, and skips `INFO` updates about other servers.
+    async fn next_frame(&mut self) -> io::Result<NatsFrame> {
         loop {
-            match frame(&mut self.stream).await? {
+            match read_frame(&mut self.stream).await? {
                 NatsFrame::Ping => self.stream.get_mut().write_all(b"PONG\r\n").await?,
                 NatsFrame::Info(_) => {}
                 NatsFrame::Error(text) => return Err(io::Error::other(text)),
@@ -154,32 +174,37 @@ impl NatsConnection {
     /// Whether the connection can carry another request: no answer is missing, and it is not known
     /// to be closed. Unread bytes do not matter, since servers also send unrequested messages.
     pub(super) fn is_usable(&mut self) -> bool {
-        let next = peek(self.stream.get_ref());
+        let next = peek_readable(self.stream.get_ref());
         !self.is_lost && !matches!(next, Poll::Ready(Ok(0) | Err(_)))
     }
 }
 
-/// An inbox that no other connection has, by the ids of server and client.
-fn inbox(said: &Json) -> Option<String> {
-    let server = said.get("server_id")?.as_str()?;
-    let client = said.get("client_id")?.as_u64()?;
+/// An inbox that is unique to this connection, built from the server and client ids.
+fn unique_inbox(info: &Json) -> Option<String> {
+    let server = info.get("server_id")?.as_str()?;
+    let client = info.get("client_id")?.as_u64()?;
     let is_word = !server.is_empty() && server.bytes().all(|byte| byte.is_ascii_alphanumeric());
     is_word.then(|| format!("_INBOX.{server}.{client}"))
 }
 
-fn judge(message: NatsMessage) -> Result<Vec<u8>, Failure> {
+fn into_payload(message: NatsMessage) -> Result<Vec<u8>, Failure> {
     match message.status {
         None => Ok(message.payload),
         Some(NO_RESPONDERS) => {
-            let text = "the server says that nobody listens to that subject";
+            // No subscriber received the message, so no stream can have stored it.
+            let text = "the server reports no responders for that subject";
             Err(Failure::Refused(Reason::new("no-responders", text)))
         }
-        Some(NOT_FOUND) => Err(Failure::Refused(Reason::new(MISSING, "there is none"))),
+        Some(NOT_FOUND) => Err(Failure::Refused(Reason::new(
+            MISSING,
+            "the message does not exist",
+        ))),
         Some(_) => Err(Failure::bad_answer(&message)),
     }
 }
 
-/// The longest line that is read, in bytes. The greeting of a server names all others.
+/// The maximum length of a line, in bytes. It is large because a server's greeting lists all other
+/// servers.
 const LINE_MAX: u64 = 1 << 18;
 /// The longest message that is read, in bytes.
 const MESSAGE_MAX: usize = 1 << 24;
@@ -191,10 +216,10 @@ pub(super) enum NatsFrame {
     Message(NatsMessage),
     /// Asks whether the client is alive.
     Ping,
-    /// Confirms everything that was sent before.
+    /// Confirms that the server has processed everything that was sent before the client's `PING`.
     Pong,
     /// Confirms a request. Only verbose clients get this.
-    Done,
+    Ok,
     /// An error, after which the server often closes the connection.
     Error(String),
 }
@@ -203,12 +228,12 @@ pub(super) enum NatsFrame {
 pub(super) struct NatsMessage {
     /// The subject: here, the inbox that was given with the request.
     pub(super) subject: String,
-    /// A status from the server itself, such as 503: nobody receives that subject.
+    /// A status from the server itself, such as 503 (no responders).
     pub(super) status: Option<u16>,
     pub(super) payload: Vec<u8>,
 }
 
-/// As JSON, or as a status.
+/// Formats the status, if there is one, and the payload.
 impl fmt::Display for NatsMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(status) = self.status {
@@ -219,9 +244,9 @@ impl fmt::Display for NatsMessage {
 }
 
 /// Encodes a message, with the inbox for its answer, and a header if there is one.
-pub(super) fn publish(subject: &str, inbox: &str, header: &str, payload: &[u8]) -> Vec<u8> {
+pub(super) fn encode_publish(subject: &str, inbox: &str, header: &str, payload: &[u8]) -> Vec<u8> {
     let length = payload.len();
-    let mut sent = match header {
+    let mut bytes = match header {
         "" => format!("PUB {subject} {inbox} {length}\r\n"),
         header => {
             let head = format!("NATS/1.0\r\n{header}\r\n\r\n");
@@ -230,90 +255,97 @@ pub(super) fn publish(subject: &str, inbox: &str, header: &str, payload: &[u8]) 
         }
     }
     .into_bytes();
-    sent.extend_from_slice(payload);
-    sent.extend(b"\r\n");
-    sent
+    bytes.extend_from_slice(payload);
+    bytes.extend(b"\r\n");
+    bytes
 }
 
-fn bad(what: &str, line: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {line:?}"))
+fn invalid_data_error(problem: &str, line: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{problem}: {line:?}"))
 }
 
 /// Reads the next frame. Fails if the source ends, or does not speak NATS.
-pub(super) async fn frame<S: AsyncBufRead + Unpin + Send>(source: &mut S) -> io::Result<NatsFrame> {
-    let line = line(source).await?;
+pub(super) async fn read_frame<S: AsyncBufRead + Unpin + Send>(
+    source: &mut S,
+) -> io::Result<NatsFrame> {
+    let line = read_line(source).await?;
     let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
     Ok(match verb {
         "INFO" => {
-            let said = serde_json::from_str(rest.trim());
-            NatsFrame::Info(said.map_err(|_| bad("no JSON", &line))?)
+            let info = serde_json::from_str(rest.trim());
+            NatsFrame::Info(info.map_err(|_| invalid_data_error("invalid JSON", &line))?)
         }
         "MSG" | "HMSG" => {
-            let head = NatsMessageHeader::of(verb == "HMSG", rest)
-                .ok_or_else(|| bad("no such message", &line))?;
-            NatsFrame::Message(message(source, head).await?)
+            let head = NatsMessageHeader::parse(verb == "HMSG", rest)
+                .ok_or_else(|| invalid_data_error("invalid message header", &line))?;
+            NatsFrame::Message(read_message(source, head).await?)
         }
         "PING" => NatsFrame::Ping,
         "PONG" => NatsFrame::Pong,
-        "+OK" => NatsFrame::Done,
+        "+OK" => NatsFrame::Ok,
         "-ERR" => NatsFrame::Error(rest.trim_matches(['\'', ' ']).to_owned()),
-        _ => return Err(bad("not what a NATS server says", &line)),
+        _ => return Err(invalid_data_error("not a NATS protocol line", &line)),
     })
 }
 
-/// The line in front of a message.
+/// The control line that precedes a message.
 struct NatsMessageHeader {
     subject: String,
-    /// How many of its bytes are headers.
+    /// How many bytes at the start of the message are NATS headers rather than payload.
     headers: usize,
     total: usize,
 }
 
 impl NatsMessageHeader {
-    /// Parses the subject, the subscription, an optional inbox for the answer, an optional length
-    /// of the headers, and the total length.
-    fn of(has_headers: bool, rest: &str) -> Option<Self> {
-        let words: Vec<&str> = rest.split_ascii_whitespace().collect();
+    /// Parses the arguments of a `MSG` or `HMSG` line: the subject, the subscription id, an
+    /// optional reply subject, the length of the headers if `has_headers` is set, and the total
+    /// length.
+    fn parse(has_headers: bool, rest: &str) -> Option<Self> {
+        let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
         let lengths = if has_headers { 2 } else { 1 };
-        if !(2 + lengths..=3 + lengths).contains(&words.len()) {
+        if !(2 + lengths..=3 + lengths).contains(&fields.len()) {
             return None;
         }
-        let length = |from_end: usize| words.get(words.len() - from_end)?.parse().ok();
+        let length = |from_end: usize| fields.get(fields.len() - from_end)?.parse().ok();
         let total = length(1).filter(|total| *total <= MESSAGE_MAX)?;
         let headers = if has_headers { length(2)? } else { 0 };
         (headers <= total).then(|| Self {
-            subject: words.first().copied().unwrap_or_default().to_owned(),
+            subject: fields.first().copied().unwrap_or_default().to_owned(),
             headers,
             total,
         })
     }
 }
 
-async fn message<S: AsyncBufRead + Unpin + Send>(
+async fn read_message<S: AsyncBufRead + Unpin + Send>(
     source: &mut S,
     head: NatsMessageHeader,
 ) -> io::Result<NatsMessage> {
+    // The payload is followed by CRLF, which the length does not include.
     let mut bytes = vec![0; head.total + 2];
     source.read_exact(&mut bytes).await?;
     let Some(body) = bytes.strip_suffix(b"\r\n") else {
-        return Err(bad("a message does not end", &head.subject));
+        return Err(invalid_data_error(
+            "a message does not end with CRLF",
+            &head.subject,
+        ));
     };
     let (headers, payload) = body.split_at_checked(head.headers).unwrap_or_default();
     Ok(NatsMessage {
-        status: status(headers),
+        status: parse_status(headers),
         payload: payload.to_vec(),
         subject: head.subject,
     })
 }
 
 /// The status in the first line of headers: `NATS/1.0 503`.
-fn status(headers: &[u8]) -> Option<u16> {
+fn parse_status(headers: &[u8]) -> Option<u16> {
     let first = headers.split(|byte| *byte == b'\r').next()?;
-    let said = std::str::from_utf8(first).ok()?.strip_prefix("NATS/1.0")?;
-    said.split_ascii_whitespace().next()?.parse().ok()
+    let status = std::str::from_utf8(first).ok()?.strip_prefix("NATS/1.0")?;
+    status.split_ascii_whitespace().next()?.parse().ok()
 }
 
-async fn line<S: AsyncBufRead + Unpin + Send>(source: &mut S) -> io::Result<String> {
+async fn read_line<S: AsyncBufRead + Unpin + Send>(source: &mut S) -> io::Result<String> {
     let mut bytes = Vec::new();
     source.take(LINE_MAX).read_until(b'\n', &mut bytes).await?;
     let line = bytes.strip_suffix(b"\r\n");
@@ -329,20 +361,20 @@ mod tests {
 
     #[test]
     fn an_inbox_is_of_one_connection_of_one_start_of_a_server() {
-        let said = json!({ "server_id": "NA7", "client_id": 5 });
-        assert_eq!(inbox(&said), Some("_INBOX.NA7.5".into()));
-        for said in [
+        let info = json!({ "server_id": "NA7", "client_id": 5 });
+        assert_eq!(unique_inbox(&info), Some("_INBOX.NA7.5".into()));
+        for info in [
             json!({ "server_id": "NA7" }),
             json!({ "client_id": 5 }),
             json!({ "server_id": "a.>", "client_id": 5 }),
             json!({ "server_id": "", "client_id": 5 }),
         ] {
-            assert_eq!(inbox(&said), None, "{said}");
+            assert_eq!(unique_inbox(&info), None, "{info}");
         }
     }
 
     async fn read(bytes: &[u8]) -> io::Result<NatsFrame> {
-        frame(&mut &bytes[..]).await
+        read_frame(&mut &bytes[..]).await
     }
 
     fn message(status: Option<u16>, payload: &str) -> NatsFrame {
@@ -372,7 +404,7 @@ mod tests {
             ),
             (b"PING\r\n", NatsFrame::Ping),
             (b"PONG\r\n", NatsFrame::Pong),
-            (b"+OK\r\n", NatsFrame::Done),
+            (b"+OK\r\n", NatsFrame::Ok),
             (
                 b"-ERR 'Stale Connection'\r\n",
                 NatsFrame::Error("Stale Connection".into()),
@@ -388,8 +420,8 @@ mod tests {
                 message(None, "hi"),
             ),
         ] {
-            let said = String::from_utf8_lossy(bytes);
-            assert_eq!(read(bytes).await.unwrap(), expected, "{said}");
+            let text = String::from_utf8_lossy(bytes);
+            assert_eq!(read(bytes).await.unwrap(), expected, "{text}");
         }
     }
 
@@ -410,8 +442,8 @@ mod tests {
             b"HMSG a 1 5 4\r\nabcd\r\n",
             b"HMSG a 1 4\r\nabcd\r\n",
         ] {
-            let said = String::from_utf8_lossy(bytes);
-            assert!(read(bytes).await.is_err(), "{said}");
+            let text = String::from_utf8_lossy(bytes);
+            assert!(read(bytes).await.is_err(), "{text}");
         }
     }
 }

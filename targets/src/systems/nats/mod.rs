@@ -1,4 +1,4 @@
-//! `nats`: the installed NATS server with JetStream, unmodified, with a client of ours.
+//! `nats`: the installed NATS server with JetStream, unmodified, with our own client.
 //!
 //! Each node is one unmodified process with an address of its own; port 6222 is for the other
 //! servers, port 8222 for the status. A set is a stream:
@@ -43,7 +43,7 @@ use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
 earlier_names!(systems::nats);
 
-/// The target.
+/// The target `nats`.
 pub static TARGET: Typed<Nats> = Typed::unconfigured();
 
 /// The target `nats` with its options.
@@ -53,9 +53,9 @@ pub struct Nats {
     members: Arc<NatsMembership>,
 }
 
-/// How long the leader may take to find the nodes of all streams. Its status does not wait longer
-/// for this: a node must report within a second whether it is ready.
-const PLACED_WITHIN: Duration = Duration::from_millis(400);
+/// How long a status query of the leader may wait to learn which nodes hold each stream. The
+/// timeout is short, because a node must report within a second whether it is ready.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(400);
 
 const PROGRAM: Program = Program {
     names: &["nats-server", "/usr/sbin/nats-server"],
@@ -68,7 +68,8 @@ impl Configured for Nats {
         name: "nats",
         about: "NATS JetStream, unmodified: sets, each one a replicated stream, and registers in a \
                 key-value bucket",
-        claims: "acknowledged messages are kept unless most nodes lose power at once: they are \
+        claims: "acknowledged messages are kept unless most nodes lose power at once, since \
+            messages are \
                  not synced to disk",
         operations: &[Add, Members, Read, Write, Cas],
         survives: &["kill"],
@@ -84,7 +85,7 @@ impl Configured for Nats {
         })
     }
 
-    /// The stream's leader answers reads, but a new one may not have caught up.
+    /// Reads may go backwards: a newly elected stream leader may not have caught up yet.
     fn assume(&self, assume: &mut Assumptions) {
         assume.monotone = false;
     }
@@ -96,7 +97,7 @@ impl Configured for Nats {
         let number = number.trim().trim_start_matches('v');
         if self.options.sync_interval.is_some() && is_before_2_10(number) {
             return Err(format!(
-                "NATS {number} has no `sync_interval`; take version 2.10 or later, such as with \
+                "NATS {number} has no `sync_interval`; use version 2.10 or later, such as with \
                  `--binary nats=./nats-server`"
             ));
         }
@@ -110,26 +111,27 @@ impl Configured for Nats {
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
         let program = PROGRAM.path(self.options.binary.as_deref());
-        launch(&self.options, program, spec)
+        build_launch(&self.options, program, spec)
     }
 
     async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
         let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
         let mut connection = HttpConnection::open(monitor).await?;
-        let (code, health) = get(&mut connection, "/healthz").await?;
-        let (_, jetstream) = get(&mut connection, "/jsz?accounts=true&streams=true").await?;
+        let (code, health) = get_json(&mut connection, "/healthz").await?;
+        let (_, jetstream) = get_json(&mut connection, "/jsz?accounts=true&streams=true").await?;
         let mut clients = connection::NatsConnection::open(address).await?;
-        let mut status = status(clients.server(), code, &health, &jetstream);
-        // Healthy servers may have streams without a leader.
-        let asked = stream::leaderless(&mut clients, &streams(&jetstream)).await;
-        let led = asked.map_err(|reason| io::Error::other(reason.to_string()))?;
-        if let Some(name) = led {
+        let mut status = parse_status(clients.server_name(), code, &health, &jetstream);
+        // A server can report itself healthy while one of its streams has no leader, so check the
+        // streams, too.
+        let result = stream::find_leaderless_stream(&mut clients, &stream_names(&jetstream)).await;
+        let leaderless = result.map_err(|reason| io::Error::other(reason.to_string()))?;
+        if let Some(name) = leaderless {
             status.ready = false;
-            status.detail = format!("nobody leads the stream {name}; {}", status.detail);
+            status.detail = format!("the stream {name} has no leader; {}", status.detail);
         }
         if status.role == LEADER {
-            let asked = timeout(PLACED_WITHIN, self.members.ask(&mut clients));
-            status.members = asked.await.ok().flatten();
+            let result = timeout(PLACEMENT_TIMEOUT, self.members.query_members(&mut clients));
+            status.members = result.await.ok().flatten();
         }
         Ok(status)
     }
@@ -137,8 +139,8 @@ impl Configured for Nats {
     async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
         let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
         let mut connection = HttpConnection::open(monitor).await.ok()?;
-        let (_, said) = get(&mut connection, "/varz").await.ok()?;
-        Some(said.get("version")?.as_str()?.to_owned())
+        let (_, response) = get_json(&mut connection, "/varz").await.ok()?;
+        Some(response.get("version")?.as_str()?.to_owned())
     }
 
     fn change_members<'a>(
@@ -147,21 +149,25 @@ impl Configured for Nats {
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         Some(Box::pin(async move {
-            let lost = |e: io::Error| Reason::new("no-connection", e.to_string());
+            let no_connection = |e: io::Error| Reason::new("no-connection", e.to_string());
             let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
-            let mut connection = HttpConnection::open(monitor).await.map_err(lost)?;
-            let (_, jetstream) = get(&mut connection, "/jsz").await.map_err(lost)?;
+            let mut connection = HttpConnection::open(monitor).await.map_err(no_connection)?;
+            let (_, jetstream) = get_json(&mut connection, "/jsz")
+                .await
+                .map_err(no_connection)?;
             let size = jetstream["meta_cluster"]["cluster_size"].as_u64();
             let size = usize::try_from(size.unwrap_or(1)).unwrap_or(usize::MAX);
             let mut clients = connection::NatsConnection::open(address)
                 .await
-                .map_err(lost)?;
-            self.members.change(&mut clients, size, change).await
+                .map_err(no_connection)?;
+            self.members
+                .advance_change(&mut clients, size, change)
+                .await
         }))
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open(self.options.replicas, self.options.reads, spec).await
+        client::open_client(self.options.replicas, self.options.reads, spec).await
     }
 }
 
@@ -177,12 +183,12 @@ fn is_before_2_10(version: &str) -> bool {
 const LEADER: &str = "leader";
 
 /// Sends a GET, and returns the status and the JSON body of the answer.
-async fn get(connection: &mut HttpConnection, path: &str) -> io::Result<(u16, Json)> {
-    let reply = connection.get(path).await?;
+async fn get_json(connection: &mut HttpConnection, path: &str) -> io::Result<(u16, Json)> {
+    let reply = connection.send_get(path).await?;
     Ok((reply.status, serde_json::from_slice(&reply.body)?))
 }
 
-fn streams(jetstream: &Json) -> Vec<&str> {
+fn stream_names(jetstream: &Json) -> Vec<&str> {
     let accounts = jetstream.get("account_details").and_then(Json::as_array);
     let streams = (accounts.into_iter().flatten())
         .filter_map(|account| account.get("stream_detail")?.as_array());
@@ -190,9 +196,9 @@ fn streams(jetstream: &Json) -> Vec<&str> {
     names.filter_map(|name| name?.as_str()).collect()
 }
 
-/// The status of the node `name`: ready if it says that it is healthy, with all streams caught up,
-/// and in a cluster there is a leader that sees all others.
-fn status(name: &str, code: u16, health: &Json, jetstream: &Json) -> Status {
+/// Parses the status of the node `name`. It is ready if it reports itself healthy. In a cluster,
+/// there must also be a leader, and the leader is ready only if all other nodes are up to date.
+fn parse_status(name: &str, code: u16, health: &Json, jetstream: &Json) -> Status {
     let meta = jetstream.get("meta_cluster");
     let leader = meta.and_then(|meta| meta.get("leader")?.as_str());
     let leader = leader.filter(|name| !name.is_empty());
@@ -206,24 +212,25 @@ fn status(name: &str, code: u16, health: &Json, jetstream: &Json) -> Status {
         (Some(_), Some(leader)) if leader == name => LEADER,
         (Some(_), _) => "follower",
     };
-    // Followers do not know other nodes, though newer servers list them.
-    let whole = match (role, others, size) {
+    // Check the other nodes only on the leader. Followers in newer NATS versions also list the
+    // other nodes, but only the leader's list is accurate.
+    let sees_all = match (role, others, size) {
         (LEADER, Some(_), Some(size)) => current.len() as u64 + 1 == size,
         _ => true,
     };
     let behind = behind
         .into_iter()
         .filter_map(|other| other.get("name")?.as_str());
-    let seen = match behind.collect::<Vec<_>>().join(", ") {
-        names if whole || names.is_empty() => String::new(),
-        names => format!("the leader {name} waits for {names}; "),
+    let waiting = match behind.collect::<Vec<_>>().join(", ") {
+        names if sees_all || names.is_empty() => String::new(),
+        names => format!("the leader {name} waits for {names} to catch up; "),
     };
     Status {
-        ready: code == 200 && (meta.is_none() || leader.is_some()) && whole,
+        ready: code == 200 && (meta.is_none() || leader.is_some()) && sees_all,
         role: role.into(),
         leader: leader.map(NodeId::from),
         detail: match meta {
-            Some(meta) => format!("{seen}{health}; {meta}"),
+            Some(meta) => format!("{waiting}{health}; {meta}"),
             None => health.to_string(),
         },
         members: None,
@@ -234,44 +241,44 @@ const CLUSTER_PORT: u16 = 6222;
 /// The port for the status, by HTTP.
 const MONITOR_PORT: u16 = 8222;
 
-fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
+fn build_launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
     let path = spec.data.join("nats.conf");
     Launch {
         program: Some(program),
         args: vec!["-c".into(), path.display().to_string()],
-        files: vec![(path, configuration(options, spec))],
+        files: vec![(path, render_config(options, spec))],
         ..Launch::default()
     }
 }
 
 /// The configuration file. NATS also accepts JSON.
-fn configuration(options: &Options, spec: &NodeSpec) -> String {
+fn render_config(options: &Options, spec: &NodeSpec) -> String {
     let ip = spec.listen.ip();
-    let mut said = json!({
+    let mut config = json!({
         "listen": spec.listen.to_string(),
         "server_name": spec.id.to_string(),
         "http": format!("{ip}:{MONITOR_PORT}"),
         "jetstream": { "store_dir": spec.data.display().to_string() },
     });
     if let Some(interval) = &options.sync_interval {
-        said["jetstream"]["sync_interval"] = json!(interval);
+        config["jetstream"]["sync_interval"] = json!(interval);
     }
     if !spec.peers.is_empty() {
-        let others = spec.peers.iter().map(|(_, at)| at.ip());
+        let others = spec.peers.iter().map(|(_, address)| address.ip());
         let routes = others.map(|ip| format!("nats://{ip}:{CLUSTER_PORT}"));
-        said["cluster"] = json!({
+        config["cluster"] = json!({
             "name": "tribunal",
             "listen": format!("{ip}:{CLUSTER_PORT}"),
             "routes": routes.collect::<Vec<_>>(),
         });
     }
-    said.to_string()
+    config.to_string()
 }
 
-/// The most replicas that JetStream keeps of a stream.
+/// The maximum number of replicas of a JetStream stream.
 const REPLICAS_MAX: usize = 5;
 
-/// The options.
+/// The options of the target.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -279,10 +286,10 @@ pub struct Options {
     pub binary: Option<String>,
     /// How many nodes hold each stream.
     pub replicas: usize,
-    /// How long after a write it is synced, such as `10s`, or `always` (from version 2.10 on); the
-    /// server's default if absent.
+    /// How long after a write the server syncs it to disk: a duration such as `10s`, or `always`.
+    /// Requires NATS 2.10 or later. If absent, the server's default applies.
     pub sync_interval: Option<String>,
-    /// Who answers reads of registers: the `leader`, or with `direct` any node.
+    /// Which node answers reads of registers: the `leader`, or with `direct` any replica.
     pub reads: NatsReadMode,
 }
 
@@ -290,11 +297,11 @@ impl Options {
     /// Parses and checks the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
         if !(1..=REPLICAS_MAX).contains(&options.replicas) {
-            let text = format!("from 1 to {REPLICAS_MAX}");
+            let text = format!("must be from 1 to {REPLICAS_MAX}");
             return Err(OptionError::new("replicas", text));
         }
         Ok(options)
@@ -303,15 +310,18 @@ impl Options {
     /// Checks the options for a cluster of these nodes.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
         let count = nodes.len();
         if count == 2 {
-            let text = "NATS needs 1 node, or at least 3: two have no majority without one";
+            let text = "NATS needs 1 node, or at least 3: a cluster of two loses its majority \
+                if either node fails";
             return Err(OptionError::new("", text));
         }
         if self.replicas > count {
-            let text = format!("there are {count} nodes: write `replicas: {count}`, or more nodes");
+            let text = format!(
+                "more replicas than the {count} nodes: set `replicas: {count}`, or add nodes"
+            );
             return Err(OptionError::new("replicas", text));
         }
         Ok(())
@@ -349,60 +359,72 @@ mod tests {
             let named = names.iter().map(|name| json!({ "name": name }));
             json!({ "stream_detail": named.collect::<Vec<_>>() })
         };
-        let said = json!({ "account_details": [streams_of(&["a", "b"]), {}, streams_of(&["c"])] });
-        assert_eq!(streams(&said), ["a", "b", "c"]);
-        assert!(streams(&json!({})).is_empty());
+        let response =
+            json!({ "account_details": [streams_of(&["a", "b"]), {}, streams_of(&["c"])] });
+        assert_eq!(stream_names(&response), ["a", "b", "c"]);
+        assert!(stream_names(&json!({})).is_empty());
     }
 
     #[test]
     fn a_node_is_ready_if_it_is_healthy_and_the_leader_sees_all() {
         let health = json!({ "status": "ok" });
-        let ready =
-            |code, meta: Json| status("n1", code, &health, &json!({ "meta_cluster": meta })).ready;
+        let ready = |code, meta: Json| {
+            parse_status("n1", code, &health, &json!({ "meta_cluster": meta })).ready
+        };
         let replica = |current: bool| json!({ "name": "n2", "current": current });
         let leader = |replicas: Vec<Json>| json!({ "leader": "n1", "cluster_size": 3, "replicas": replicas });
         let follower = || json!({ "leader": "n2", "cluster_size": 3 });
         assert!(ready(200, follower()));
         assert!(ready(200, leader(vec![replica(true), replica(true)])));
         assert!(!ready(503, follower()), "it is not healthy");
-        assert!(!ready(200, json!({ "cluster_size": 3 })), "nobody leads");
+        assert!(
+            !ready(200, json!({ "cluster_size": 3 })),
+            "there is no leader"
+        );
         assert!(!ready(200, json!({ "leader": "", "cluster_size": 3 })));
         assert!(!ready(200, leader(vec![replica(true)])), "one is missing");
         assert!(!ready(200, leader(vec![replica(true), replica(false)])));
-        let alone = status("n1", 200, &health, &json!({}));
+        let alone = parse_status("n1", 200, &health, &json!({}));
         assert!(alone.ready && alone.leader.is_none());
     }
 
     /// The answers of NATS 2.15.1, at a follower of a healthy cluster.
     #[test]
-    fn what_a_follower_says_of_the_others_does_not_count() {
+    fn a_followers_view_of_the_others_is_ignored() {
         let replica = |name: &str, current: bool| json!({ "name": name, "current": current });
         let meta = json!({ "leader": "n3", "cluster_size": 3,
             "replicas": [replica("n2", false), replica("n3", true)] });
-        let said = |name| status(name, 200, &json!({}), &json!({ "meta_cluster": meta }));
-        let follower = said("n1");
+        let status_at =
+            |name| parse_status(name, 200, &json!({}), &json!({ "meta_cluster": meta }));
+        let follower = status_at("n1");
         assert!(follower.ready);
         assert_eq!(follower.role, "follower");
-        let leader = said("n3");
+        let leader = status_at("n3");
         assert!(!leader.ready, "the leader does not see n2");
-        assert!(leader.detail.starts_with("the leader n3 waits for n2; "));
+        assert!(
+            leader
+                .detail
+                .starts_with("the leader n3 waits for n2 to catch up; ")
+        );
         assert_eq!(leader.role, "leader");
     }
 
     #[test]
     fn a_node_knows_the_way_to_all_others_and_keeps_its_data_to_itself() {
         let spec = NodeSpec::example(2, 3);
-        let said: Json = serde_json::from_str(&configuration(&Options::default(), &spec)).unwrap();
-        assert_eq!(said["server_name"], "n2");
-        assert_eq!(said["jetstream"]["store_dir"], "/run/n2");
+        let config: Json =
+            serde_json::from_str(&render_config(&Options::default(), &spec)).unwrap();
+        assert_eq!(config["server_name"], "n2");
+        assert_eq!(config["jetstream"]["store_dir"], "/run/n2");
         let routes = json!(["nats://10.0.0.1:6222", "nats://10.0.0.3:6222"]);
-        assert_eq!(said["cluster"]["routes"], routes);
-        assert_eq!(said["cluster"]["listen"], "10.0.0.2:6222");
+        assert_eq!(config["cluster"]["routes"], routes);
+        assert_eq!(config["cluster"]["listen"], "10.0.0.2:6222");
         let alone = NodeSpec {
             peers: Vec::new(),
             ..spec
         };
-        let said: Json = serde_json::from_str(&configuration(&Options::default(), &alone)).unwrap();
-        assert!(said.get("cluster").is_none());
+        let config: Json =
+            serde_json::from_str(&render_config(&Options::default(), &alone)).unwrap();
+        assert!(config.get("cluster").is_none());
     }
 }

@@ -17,134 +17,147 @@ use tribunal_results::{NodeId, Operation, Outcome, Reason};
 use super::{Options, PostgresReadMode};
 use crate::node::Status;
 use crate::systems::sql::{self, SqlConnection, SqlDialect, SqlRow};
-use crate::target::{Client, ClientSpec, Failure, Pending, locked};
+use crate::target::{Client, ClientSpec, Failure, Pending, lock_mutex};
 
-/// The connection to the primary, which a server is until it restarts.
+/// The connection to the primary. A server remains the primary until it restarts.
 struct PrimaryConnection {
-    seats: PrimaryLocation,
-    link: Option<PostgresConnection>,
+    location: PrimaryLocation,
+    connection: Option<PostgresConnection>,
     /// The timeout for connecting.
-    within: Duration,
+    connect_timeout: Duration,
 }
 
 enum PrimaryLocation {
     Fixed(SocketAddr),
-    /// At one of these addresses, which must be asked.
+    /// The primary is at one of these addresses. The client has to query each node to find out which.
     Among(Vec<SocketAddr>),
 }
 
 impl PrimaryConnection {
-    /// Returns a connection to the primary, on which nothing was sent yet.
-    async fn link(&mut self) -> Result<&mut PostgresConnection, Reason> {
-        let link = match self.link.take().filter(PostgresConnection::is_usable) {
-            Some(link) => link,
-            None => match &self.seats {
+    /// Returns a usable connection to the primary, and connects if needed. Sends no operation.
+    async fn ensure_connected(&mut self) -> Result<&mut PostgresConnection, Reason> {
+        let connection = match self.connection.take().filter(PostgresConnection::is_usable) {
+            Some(connection) => connection,
+            None => match &self.location {
                 PrimaryLocation::Fixed(address) => {
-                    within(self.within, PostgresConnection::open(*address)).await?
+                    with_connect_timeout(self.connect_timeout, PostgresConnection::open(*address))
+                        .await?
                 }
-                PrimaryLocation::Among(addresses) => self.find(addresses).await?,
+                PrimaryLocation::Among(addresses) => self.find_primary(addresses).await?,
             },
         };
-        Ok(self.link.insert(link))
+        Ok(self.connection.insert(connection))
     }
 
-    /// Asks all nodes. Of several primaries, the one with the highest timeline counts.
-    async fn find(&self, addresses: &[SocketAddr]) -> Result<PostgresConnection, Reason> {
-        let mut asked = JoinSet::new();
+    /// Queries all nodes. If several claim to be the primary, the one with the highest timeline was
+    /// promoted last.
+    async fn find_primary(&self, addresses: &[SocketAddr]) -> Result<PostgresConnection, Reason> {
+        let mut probes = JoinSet::new();
         for address in addresses {
-            asked.spawn(within(self.within, timeline(*address)));
+            probes.spawn(with_connect_timeout(
+                self.connect_timeout,
+                query_timeline(*address),
+            ));
         }
-        let mut found: Option<(String, PostgresConnection)> = None;
-        while let Some(answer) = asked.join_next().await {
-            let Ok(Ok(Some((timeline, link)))) = answer else {
+        let mut best: Option<(String, PostgresConnection)> = None;
+        while let Some(answer) = probes.join_next().await {
+            let Ok(Ok(Some((timeline, connection)))) = answer else {
                 continue;
             };
-            if found.as_ref().is_none_or(|(least, _)| *least < timeline) {
-                found = Some((timeline, link));
+            // Timelines have a fixed width, so comparing them as strings orders them correctly.
+            if best.as_ref().is_none_or(|(highest, _)| *highest < timeline) {
+                best = Some((timeline, connection));
             }
         }
-        let none = || Reason::new("no-primary", "no node says that it is the primary");
-        found.map(|(_, link)| link).ok_or_else(none)
+        let none = || Reason::new("no-primary", "no node reports itself as the primary");
+        best.map(|(_, connection)| connection).ok_or_else(none)
     }
 }
 
 /// Limits the time for connecting to the primary.
-async fn within<T>(
-    time: Duration,
+async fn with_connect_timeout<T>(
+    limit: Duration,
     connecting: impl Future<Output = Result<T, Reason>>,
 ) -> Result<T, Reason> {
-    timeout(time, connecting).await.unwrap_or_else(|_| {
-        let text = format!("the primary did not answer within {time:?}");
+    timeout(limit, connecting).await.unwrap_or_else(|_| {
+        let text = format!("the primary did not answer within {limit:?}");
         Err(Reason::new("no-connection", text))
     })
 }
 
 /// Connects, and returns the timeline to which the server writes; `None` if it is a standby.
-async fn timeline(address: SocketAddr) -> Result<Option<(String, PostgresConnection)>, Reason> {
-    let mut link = PostgresConnection::open(address).await?;
+async fn query_timeline(
+    address: SocketAddr,
+) -> Result<Option<(String, PostgresConnection)>, Reason> {
+    let mut connection = PostgresConnection::open(address).await?;
     // The name of a WAL file begins with the timeline, in eight digits.
-    let ask = "select case when pg_is_in_recovery() then null \
+    let query = "select case when pg_is_in_recovery() then null \
                else left(pg_walfile_name(pg_current_wal_lsn()), 8) end";
-    let rows = link.run(ask).await.map_err(Failure::reason)?;
+    let rows = connection.run(query).await.map_err(Failure::reason)?;
     let timeline = rows.into_iter().flatten().flatten().next();
-    Ok(timeline.map(|timeline| (timeline, link)))
+    Ok(timeline.map(|timeline| (timeline, connection)))
 }
 
 struct PostgresClient {
     dialect: SqlDialect,
-    /// The connection to the client's own node; `None` with failover.
+    /// The connection to the client's own node. `None` if the option `failover` is set, since all
+    /// requests then go to the primary.
     own: Option<PostgresConnection>,
     /// The connection to the primary, unless the client's own node always is the primary.
     primary: Option<PrimaryConnection>,
-    reads_here: bool,
+    reads_locally: bool,
 }
 
 /// Connects to the client's own node, or with failover to the current primary.
-pub(super) async fn open(spec: &ClientSpec, options: &Options) -> Result<Box<dyn Client>, Reason> {
-    let to = |seats| PrimaryConnection {
-        seats,
-        link: None,
-        within: spec.timeout / 2,
+pub(super) async fn open_client(
+    spec: &ClientSpec,
+    options: &Options,
+) -> Result<Box<dyn Client>, Reason> {
+    let primary_at = |location| PrimaryConnection {
+        location,
+        connection: None,
+        connect_timeout: spec.timeout / 2,
     };
     let (own, primary) = if options.failover.is_some() {
-        let all = spec.nodes.iter().map(|(_, address)| *address).collect();
-        let mut primary = to(PrimaryLocation::Among(all));
-        primary.link().await?;
+        let addresses = spec.nodes.iter().map(|(_, address)| *address).collect();
+        let mut primary = primary_at(PrimaryLocation::Among(addresses));
+        primary.ensure_connected().await?;
         (None, Some(primary))
     } else {
         let first = spec.nodes.first().filter(|(node, _)| *node != spec.node);
-        let primary = first.map(|(_, address)| to(PrimaryLocation::Fixed(*address)));
+        let primary = first.map(|(_, address)| primary_at(PrimaryLocation::Fixed(*address)));
         (Some(PostgresConnection::open(spec.address).await?), primary)
     };
     Ok(Box::new(PostgresClient {
-        dialect: options.dialect(spec.process),
+        dialect: options.sql_dialect(spec.process),
         own,
         primary,
-        reads_here: options.reads == PostgresReadMode::Local,
+        reads_locally: options.reads == PostgresReadMode::Local,
     }))
 }
 
 impl PostgresClient {
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
-        let here = self.reads_here && sql::only_reads(operation);
-        let link = match (&mut self.own, &mut self.primary) {
-            (Some(own), _) if here => own,
-            (_, Some(primary)) => match primary.link().await {
-                Ok(link) => link,
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
+        let is_local = self.reads_locally && sql::is_read_only(operation);
+        let connection = match (&mut self.own, &mut self.primary) {
+            (Some(own), _) if is_local => own,
+            (_, Some(primary)) => match primary.ensure_connected().await {
+                Ok(connection) => connection,
+                // The operation was not sent, so it definitely failed.
                 Err(reason) => return Outcome::Fail(reason),
             },
             (Some(own), None) => own,
             (None, None) => {
-                return Outcome::Fail(Reason::new("no-connection", "there is nobody to ask"));
+                return Outcome::Fail(Reason::new("no-connection", "the client has no connection"));
             }
         };
-        sql::perform(link, &self.dialect, operation).await
+        sql::run_transaction(connection, &self.dialect, operation).await
     }
 }
 
 impl Client for PostgresClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn is_usable(&mut self) -> bool {
@@ -152,15 +165,19 @@ impl Client for PostgresClient {
     }
 }
 
-/// A primary is ready when it answers, a standby when it receives the log.
-pub(super) async fn status(node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-    let other = |reason: Reason| io::Error::other(format!("{}: {}", reason.code, reason.text));
-    let mut link = PostgresConnection::open(address).await.map_err(other)?;
-    let ask = "select pg_is_in_recovery(), \
+/// Queries the status of a node. A primary is ready when it responds, and a standby when it streams
+/// the WAL.
+pub(super) async fn query_status(node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
+    let to_io_error =
+        |reason: Reason| io::Error::other(format!("{}: {}", reason.code, reason.text));
+    let mut connection = PostgresConnection::open(address)
+        .await
+        .map_err(to_io_error)?;
+    let query = "select pg_is_in_recovery(), \
                (select count(*) from pg_stat_wal_receiver where status = 'streaming'), \
                (select count(*) from pg_stat_replication where state = 'streaming')";
-    let rows = link.run(ask).await?;
-    let cell = |at: usize| rows.first().and_then(|row| row.get(at)?.as_deref());
+    let rows = connection.run(query).await?;
+    let cell = |index: usize| rows.first().and_then(|row| row.get(index)?.as_deref());
     let (standby, receives) = (cell(0) == Some("t"), cell(1) == Some("1"));
     Ok(Status {
         ready: !standby || receives,
@@ -169,7 +186,7 @@ pub(super) async fn status(node: Option<&NodeId>, address: SocketAddr) -> io::Re
         detail: match (standby, receives) {
             (true, true) => "streaming from the primary".into(),
             (true, false) => "not streaming from the primary".into(),
-            _ => format!("streams to {}", cell(2).unwrap_or("nobody")),
+            _ => format!("standbys streaming: {}", cell(2).unwrap_or("none")),
         },
         ..Status::default()
     })
@@ -181,31 +198,34 @@ const COMMIT: &str = "commit";
 /// One connection, which is closed when this is dropped.
 pub(crate) struct PostgresConnection {
     client: tokio_postgres::Client,
-    carrier: JoinHandle<()>,
-    spoiled: bool,
-    /// The last warning, which arrives before the answer that it belongs to.
+    driver: JoinHandle<()>,
+    is_spoiled: bool,
+    /// The most recent warning from the server. A warning arrives before the response to the
+    /// statement that caused it.
     warning: Arc<Mutex<Option<Reason>>>,
 }
 
 impl Drop for PostgresConnection {
     fn drop(&mut self) {
-        self.carrier.abort();
+        self.driver.abort();
     }
 }
 
 impl PostgresConnection {
     pub(super) async fn open(address: SocketAddr) -> Result<Self, Reason> {
-        let lost = |e: String| Reason::new("no-connection", format!("{address}: {e}"));
+        let no_connection = |e: String| Reason::new("no-connection", format!("{address}: {e}"));
         let stream = TcpStream::connect(address).await;
         let stream = stream.map_err(|e| match e.kind() {
             io::ErrorKind::ConnectionRefused => Reason::new("refused", address.to_string()),
-            _ => lost(e.to_string()),
+            _ => no_connection(e.to_string()),
         })?;
-        stream.set_nodelay(true).map_err(|e| lost(e.to_string()))?;
+        stream
+            .set_nodelay(true)
+            .map_err(|e| no_connection(e.to_string()))?;
         let mut config = Config::new();
         config.user("tribunal").dbname("postgres");
         let connected = config.connect_raw(stream, NoTls).await;
-        let (client, connection) = connected.map_err(|e| lost(describe_error(&e)))?;
+        let (client, connection) = connected.map_err(|e| no_connection(describe_error(&e)))?;
         Ok(Self::new(client, connection))
     }
 
@@ -218,30 +238,31 @@ impl PostgresConnection {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let warning = Arc::<Mutex<_>>::default();
-        let heard = Arc::clone(&warning);
-        let carrier = tokio::spawn(async move {
-            // Errors reach the caller that waits for an answer.
+        let last_warning = Arc::clone(&warning);
+        let driver = tokio::spawn(async move {
+            // An error only ends this loop. It need not be reported here, since the caller that
+            // waits for a response receives an error, too.
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                 if let AsyncMessage::Notice(notice) = message
                     && notice.parsed_severity() == Some(Severity::Warning)
                 {
-                    *locked(&heard) = Some(reason_of(&notice));
+                    *lock_mutex(&last_warning) = Some(db_error_to_reason(&notice));
                 }
             }
         });
         Self {
             client,
-            carrier,
-            spoiled: false,
+            driver,
+            is_spoiled: false,
             warning,
         }
     }
 }
 
-/// The server's error, or else the client's.
+/// Formats the server's error if there is one, and otherwise the driver's error with its cause.
 pub(super) fn describe_error(error: &tokio_postgres::Error) -> String {
     match error.as_db_error() {
-        Some(said) => format!("{}: {}", said.severity(), said.message()),
+        Some(db_error) => format!("{}: {}", db_error.severity(), db_error.message()),
         None => match std::error::Error::source(error) {
             Some(cause) => format!("{error}: {cause}"),
             None => error.to_string(),
@@ -249,21 +270,24 @@ pub(super) fn describe_error(error: &tokio_postgres::Error) -> String {
     }
 }
 
-/// Whether an error with this code, in answer to `commit`, means that nothing was committed. Class
-/// 40 is *transaction rollback*, but 40003 is *statement completion unknown*; class 23 are
-/// constraints that are checked at the end.
-fn is_undone(code: &str) -> bool {
+/// Whether this SQLSTATE, in response to `commit`, proves that the transaction was aborted. Class
+/// 40 is *transaction rollback*, except for 40003, *statement completion unknown*. Class 23 is for
+/// constraints, which may be deferred to the commit.
+fn is_definite_abort(code: &str) -> bool {
     (code.starts_with("40") || code.starts_with("23")) && code != "40003"
 }
 
-fn reason_of(said: &DbError) -> Reason {
-    Reason::new(said.code().code(), said.message())
+fn db_error_to_reason(error: &DbError) -> Reason {
+    Reason::new(error.code().code(), error.message())
 }
 
-fn refused(error: &tokio_postgres::Error) -> Failure {
+fn classify_error(error: &tokio_postgres::Error) -> Failure {
     match error.as_db_error() {
-        Some(answer) if is_undone(answer.code().code()) => Failure::Refused(reason_of(answer)),
-        Some(answer) => Failure::Unknown(reason_of(answer)),
+        Some(answer) if is_definite_abort(answer.code().code()) => {
+            Failure::Refused(db_error_to_reason(answer))
+        }
+        // Any other error, such as a shutdown, may arrive after the commit record was written.
+        Some(answer) => Failure::Unknown(db_error_to_reason(answer)),
         None => Failure::lost(error),
     }
 }
@@ -271,18 +295,23 @@ fn refused(error: &tokio_postgres::Error) -> Failure {
 impl SqlConnection for PostgresConnection {
     fn run<'a>(&'a mut self, statement: &'a str) -> Pending<'a, Result<Vec<SqlRow>, Failure>> {
         Box::pin(async move {
-            locked(&self.warning).take();
+            // Discard the warnings of earlier statements.
+            lock_mutex(&self.warning).take();
             let answer = self.client.simple_query(statement).await;
-            let messages = answer.map_err(|e| refused(&e))?;
-            // By this warning, a server reports that it has committed only locally, since it no
-            // longer waits for a synchronous standby; or that there was no transaction.
-            if let Some(warned) = locked(&self.warning).take().filter(|_| statement == COMMIT) {
-                return Err(Failure::Unknown(warned));
+            let messages = answer.map_err(|e| classify_error(&e))?;
+            // A warning on commit means that the server committed only locally, after it stopped
+            // waiting for a synchronous standby, or that there was no transaction. Neither is a
+            // confirmed commit.
+            if let Some(warning) = lock_mutex(&self.warning)
+                .take()
+                .filter(|_| statement == COMMIT)
+            {
+                return Err(Failure::Unknown(warning));
             }
             let rows = messages.into_iter().filter_map(|message| match message {
                 SimpleQueryMessage::Row(row) => Some(
                     (0..row.len())
-                        .map(|at| row.get(at).map(str::to_owned))
+                        .map(|index| row.get(index).map(str::to_owned))
                         .collect(),
                 ),
                 _ => None,
@@ -292,10 +321,10 @@ impl SqlConnection for PostgresConnection {
     }
 
     fn spoil(&mut self) {
-        self.spoiled = true;
+        self.is_spoiled = true;
     }
 
     fn is_usable(&self) -> bool {
-        !self.spoiled && !self.client.is_closed()
+        !self.is_spoiled && !self.client.is_closed()
     }
 }

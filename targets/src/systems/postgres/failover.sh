@@ -1,23 +1,23 @@
 
-# Failover of two nodes, follows start.sh. Each asks the other all the time what it is:
+# Failover between two nodes; appended to start.sh. Each node keeps polling the other's role:
 #
-# - a primary that has heard nothing for its patience stops its server at once, and waits until it is
-#   replaced, also where the other turns out to be a standby still: that one hears nothing while a
-#   server starts, and could be promoted meanwhile;
-# - a primary that hears of one that was promoted after it throws its own data away and becomes that
-#   one's standby;
-# - a standby that has heard nothing for more than twice as long is promoted. The old primary has
-#   stopped by then: its patience, the time of one question, and a second to spare;
-# - a primary that knows of no standby (at first, and after its promotion) has nobody to make way
-#   for: it is noted in the file `alone`, before it is so.
+# - a primary that gets no answer within the failover timeout stops its server at once, and waits
+#   until it is replaced. It waits even if the other is still a standby: that one gets no answer
+#   while a server starts, and could be promoted meanwhile;
+# - a primary that finds a primary that was promoted later discards its own data, and becomes its
+#   standby;
+# - a standby that gets no answer for more than twice the timeout promotes itself. The old primary
+#   has stopped by then: this allows for its timeout, one poll, and a spare second;
+# - a primary without a known standby (at first, and after its promotion) never stops for one. The
+#   file `alone` records this in advance.
 
-# Milliseconds since the machine was started: no clock that anyone sets.
+# Milliseconds since boot, which no clock change affects.
 now() {
     read -r up _ </proc/uptime
     echo "${up%.*}${up#*.}0"
 }
 
-# What the other node is, of a primary also its timeline; nothing if it does not say.
+# Prints the other node's role, and for a primary its timeline; nothing if it does not answer.
 ask() {
     timeout --foreground 1 "$bin/psql" --no-psqlrc --no-align --tuples-only --quiet --no-password \
         "host=$other port=$port user=tribunal dbname=postgres" --command="select \
@@ -25,16 +25,16 @@ ask() {
         else 'primary ' || left(pg_walfile_name(pg_current_wal_lsn()), 8) end" 2>/dev/null || :
 }
 
-# The timeline of its own data, whether or not the server runs: that of the newest piece of the log.
-# Each promotion begins the next one.
+# The timeline of the local data, from the newest WAL segment, so the server need not run. Each
+# promotion begins a new timeline.
 timeline() {
     for piece in "$data"/pg_wal/????????????????????????; do :; done
     piece=${piece##*/}
     echo "${piece%????????????????}"
 }
 
-# Whether what the other says means that it was promoted after this one: of two primaries, only one
-# may throw its data away.
+# Whether the other node's answer shows that it was promoted after this one. Of two primaries, only
+# one may discard its data.
 is_replaced_by() {
     case $1 in
         primary*) [ "$1" \> "primary $(timeline)" ] ;;
@@ -54,7 +54,7 @@ halt() {
     server=
 }
 
-# The signal is the whole group's, so the server has it too.
+# The signal goes to the whole process group, so the server receives it, too.
 leave() {
     [ -z "$server" ] || wait "$server" || :
     exit 0

@@ -14,11 +14,12 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::client::{PostgresConnection, describe_error};
 use super::parameters::ConnectionParameters;
 use super::passfile::{find_password, read_passfile};
-use crate::systems::sql::url::{Environment, connect_within, parse_connect_timeout};
+use crate::systems::sql::url::{Environment, parse_connect_timeout, with_connect_timeout};
 use crate::target::tls::{ClientCertificate, ServerVerification, TlsSettings, TrustRoots};
 
 const DEFAULT_PORT: u16 = 5432;
-/// Where distributions, and where builds from source, put the server's socket.
+/// The default directories of the server's Unix socket: first that of distribution packages, then
+/// that of builds from source.
 const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// The servers of a URL, and how to log in.
@@ -26,29 +27,32 @@ pub(crate) struct PostgresLogin {
     servers: Vec<PostgresServer>,
     tls: MakeRustlsConnect,
     is_shuffled: bool,
-    /// The limit for each address of each server.
+    /// The connection timeout, which applies separately to each address of each server.
     timeout: Duration,
 }
 
 struct PostgresServer {
     config: Config,
-    /// The modes to try, in order.
+    /// The TLS modes with which to try connecting, in order.
     modes: &'static [SslMode],
     /// Why the password file was not used. It matters only if the login fails.
     passfile_error: Option<String>,
 }
 
 impl PostgresLogin {
-    /// Parses the URL, and reads the files that it and the environment name.
+    /// Parses the URL, and reads the certificate and password files that it or the environment
+    /// refers to.
     pub(crate) fn from_url(url: &str, environment: Environment<'_>) -> Result<Self, String> {
         let parameters = ConnectionParameters::parse(url, environment)?;
         let home = environment("HOME").map(PathBuf::from);
-        // Without this, `~/.postgresql/root.crt` would be missed, and the server not verified.
+        // If `HOME` is not set, ask the operating system for the home directory. Otherwise
+        // `~/.postgresql/root.crt` would not be found, and the server would not be verified.
         let home = home.or_else(std::env::home_dir);
         let (modes, tls) = tls_settings(&parameters, home.as_deref())?;
         let mut config = parameters.driver_config()?;
         let mut tls = tls.client_config()?;
-        // Servers require this after direct negotiation, and accept it otherwise.
+        // Offer the ALPN protocol `postgresql`. Servers require it with `sslnegotiation=direct`,
+        // and accept it otherwise.
         tls.alpn_protocols = vec![b"postgresql".to_vec()];
         if config.get_ssl_negotiation() == SslNegotiation::Direct && modes != [SslMode::Require] {
             return Err("`sslnegotiation=direct` needs `sslmode=require` or stronger".into());
@@ -64,35 +68,38 @@ impl PostgresLogin {
         let passfile = passfile.filter(|_| parameters.password.is_none());
         let passfile = passfile.map_or(Ok(Vec::new()), |path| read_passfile(&path));
 
-        let servers = endpoints(&parameters)?.into_iter().map(|(host, ip, port)| {
-            let mut config = config.clone();
-            config.host(&host).port(port);
-            if let Some(ip) = ip {
-                config.hostaddr(ip);
-            }
-            let stored = |host: &str| {
-                let wanted = [host, &port.to_string(), database, user];
-                find_password(passfile.as_ref().ok()?, wanted)
-            };
-            let is_default_socket = SOCKET_DIRECTORIES.contains(&host.as_str());
-            let password = (parameters.password.clone())
-                .or_else(|| is_default_socket.then(|| stored("localhost"))?)
-                .or_else(|| stored(&host));
-            if let Some(password) = password {
-                config.password(password);
-            }
-            let is_socket = host.starts_with('/') && ip.is_none();
-            PostgresServer {
-                config,
-                // `sslmode` does not apply to Unix sockets.
-                modes: if is_socket {
-                    &[SslMode::Disable]
-                } else {
-                    modes
-                },
-                passfile_error: passfile.as_ref().err().cloned(),
-            }
-        });
+        let servers = parse_endpoints(&parameters)?
+            .into_iter()
+            .map(|(host, ip, port)| {
+                let mut config = config.clone();
+                config.host(&host).port(port);
+                if let Some(ip) = ip {
+                    config.hostaddr(ip);
+                }
+                let stored = |host: &str| {
+                    let wanted = [host, &port.to_string(), database, user];
+                    find_password(passfile.as_ref().ok()?, wanted)
+                };
+                let is_default_socket = SOCKET_DIRECTORIES.contains(&host.as_str());
+                // As in libpq, `localhost` in the password file also matches the default socket.
+                let password = (parameters.password.clone())
+                    .or_else(|| is_default_socket.then(|| stored("localhost"))?)
+                    .or_else(|| stored(&host));
+                if let Some(password) = password {
+                    config.password(password);
+                }
+                let is_socket = host.starts_with('/') && ip.is_none();
+                PostgresServer {
+                    config,
+                    // `sslmode` does not apply to Unix sockets.
+                    modes: if is_socket {
+                        &[SslMode::Disable]
+                    } else {
+                        modes
+                    },
+                    passfile_error: passfile.as_ref().err().cloned(),
+                }
+            });
         Ok(Self {
             servers: servers.collect(),
             tls: MakeRustlsConnect::new(tls),
@@ -114,12 +121,12 @@ impl PostgresLogin {
         }
         let mut errors = Vec::new();
         for (_, server) in servers {
-            let configs = connect_within(self.timeout, server.resolve()).await;
+            let configs = with_connect_timeout(self.timeout, server.resolve_addresses()).await;
             for config in configs
                 .map_err(|error| errors.push(error))
                 .unwrap_or_default()
             {
-                match connect_within(self.timeout, server.connect(&config, &self.tls)).await {
+                match with_connect_timeout(self.timeout, server.connect(&config, &self.tls)).await {
                     Ok(connection) => return Ok(connection),
                     Err(error) => errors.push(error),
                 }
@@ -132,7 +139,7 @@ impl PostgresLogin {
 
 impl PostgresServer {
     /// One configuration for each address of the host, so that each has its own time limit.
-    async fn resolve(&self) -> Result<Vec<Config>, String> {
+    async fn resolve_addresses(&self) -> Result<Vec<Config>, String> {
         let ([Host::Tcp(name)], []) = (self.config.get_hosts(), self.config.get_hostaddrs()) else {
             return Ok(vec![self.config.clone()]);
         };
@@ -165,22 +172,23 @@ impl PostgresServer {
     }
 }
 
-/// Whether the server may accept with TLS what it refused without, or the reverse.
+/// Whether retrying with TLS switched on or off might avoid this error.
 fn may_depend_on_tls(error: &tokio_postgres::Error) -> bool {
     match error.code() {
         Some(code) => {
             ![SqlState::INVALID_CATALOG_NAME, SqlState::CANNOT_CONNECT_NOW].contains(code)
         }
-        // Handshake failures are I/O errors, too. Those of a missing password are not.
+        // TLS handshake failures are I/O errors; a missing password is not.
         None => error.source().is_some_and(|it| it.is::<std::io::Error>()),
     }
 }
 
-/// The host name or socket directory of each server, the address to use instead, and the port.
-fn endpoints(
+/// Returns, for each server, its host name or socket directory, its `hostaddr` if given, and its
+/// port.
+fn parse_endpoints(
     parameters: &ConnectionParameters,
 ) -> Result<Vec<(String, Option<IpAddr>, u16)>, String> {
-    let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(|name| parameters.list(name));
+    let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(|name| parameters.get_list(name));
     let count = hosts.len().max(ips.len()).max(1);
     let fits = |list: &[&str]| list.is_empty() || list.len() == count;
     if !fits(&hosts) || !fits(&ips) || !(fits(&ports) || ports.len() == 1) {
@@ -243,7 +251,8 @@ fn tls_settings(
     };
     let verification = match (mode, roots) {
         ("verify-full", roots) => ServerVerification::Full(roots.unwrap_or(TrustRoots::System)),
-        // Anyone can get a certificate from a public authority, for some name.
+        // With the system's roots, checking only the issuer proves nothing: anyone can get a
+        // certificate for a host name of their own from a public authority.
         _ if uses_system_roots => {
             return Err("`sslrootcert=system` needs `sslmode=verify-full`".into());
         }
@@ -270,7 +279,8 @@ fn tls_settings(
     ))
 }
 
-/// The client certificate that the parameters name, or else the one in the default place.
+/// Returns the client certificate given by `sslcert` and `sslkey`, or else the one in
+/// `~/.postgresql`.
 fn client_certificate(
     parameters: &ConnectionParameters,
     mode: &str,

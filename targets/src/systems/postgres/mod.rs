@@ -1,9 +1,9 @@
-//! PostgreSQL, unmodified: a primary, the first node, and hot standbys, all others.
+//! PostgreSQL, unmodified: the first node is the primary, and all others are hot standbys.
 //!
-//! Transactions that write go to the primary, whichever node the client is at; those that only read
-//! go to the client's own node, if suites say so. With `failover` the standby takes the primary's
-//! place if it hears nothing of it. The server refuses to run as root; where the controller is root,
-//! it is started in a user namespace in which it is not.
+//! Transactions that write go to the primary, whichever node the client is assigned to. Read-only
+//! transactions go to the client's own node if the suite says so. With `failover`, the standby
+//! promotes itself when it loses contact with the primary. The server refuses to run as root, so if
+//! the controller is root, the server starts as another user in a user namespace.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -33,12 +33,12 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 pub(crate) use login::PostgresLogin;
 
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
-use crate::systems::name_of;
-use crate::systems::sql::{SqlDialect, SqlUpsert, check_unshare, not_as_root};
+use crate::systems::serialized_name;
+use crate::systems::sql::{SqlDialect, SqlUpsert, check_unshare, wrap_as_non_root};
 use crate::target::program::Program;
 use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
 
-/// The target.
+/// The target `postgres`.
 pub static TARGET: Typed<Postgres> = Typed::unconfigured();
 
 /// The target `postgres` with its options.
@@ -60,7 +60,8 @@ static SERVER: Program = Program {
     install: "apt-get install postgresql",
 };
 
-/// Starts a server, and next to it a loop for failover.
+/// The shell script that starts a server and, with the option `failover`, a background loop that
+/// performs the failover.
 const SCRIPT: &str = concat!(
     include_str!("../set_up.sh"),
     include_str!("start.sh"),
@@ -80,12 +81,12 @@ impl Configured for Postgres {
     };
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        Options::read(options).map(|options| Self { options })
+        Options::from_json(options).map(|options| Self { options })
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
         check_unshare()?;
-        let version = SERVER.version(&self.options.server()?)?;
+        let version = SERVER.version(&self.options.find_server_program()?)?;
         let number = version
             .split_whitespace()
             .find(|word| word.starts_with(|c: char| c.is_ascii_digit()))
@@ -94,21 +95,22 @@ impl Configured for Postgres {
     }
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
-        self.options.check(nodes)?;
+        self.options.check_for_nodes(nodes)?;
         Ok(Self::FACTS.operations.to_vec())
     }
 
     fn assume(&self, assume: &mut Assumptions) {
         Bank::default().assume(assume);
-        assume.isolation = Some(name_of(&self.options.isolation));
-        // FATAL ends one session. A PANIC or a signal ends the server.
+        assume.isolation = Some(serialized_name(&self.options.isolation));
+        // A FATAL log message ends only one session, so it is not a crash. A PANIC or a fatal
+        // signal ends the whole server.
         assume.harmless_patterns = vec!["FATAL:  ".into()];
         assume.crash_patterns = vec!["PANIC:  ".into(), "was terminated by signal".into()];
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
         // The program was found before the run.
-        let server = self.options.server().unwrap_or_default();
+        let server = self.options.find_server_program().unwrap_or_default();
         let bin = server.parent().unwrap_or(Path::new(""));
         let script = [
             "-c".to_owned(),
@@ -123,37 +125,38 @@ impl Configured for Postgres {
         let ip = |peer: Option<&(NodeId, SocketAddr)>| {
             peer.map_or_else(String::new, |(_, address)| address.ip().to_string())
         };
-        let [other, patience] = match &self.options.failover {
-            Some(patience) => [ip(spec.peers.first()), patience.0.as_millis().to_string()],
+        let [other, delay] = match &self.options.failover {
+            Some(delay) => [ip(spec.peers.first()), delay.0.as_millis().to_string()],
             None => Default::default(),
         };
-        let waits_for = &self.options.synchronous_standby_names;
-        let setting = format!("synchronous_standby_names={waits_for}");
-        let rest = [ip(primary), other, patience, "-c".to_owned(), setting];
-        let (program, args) = not_as_root("sh", script.into_iter().chain(rest).collect());
+        let standby_names = &self.options.synchronous_standby_names;
+        let setting = format!("synchronous_standby_names={standby_names}");
+        let rest = [ip(primary), other, delay, "-c".to_owned(), setting];
+        let (program, args) = wrap_as_non_root("sh", script.into_iter().chain(rest).collect());
         Launch {
             program: Some(PathBuf::from(program)),
             args,
-            // SIGINT ends transactions. SIGTERM would wait until all clients have gone.
+            // SIGINT aborts open transactions. SIGTERM would wait until all clients have
+            // disconnected.
             stop: StopMethod::Signal(2),
             ..Launch::default()
         }
     }
 
     async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        client::status(node, address).await
+        client::query_status(node, address).await
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open(spec, &self.options).await
+        client::open_client(spec, &self.options).await
     }
 }
 
-/// How long a primary may continue after it has lost the other node.
-const PATIENCE: std::ops::RangeInclusive<Duration> =
+/// The valid values of `failover`.
+const FAILOVER_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(3_600);
 
-/// The level, by its name in the literature (Adya 1999), by which histories are judged.
+/// The isolation level against which histories are checked, named as in the literature (Adya 1999).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum PostgresIsolation {
@@ -190,82 +193,92 @@ struct Options {
     reads: PostgresReadMode,
     /// The setting `synchronous_standby_names`: the standbys for which commits wait.
     synchronous_standby_names: String,
-    /// What the commits of clients wait for. The clients use these values in turn.
+    /// The values of `synchronous_commit` that clients use. They are assigned round-robin by the
+    /// client's process number.
     synchronous_commit: Vec<SynchronousCommit>,
-    /// How long a primary continues after it has lost its standby, which then takes its place.
+    /// Enables failover. The value is how long the primary keeps running after it loses contact
+    /// with its standby; the standby then takes over.
     failover: Option<HumanDuration>,
-    /// The directory of PostgreSQL's programs; Debian's newest one if absent.
+    /// The directory of PostgreSQL's programs. If absent, the newest version installed by Debian's
+    /// packages is used.
     bin: Option<String>,
 }
 
 impl Options {
-    fn read(options: &Json) -> Result<Self, OptionError> {
+    fn from_json(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
-        let wrong = |patience: &HumanDuration| !PATIENCE.contains(&patience.0);
-        if options.failover.as_ref().is_some_and(wrong) {
-            return Err(OptionError::new("failover", "from 1s to 1h"));
+        let is_out_of_range = |delay: &HumanDuration| !FAILOVER_RANGE.contains(&delay.0);
+        if options.failover.as_ref().is_some_and(is_out_of_range) {
+            return Err(OptionError::new("failover", "must be from 1s to 1h"));
         }
         if options.synchronous_standby_names.contains('\0') {
-            return Err(OptionError::new("synchronous_standby_names", "holds a NUL"));
+            return Err(OptionError::new(
+                "synchronous_standby_names",
+                "must not contain a NUL character",
+            ));
         }
         Ok(options)
     }
 
-    fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
-        let reads_here = self.reads == PostgresReadMode::Local;
-        if self.isolation == PostgresIsolation::Serializable && reads_here && nodes.len() > 1 {
-            let text = "PostgreSQL refuses serializable transactions on hot standbys; take \
+    fn check_for_nodes(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
+        let reads_locally = self.reads == PostgresReadMode::Local;
+        if self.isolation == PostgresIsolation::Serializable && reads_locally && nodes.len() > 1 {
+            let text = "PostgreSQL refuses serializable transactions on hot standbys; set \
                         `reads: primary`, or `isolation: repeatable-read`";
             return Err(OptionError::new("reads", text));
         }
         if self.failover.is_some() && nodes.len() != 2 {
-            let text = "it is between a primary and one standby; take `nodes: 2`";
+            let text = "failover needs a primary and exactly one standby; set `nodes: 2`";
             return Err(OptionError::new("failover", text));
         }
-        if self.failover.is_some() && reads_here {
-            let text = "with `failover` all is asked of whoever is the primary; take \
+        if self.failover.is_some() && reads_locally {
+            let text = "with `failover` all requests go to the current primary; set \
                         `reads: primary`";
             return Err(OptionError::new("reads", text));
         }
-        match self.lacks(nodes.len()) {
+        match self.describe_missing_program(nodes.len()) {
             Some(text) => Err(OptionError::new("bin", text)),
             None => Ok(()),
         }
     }
 
-    /// What a cluster of this size lacks besides the server, if anything.
-    fn lacks(&self, nodes: usize) -> Option<String> {
-        let server = self.server().ok()?;
+    /// Returns an error message if a helper program that a cluster of this size needs is missing.
+    fn describe_missing_program(&self, node_count: usize) -> Option<String> {
+        let server = self.find_server_program().ok()?;
         let folder = server.parent()?;
         let needs = [
             ("initdb", true, "every node"),
-            ("pg_basebackup", nodes > 1, "a standby"),
+            ("pg_basebackup", node_count > 1, "a standby"),
             ("pg_ctl", self.failover.is_some(), "`failover`"),
             ("psql", self.failover.is_some(), "`failover`"),
         ];
-        let lacks =
+        let is_missing =
             |(name, needed, _): &&(&str, bool, &str)| *needed && !folder.join(name).exists();
-        let (name, _, who) = needs.iter().find(lacks)?;
+        let (name, _, needed_by) = needs.iter().find(is_missing)?;
         let folder = folder.display();
         Some(format!(
-            "{folder} has no `{name}`, which {who} needs; give a folder with all programs of one \
+            "{folder} has no `{name}`, which {needed_by} needs; give a folder with all programs \
+             of a complete installation of \
              PostgreSQL"
         ))
     }
 
-    fn server(&self) -> Result<PathBuf, String> {
+    fn find_server_program(&self) -> Result<PathBuf, String> {
         let given = self.bin.as_ref().map(|bin| Path::new(bin).join("postgres"));
         SERVER.find(given.as_deref().and_then(Path::to_str))
     }
 
-    fn dialect(&self, process: u64) -> SqlDialect {
-        let level = name_of(&self.isolation).replace('-', " ");
+    fn sql_dialect(&self, process: u64) -> SqlDialect {
+        let level = serialized_name(&self.isolation).replace('-', " ");
         let mut begin = format!("begin isolation level {level}");
-        let waits = &self.synchronous_commit;
-        let turn = usize::try_from(process).unwrap_or_default();
-        let turn = turn.checked_rem(waits.len());
-        if let Some(wait) = turn.and_then(|turn| waits.get(turn)) {
-            begin += &format!("; set local synchronous_commit = {}", name_of(wait));
+        let settings = &self.synchronous_commit;
+        let index = usize::try_from(process).unwrap_or_default();
+        let index = index.checked_rem(settings.len());
+        if let Some(setting) = index.and_then(|index| settings.get(index)) {
+            begin += &format!(
+                "; set local synchronous_commit = {}",
+                serialized_name(setting)
+            );
         }
         SqlDialect {
             begin: vec![begin],
@@ -274,7 +287,7 @@ impl Options {
                 or_replace: "on conflict (k) do update set v = excluded.v",
                 or_append: "on conflict (k) do update set v = lists.v || ',' || excluded.v",
             },
-            or_nothing: "on conflict do nothing",
+            or_ignore: "on conflict do nothing",
             doubles_backslashes: false,
         }
     }
@@ -297,26 +310,26 @@ mod tests {
         }
         let options = json!({ "bin": folder.path(), "isolation": "repeatable-read" });
         let check = |nodes| {
-            Options::read(&options)
+            Options::from_json(&options)
                 .unwrap()
-                .check(&NodeSpec::example(1, nodes).nodes)
+                .check_for_nodes(&NodeSpec::example(1, nodes).nodes)
         };
         assert_eq!(check(1), Ok(()));
-        let lacks = check(2).unwrap_err();
-        assert_eq!(lacks.path, "bin");
+        let error = check(2).unwrap_err();
+        assert_eq!(error.path, "bin");
         assert!(
-            lacks
+            error
                 .message
                 .contains("`pg_basebackup`, which a standby needs"),
-            "{lacks}"
+            "{error}"
         );
     }
 
     #[test]
     fn clients_wait_for_a_standby_in_turn() {
         let options = json!({ "synchronous_commit": ["on", "local"] });
-        let options = Options::read(&options).unwrap();
-        let begin = |process| options.dialect(process).begin.concat();
+        let options = Options::from_json(&options).unwrap();
+        let begin = |process| options.sql_dialect(process).begin.concat();
         assert!(begin(4).ends_with("; set local synchronous_commit = on"));
         assert!(begin(7).ends_with("; set local synchronous_commit = local"));
     }
@@ -328,13 +341,13 @@ mod tests {
             ("repeatable-read", "repeatable read"),
             ("serializable", "serializable"),
         ] {
-            let options = Options::read(&json!({ "isolation": name })).unwrap();
+            let options = Options::from_json(&json!({ "isolation": name })).unwrap();
             let begin = format!("begin isolation level {in_sql}");
-            assert_eq!(options.dialect(0).begin, [begin]);
-            assert_eq!(name_of(&options.isolation), name);
+            assert_eq!(options.sql_dialect(0).begin, [begin]);
+            assert_eq!(serialized_name(&options.isolation), name);
         }
         assert_eq!(
-            Options::read(&json!({})).unwrap().isolation,
+            Options::from_json(&json!({})).unwrap().isolation,
             PostgresIsolation::Serializable
         );
     }

@@ -2,22 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::systems::sql::url::{Environment, percent_decode, split_query, unknown_parameter};
+use crate::systems::sql::url::{Environment, percent_decode, split_query, unknown_parameter_error};
 
-/// Who acts on a parameter.
+/// Which code implements a parameter.
 #[derive(Clone, Copy, Debug)]
 enum ParameterSupport {
-    /// The module `login`.
+    /// The parameter is implemented by the module `login`.
     Login,
-    /// `tokio_postgres`.
+    /// The parameter is passed on to the driver `tokio_postgres`, which implements it.
     Driver,
-    /// Nobody. These values describe what the client does anyway, and all others are refused.
+    /// The parameter is not implemented. The listed values are accepted because they match what the
+    /// client does anyway; all other values are rejected.
     Only(&'static [&'static str]),
 }
 
 use ParameterSupport::{Driver, Login, Only};
 
-/// Each parameter, with the variable that gives its default.
+/// Every known parameter: its name, the environment variable that supplies its default, and which
+/// code implements it.
 const PARAMETERS: &[(&str, Option<&str>, ParameterSupport)] = &[
     ("host", Some("PGHOST"), Login),
     ("hostaddr", Some("PGHOSTADDR"), Login),
@@ -83,7 +85,7 @@ fn find_parameter(name: &str) -> Option<&'static str> {
 #[derive(Default)]
 pub(super) struct ConnectionParameters {
     values: BTreeMap<&'static str, String>,
-    /// Apart from the others, since it need not be UTF-8.
+    /// The password. It is stored apart from the other parameters, since it need not be valid UTF-8.
     pub(super) password: Option<Vec<u8>>,
 }
 
@@ -100,13 +102,13 @@ impl ConnectionParameters {
             return Err("the URL has more than one `@`; write `%40` in a password".into());
         }
         parameters.set_hosts(hosts)?;
-        parameters.set("dbname", percent_decode(database)?);
-        parameters.set_query(query)?;
+        parameters.set_if_not_empty("dbname", percent_decode(database)?);
+        parameters.apply_query_string(query)?;
 
         for (name, variable, support) in PARAMETERS {
             let mut source = *name;
             if let Some(variable) = variable.filter(|_| parameters.get(name).is_none()) {
-                parameters.set(name, environment(variable).unwrap_or_default());
+                parameters.set_if_not_empty(name, environment(variable).unwrap_or_default());
                 source = variable;
             }
             if let (Only(accepted), Some(value)) = (support, parameters.get(name))
@@ -129,12 +131,12 @@ impl ConnectionParameters {
     }
 
     /// The items of a comma-separated value.
-    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+    pub(super) fn get_list(&self, name: &str) -> Vec<&str> {
         let value = self.get(name);
         value.into_iter().flat_map(|it| it.split(',')).collect()
     }
 
-    /// The parameters that the driver handles itself.
+    /// Builds the configuration of `tokio_postgres` from the parameters that it implements.
     pub(super) fn driver_config(&self) -> Result<tokio_postgres::Config, String> {
         let for_driver = PARAMETERS.iter().filter(|row| matches!(row.2, Driver));
         let pairs = for_driver.filter_map(|(name, ..)| {
@@ -145,25 +147,27 @@ impl ConnectionParameters {
         let config = pairs.collect::<String>().parse();
         let mut config: tokio_postgres::Config =
             config.map_err(|error| super::client::describe_error(&error))?;
-        // The driver takes this for seconds, and libpq for milliseconds.
+        // The driver parses this as seconds, but libpq defines it in milliseconds.
         if let Some(timeout) = config.get_tcp_user_timeout().copied() {
             config.tcp_user_timeout(timeout / 1000);
         }
         Ok(config)
     }
 
-    fn set(&mut self, name: &'static str, value: String) {
+    fn set_if_not_empty(&mut self, name: &'static str, value: String) {
         if !value.is_empty() {
             self.values.insert(name, value);
         }
     }
 
-    /// Takes `USER:PASSWORD@`, and returns the rest.
+    /// Consumes `USER:PASSWORD@`, and returns the rest.
     fn take_credentials<'a>(&mut self, text: &'a str) -> Result<&'a str, String> {
         let Some((credentials, rest)) = text.split_once('@') else {
             return Ok(text);
         };
-        // A password may contain `/` and `?`, but so may a parameter contain `@`.
+        // An `@` is ambiguous: it may end a password that contains `/` or `?`, or be part of a
+        // query parameter's value. If a known parameter name precedes the `@`, assume that the URL
+        // has no credentials.
         let mut pairs = credentials.split(['?', '&']).skip(1);
         if pairs.any(|it| {
             it.split_once('=')
@@ -173,7 +177,7 @@ impl ConnectionParameters {
             return Ok(text);
         }
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-        self.set("user", percent_decode(user)?);
+        self.set_if_not_empty("user", percent_decode(user)?);
         let password: Vec<u8> = percent_encoding::percent_decode_str(password).collect();
         self.password = Some(password).filter(|it| !it.is_empty());
         Ok(rest)
@@ -189,19 +193,19 @@ impl ConnectionParameters {
             hosts.push(percent_decode(host)?);
             ports.push(percent_decode(port)?);
         }
-        self.set("host", hosts.join(","));
+        self.set_if_not_empty("host", hosts.join(","));
         if ports.iter().any(|port| !port.is_empty()) {
-            self.set("port", ports.join(","));
+            self.set_if_not_empty("port", ports.join(","));
         }
         Ok(())
     }
 
     /// Parameters override the rest of the URL. Repeated hosts and ports form a list.
-    fn set_query(&mut self, query: &str) -> Result<(), String> {
+    fn apply_query_string(&mut self, query: &str) -> Result<(), String> {
         let mut given: BTreeMap<&'static str, String> = BTreeMap::new();
         for (name, value) in split_query(query)? {
             let name = percent_decode(name)?;
-            let name = find_parameter(&name).ok_or_else(|| unknown_parameter(&name))?;
+            let name = find_parameter(&name).ok_or_else(|| unknown_parameter_error(&name))?;
             let value = percent_decode(value)?;
             match (name, given.get_mut(name)) {
                 ("password", _) => self.password = Some(value.into_bytes()),
@@ -210,7 +214,7 @@ impl ConnectionParameters {
             }
         }
         for (name, value) in given {
-            self.set(name, value);
+            self.set_if_not_empty(name, value);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// Reads the file. One that is missing has no entries.
+/// Reads the file. A missing file has no entries.
 pub(super) fn read_passfile(path: &Path) -> Result<Vec<u8>, String> {
     let unreadable = |e: io::Error| format!("cannot read {}: {e}", path.display());
     let metadata = match path.metadata() {

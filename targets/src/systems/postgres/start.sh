@@ -1,13 +1,13 @@
-# Starts a PostgreSQL server: makes its data first, if there is none.
-# Arguments: folder of the programs, directory, port, address of the primary (empty: this is it),
-# address of the other node and how many ms it may be silent (both empty: there is no failover), then
-# options for the server.
+# Starts a PostgreSQL server, and first creates its data directory if there is none.
+# Arguments: folder of the programs, directory, port, address of the primary (empty: this node),
+# address of the other node and the failover timeout in ms (both empty: no failover), then options
+# for the server.
 set -eu
 bin=$1 dir=$2 data=$2/postgres port=$3 primary=$4 other=$5 patience=$6
 shift 6
 unset PGDATA PGHOST PGPORT PGUSER PGDATABASE PGOPTIONS
 
-# Makes an empty database.
+# Creates an empty database.
 create() {
     rm -rf "$data"
     "$bin/initdb" --no-sync --auth=trust --username=tribunal --encoding=UTF8 --no-locale \
@@ -22,8 +22,8 @@ create table accounts (bank text, account bigint, v bigint not null, primary key
 SQL
 }
 
-# Makes this a standby of the server there. It waits until that one is there; whoever started it says
-# for how long.
+# Makes this node a standby of the given server. Waits until that server is up; the caller applies
+# the timeout.
 copy() {
     rm -rf "$data"
     until "$bin/pg_basebackup" --no-sync --write-recovery-conf --wal-method=stream \
@@ -34,8 +34,8 @@ copy() {
     done
 }
 
-# Connections come by TCP only; memory is shared through files of its own. A deadlock is looked for
-# sooner than after a second, which is as long as clients wait.
+# Accept only TCP connections, and back shared memory by the node's own files. Detect deadlocks
+# sooner than the default of one second, which is the clients' timeout.
 set -- "$bin/postgres" -D "$data" -p "$port" \
     -c listen_addresses='*' -c unix_socket_directories='' -c max_connections=200 \
     -c dynamic_shared_memory_type=mmap -c deadlock_timeout=200ms \

@@ -1,12 +1,13 @@
-//! `rabbitmq`: the installed RabbitMQ, unmodified, with a client of ours.
+//! `rabbitmq`: the installed RabbitMQ, unmodified, with our own client.
 //!
-//! Each node is one unmodified server with an address of its own, and the port mapper by which
-//! servers find each other. Port 15672 is for the status. A set is a queue:
+//! Each node is one unmodified server with its own address, plus the Erlang port mapper (`epmd`)
+//! through which servers find each other. The status is queried on port 15672. A set is stored as a
+//! queue:
 //!
 //! | operation | requests |
 //! |---|---|
 //! | `add` | the queue is declared unless this connection has used it; a message is published, and confirmed by the server |
-//! | `members` | all messages in the queue are delivered, and returned |
+//! | `members` | all messages in the queue are delivered, and then requeued |
 //!
 //! | module | what it does |
 //! |---|---|
@@ -35,13 +36,13 @@ use tribunal_results::{NodeId, OperationKind, Reason};
 use self::connection::USER;
 use crate::custom::http::client::HttpConnection;
 use crate::node::{Launch, NodeSpec, Status};
-use crate::systems::name_of;
+use crate::systems::serialized_name;
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
 earlier_names!(systems::rabbitmq);
 
-/// The target.
+/// The target `rabbitmq`.
 pub static TARGET: Typed<RabbitMq> = Typed::unconfigured();
 
 /// The target `rabbitmq` with its options.
@@ -52,8 +53,9 @@ pub struct RabbitMq {
     nodes: AtomicUsize,
 }
 
-/// The script that becomes the server. The script with the same name in `PATH` would change to a
-/// user of its own, and to the directories of the machine's service.
+/// The internal script that execs the server. The wrapper of the same name in `PATH` is avoided,
+/// because it would switch to the `rabbitmq` user and use the directories of the system-wide
+/// service.
 const SERVER: Program = Program {
     names: &["/usr/lib/rabbitmq/bin/rabbitmq-server"],
     version: &[],
@@ -66,8 +68,9 @@ const PORT_MAPPER: Program = Program {
     install: "apt-get install erlang-base",
 };
 
-/// The server's version, from its directory, since it prints it only when it runs.
-fn version(script: &Path) -> Option<String> {
+/// Extracts the server's version from the name of its installation directory, since the server
+/// itself reports its version only while it is running.
+fn version_from_path(script: &Path) -> Option<String> {
     let path = script.canonicalize().ok()?;
     let folders = path.iter().filter_map(|folder| folder.to_str());
     let mut versions = folders.filter_map(|folder| folder.strip_prefix("rabbitmq_server-"));
@@ -76,9 +79,9 @@ fn version(script: &Path) -> Option<String> {
 
 /// The error if the server has no mirrored queues.
 const NO_MIRRORS: &str = "RabbitMQ has no mirrored queues since version 4; use `queues: quorum`, or \
-                          name a server of version 3 with `--binary rabbitmq=PATH`";
+                          select a server of version 3 with `--binary rabbitmq=PATH`";
 
-fn lacks_mirrors(version: Option<&str>) -> bool {
+fn lacks_mirrored_queues(version: Option<&str>) -> bool {
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     major.is_some_and(|major| major >= 4)
 }
@@ -107,8 +110,8 @@ impl Configured for RabbitMq {
     fn installed(&self) -> Result<Option<String>, String> {
         let script = SERVER.find(self.options.binary.as_deref())?;
         PORT_MAPPER.find(None)?;
-        let version = version(&script);
-        if self.options.queues == QueueKind::Mirrored && lacks_mirrors(version.as_deref()) {
+        let version = version_from_path(&script);
+        if self.options.queues == QueueKind::Mirrored && lacks_mirrored_queues(version.as_deref()) {
             return Err(NO_MIRRORS.into());
         }
         let version = version.unwrap_or_else(|| "of unknown version".into());
@@ -118,29 +121,29 @@ impl Configured for RabbitMq {
     fn launch(&self, spec: &NodeSpec) -> Launch {
         self.nodes.store(spec.nodes.len(), Relaxed);
         let script = SERVER.path(self.options.binary.as_deref());
-        launch(&self.options, script, spec)
+        build_launch(&self.options, script, spec)
     }
 
     async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        ask(address, self.nodes.load(Relaxed)).await
+        query_status(address, self.nodes.load(Relaxed)).await
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open(self.options.queues, spec).await
+        client::open_client(self.options.queues, spec).await
     }
 }
 
 /// The state of a virtual host, which contains all queues.
 #[derive(Debug, Deserialize)]
 struct VirtualHost {
-    /// Its state at each node that is in one cluster with the node that was asked.
+    /// The virtual host's state on each node that is in the same cluster as the queried node.
     cluster_state: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Deserialize)]
 struct QueueStatus {
     name: String,
-    /// For a mirrored queue: its mirrors, and those that have everything.
+    /// For a mirrored queue: its mirrors, and those that are synchronised.
     slave_nodes: Option<Vec<String>>,
     synchronised_slave_nodes: Option<Vec<String>>,
     /// For a quorum queue: the nodes that hold it, and those of them that are online.
@@ -150,17 +153,18 @@ struct QueueStatus {
 
 /// The status of the node that serves clients at `address`, in a cluster of `nodes` nodes.
 ///
-/// The API's information about nodes and partitions is not used: that answer can take a minute
-/// while `autoheal` waits, although clients are served.
-async fn ask(address: SocketAddr, nodes: usize) -> io::Result<Status> {
+/// The management API's information about nodes and partitions is not used. While `autoheal` is
+/// waiting, that request can take a minute, even though the node still serves clients.
+async fn query_status(address: SocketAddr, nodes: usize) -> io::Result<Status> {
     let management = SocketAddr::new(address.ip(), MANAGEMENT_PORT);
     let mut connection = HttpConnection::open(management).await?;
-    let hosts: Vec<VirtualHost> = get(&mut connection, "vhosts?columns=cluster_state").await?;
-    let what = "name,slave_nodes,synchronised_slave_nodes,members,online";
-    let queues: Vec<QueueStatus> = get(&mut connection, &format!("queues?columns={what}")).await?;
-    let missing = missing(&hosts, &queues, nodes);
+    let hosts: Vec<VirtualHost> = get_json(&mut connection, "vhosts?columns=cluster_state").await?;
+    let columns = "name,slave_nodes,synchronised_slave_nodes,members,online";
+    let queues: Vec<QueueStatus> =
+        get_json(&mut connection, &format!("queues?columns={columns}")).await?;
+    let missing = describe_unready_cluster(&hosts, &queues, nodes);
     if missing.is_none() {
-        // A node accepts clients last.
+        // The AMQP listener is the last part of a node to start.
         let opened = connection::AmqpConnection::open(address).await;
         opened.map_err(|reason| io::Error::other(reason.to_string()))?;
     }
@@ -168,44 +172,59 @@ async fn ask(address: SocketAddr, nodes: usize) -> io::Result<Status> {
     Ok(Status::new(ready, "node", missing.unwrap_or_default()))
 }
 
-async fn get<T: DeserializeOwned>(connection: &mut HttpConnection, what: &str) -> io::Result<T> {
+async fn get_json<T: DeserializeOwned>(
+    connection: &mut HttpConnection,
+    path: &str,
+) -> io::Result<T> {
     let (user, password) = USER;
     let secret = STANDARD.encode(format!("{user}:{password}"));
     let request = connection
-        .request()
-        .uri(format!("/api/{what}"))
+        .request_builder()
+        .uri(format!("/api/{path}"))
         .header("Authorization", format!("Basic {secret}"))
         .body(Full::default());
-    let reply = connection.send(request.map_err(io::Error::other)?).await?;
+    let reply = connection
+        .send_request(request.map_err(io::Error::other)?)
+        .await?;
     match reply.status {
         200 => Ok(serde_json::from_slice(&reply.body)?),
-        status => Err(io::Error::other(format!("status {status}"))),
+        status => Err(io::Error::other(format!(
+            "the management API returned status {status}"
+        ))),
     }
 }
 
-/// Why the cluster is incomplete, if it is: the virtual host must run at all nodes, and every queue
-/// must be on all nodes that should hold it.
-fn missing(hosts: &[VirtualHost], queues: &[QueueStatus], nodes: usize) -> Option<String> {
+/// Returns why the cluster is not ready; `None` if it is. The virtual host must run on all nodes,
+/// and every queue must be fully replicated.
+fn describe_unready_cluster(
+    hosts: &[VirtualHost],
+    queues: &[QueueStatus],
+    node_count: usize,
+) -> Option<String> {
     let running = |host: &VirtualHost| {
         let states = host.cluster_state.values();
         states.filter(|state| *state == "running").count()
     };
-    let least = hosts.iter().map(running).min().unwrap_or_default();
-    if least != nodes {
-        return Some(format!("{least} of {nodes} nodes are in its cluster"));
+    let running_nodes = hosts.iter().map(running).min().unwrap_or_default();
+    if running_nodes != node_count {
+        return Some(format!(
+            "{running_nodes} of {node_count} nodes are running in this node's cluster"
+        ));
     }
-    let behind = queues.iter().find(|queue| !queue.is_whole(nodes))?;
-    Some(format!("not all nodes have the queue {}", behind.name))
+    let behind = queues
+        .iter()
+        .find(|queue| !queue.is_fully_replicated(node_count))?;
+    Some(format!("the queue {} is not fully replicated", behind.name))
 }
 
 impl QueueStatus {
-    fn is_whole(&self, nodes: usize) -> bool {
+    fn is_fully_replicated(&self, node_count: usize) -> bool {
         let count = |names: &Option<Vec<String>>| names.as_ref().map_or(0, Vec::len);
         match &self.members {
             Some(members) => !members.is_empty() && count(&self.online) == members.len(),
             None => {
-                count(&self.slave_nodes) + 1 == nodes
-                    && count(&self.synchronised_slave_nodes) + 1 == nodes
+                count(&self.slave_nodes) + 1 == node_count
+                    && count(&self.synchronised_slave_nodes) + 1 == node_count
             }
         }
     }
@@ -214,18 +233,19 @@ impl QueueStatus {
 /// The port for the status, by HTTP.
 const MANAGEMENT_PORT: u16 = 15_672;
 
-/// Nodes find each other through the port mapper. It is started here, in the node's process group:
-/// the server's would be a daemon that outlives the run.
+/// The shell script that starts the port mapper `epmd` and then the server. Starting `epmd` here
+/// keeps it in the node's process group. If the server started it, it would be a daemon that
+/// outlives the run.
 const SCRIPT: &str = r#"epmd -address "$2" &
 until epmd -names > /dev/null 2>&1; do :; done
 exec "$1""#;
 
-/// Keeps a server small: few threads, which sleep when there is nothing to do. The server uses the
-/// port mapper that was started for it.
+/// Erlang VM arguments that limit a server's resource use: few threads, which sleep instead of
+/// busy-waiting. They also stop the server from starting its own port mapper.
 const ARGUMENTS: &str = "+S 1:1 +SDcpu 1:1 +SDio 2 +A 2 +sbwt none +sbwtdcpu none +sbwtdio none \
                          -start_epmd false -setcookie tribunal";
 
-fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
+fn build_launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
     let ip = spec.listen.ip();
     let file = |name: &str| spec.data.join(name);
     let path = |name: &str| file(name).display().to_string();
@@ -237,21 +257,21 @@ fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
         ("RABBITMQ_ENABLED_PLUGINS_FILE", path("enabled_plugins")),
         ("RABBITMQ_LOG_BASE", path("log")),
         ("RABBITMQ_MNESIA_BASE", path("mnesia")),
-        ("RABBITMQ_NODENAME", name(spec.id.as_ref(), ip)),
-        ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", arguments(ip)),
+        ("RABBITMQ_NODENAME", erlang_node_name(spec.id.as_ref(), ip)),
+        ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", erlang_arguments(ip)),
         ("RABBITMQ_USE_LONGNAME", "true".into()),
-        // With this, the script becomes the server instead of waiting for it.
+        // This makes the script exec the server instead of waiting for it.
         ("RUNNING_UNDER_SYSTEMD", "true".into()),
     ];
-    let words = ["-c", SCRIPT, "sh"].map(String::from);
-    let given = [program.display().to_string(), ip.to_string()];
+    let script = ["-c", SCRIPT, "sh"].map(String::from);
+    let parameters = [program.display().to_string(), ip.to_string()];
     Launch {
         program: Some("/bin/sh".into()),
-        args: words.into_iter().chain(given).collect(),
+        args: script.into_iter().chain(parameters).collect(),
         env: env.map(|(name, value)| (name.into(), value)).into(),
         files: vec![
-            (file("rabbitmq.conf"), configuration(options, spec)),
-            (file("definitions.json"), definitions(options.queues)),
+            (file("rabbitmq.conf"), render_config(options, spec)),
+            (file("definitions.json"), render_definitions(options.queues)),
             (file("enabled_plugins"), "[rabbitmq_management].\n".into()),
         ],
         ..Launch::default()
@@ -259,13 +279,13 @@ fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
 }
 
 /// The Erlang name of a node.
-fn name(id: &str, ip: IpAddr) -> String {
+fn erlang_node_name(id: &str, ip: IpAddr) -> String {
     format!("{id}@{ip}")
 }
 
-fn arguments(ip: IpAddr) -> String {
+fn erlang_arguments(ip: IpAddr) -> String {
     match ip {
-        // Servers accept connections of each other at this address only.
+        // Bind the connections between servers to this address only.
         IpAddr::V4(ip) => {
             let [a, b, c, d] = ip.octets();
             format!("{ARGUMENTS} -kernel inet_dist_use_interface {{{a},{b},{c},{d}}}")
@@ -274,13 +294,13 @@ fn arguments(ip: IpAddr) -> String {
     }
 }
 
-fn configuration(options: &Options, spec: &NodeSpec) -> String {
+fn render_config(options: &Options, spec: &NodeSpec) -> String {
     let ip = spec.listen.ip();
     let peers = spec.peers.iter().map(|(id, at)| (id, at.ip()));
     let mut all: Vec<_> = peers.chain([(&spec.id, ip)]).collect();
     all.sort();
     let nodes = all.iter().zip(1..).map(|((id, ip), number)| {
-        let name = name(id.as_ref(), *ip);
+        let name = erlang_node_name(id.as_ref(), *ip);
         format!("cluster_formation.classic_config.nodes.{number} = {name}\n")
     });
     let settings = [
@@ -296,10 +316,14 @@ fn configuration(options: &Options, spec: &NodeSpec) -> String {
             "cluster_formation.peer_discovery_backend",
             "classic_config".into(),
         ),
-        // A node that finds no cluster looks twice, half a second apart, and then creates one.
+        // A node that finds no cluster tries peer discovery twice, half a second apart, and then
+        // creates a new cluster.
         ("cluster_formation.discovery_retry_limit", "2".into()),
-        ("cluster_partition_handling", name_of(&options.partitions)),
-        // A silent node is given up after four to six seconds instead of a minute.
+        (
+            "cluster_partition_handling",
+            serialized_name(&options.partitions),
+        ),
+        // Declare a silent node down after four to six seconds instead of a minute.
         ("net_ticktime", "5".into()),
         ("log.console", "true".into()),
         ("log.file", "false".into()),
@@ -308,8 +332,9 @@ fn configuration(options: &Options, spec: &NodeSpec) -> String {
     settings.into_iter().chain(nodes).collect()
 }
 
-/// The definitions of the first node: the cluster's user, and the policies of queues.
-fn definitions(queues: QueueKind) -> String {
+/// Renders the RabbitMQ definitions file that the first node imports. It defines the user account
+/// and the queue policies.
+fn render_definitions(queues: QueueKind) -> String {
     let policies = match queues {
         QueueKind::Quorum => json!([]),
         QueueKind::Mirrored => json!([{
@@ -319,7 +344,7 @@ fn definitions(queues: QueueKind) -> String {
     };
     let (user, password) = USER;
     let all = ".*";
-    let said = json!({
+    let definitions = json!({
         "vhosts": [{ "name": "/" }],
         "users": [{ "name": user, "password": password, "tags": ["administrator"] }],
         "permissions": [{
@@ -327,14 +352,14 @@ fn definitions(queues: QueueKind) -> String {
         }],
         "policies": policies,
     });
-    said.to_string()
+    definitions.to_string()
 }
 
 /// The type of the queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum QueueKind {
-    /// Replicated by a consensus of most nodes.
+    /// Replicated by majority consensus.
     #[default]
     Quorum,
     /// One node leads, and mirrors on all others follow it.
@@ -358,17 +383,19 @@ pub enum PartitionHandling {
     /// Nothing, which is RabbitMQ's default.
     #[default]
     Ignore,
-    /// One side wins, and the nodes of the others restart with its data.
+    /// One side of the partition is chosen as the winner. The nodes on the other sides restart, and
+    /// adopt the winner's data.
     Autoheal,
     /// Nodes without a majority stop until they have one.
     PauseMinority,
 }
 
-/// The options.
+/// The options of the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// The path of the script that starts the server; where packages install it if absent.
+    /// The path of the script that starts the server. If absent, the usual installation paths are
+    /// searched.
     pub binary: Option<String>,
     /// The type of the queues.
     pub queues: QueueKind,
@@ -380,7 +407,7 @@ impl Options {
     /// Parses the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read(options: &Json) -> Result<Self, OptionError> {
         decode(options)
     }
@@ -401,34 +428,37 @@ mod tests {
         std::fs::write(&script, "").unwrap();
         let link = dir.path().join("link");
         std::os::unix::fs::symlink(&script, &link).unwrap();
-        assert_eq!(version(&link).as_deref(), Some("3.10.8"));
-        assert_eq!(version(dir.path()), None);
-        let lacks = [None, Some("3.13.7"), Some("4.2.0")].map(lacks_mirrors);
+        assert_eq!(version_from_path(&link).as_deref(), Some("3.10.8"));
+        assert_eq!(version_from_path(dir.path()), None);
+        let lacks = [None, Some("3.13.7"), Some("4.2.0")].map(lacks_mirrored_queues);
         assert_eq!(lacks, [false, false, true]);
     }
 
-    fn missing_of(states: &[&str], queues: Json) -> Option<String> {
+    fn describe_with(states: &[&str], queues: Json) -> Option<String> {
         let states = (0..).zip(states).map(|(n, state)| (format!("n{n}"), state));
         let states: BTreeMap<_, _> = states.collect();
         let hosts = serde_json::from_value(json!([{ "cluster_state": states }])).unwrap();
         let hosts: Vec<VirtualHost> = hosts;
         let queues: Vec<QueueStatus> = serde_json::from_value(queues).unwrap();
-        missing(&hosts, &queues, 2)
+        describe_unready_cluster(&hosts, &queues, 2)
     }
 
     #[test]
     fn a_node_is_ready_if_it_is_in_one_cluster_with_all_others() {
-        let ready = |states: &[&str]| missing_of(states, json!([])).is_none();
+        let ready = |states: &[&str]| describe_with(states, json!([])).is_none();
         assert!(ready(&["running", "running"]));
         assert!(!ready(&["running"]), "one is not there");
         assert!(!ready(&["running", "stopped"]));
-        assert!(missing(&[], &[], 2).is_some(), "nothing is known");
+        assert!(
+            describe_unready_cluster(&[], &[], 2).is_some(),
+            "nothing is known"
+        );
     }
 
     #[test]
     fn a_node_is_ready_if_every_queue_is_where_it_should_be() {
-        let ready = |queue: Json| missing_of(&["running"; 2], json!([queue])).is_none();
-        let mirrored = |there: Json, synchronised: Json| json!({ "name": "q", "slave_nodes": there, "synchronised_slave_nodes": synchronised });
+        let ready = |queue: Json| describe_with(&["running"; 2], json!([queue])).is_none();
+        let mirrored = |mirrors: Json, synchronised: Json| json!({ "name": "q", "slave_nodes": mirrors, "synchronised_slave_nodes": synchronised });
         assert!(ready(mirrored(json!(["n2"]), json!(["n2"]))));
         assert!(!ready(mirrored(json!(["n2"]), json!([]))));
         assert!(!ready(mirrored(json!([]), json!([]))));
@@ -440,10 +470,10 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_are_told_the_same_names() {
-        let told = |own: u8| {
+    fn all_nodes_get_the_same_names() {
+        let names_at = |own: u8| {
             let spec = NodeSpec::example(own, 3);
-            let launch = launch(&Options::default(), "/bin/rabbitmq-server".into(), &spec);
+            let launch = build_launch(&Options::default(), "/bin/rabbitmq-server".into(), &spec);
             let name = ("RABBITMQ_NODENAME".into(), format!("n{own}@10.0.0.{own}"));
             assert!(launch.env.contains(&name), "{:?}", launch.env);
             let (_, configuration) = &launch.files[0];
@@ -452,17 +482,17 @@ mod tests {
                 .filter(|line| line.contains(".nodes."));
             nodes.map(String::from).collect::<Vec<_>>()
         };
-        assert_eq!(told(1).len(), 3);
-        assert!(told(1)[1].ends_with(".nodes.2 = n2@10.0.0.2"));
-        assert_eq!(told(1), told(2));
-        assert_eq!(told(1), told(3));
+        assert_eq!(names_at(1).len(), 3);
+        assert!(names_at(1)[1].ends_with(".nodes.2 = n2@10.0.0.2"));
+        assert_eq!(names_at(1), names_at(2));
+        assert_eq!(names_at(1), names_at(3));
     }
 
     #[test]
     fn only_mirrored_queues_need_a_policy() {
         let policies = |queues| {
-            let said: Json = serde_json::from_str(&definitions(queues)).unwrap();
-            said["policies"].as_array().unwrap().len()
+            let definitions: Json = serde_json::from_str(&render_definitions(queues)).unwrap();
+            definitions["policies"].as_array().unwrap().len()
         };
         assert_eq!(policies(QueueKind::Quorum), 0);
         assert_eq!(policies(QueueKind::Mirrored), 1);
@@ -473,7 +503,7 @@ mod tests {
         assert_eq!(Options::read(&Json::Null), Ok(Options::default()));
         for handling in ["ignore", "autoheal", "pause_minority"] {
             let options = Options::read(&json!({ "partitions": handling })).unwrap();
-            assert_eq!(name_of(&options.partitions), handling);
+            assert_eq!(serialized_name(&options.partitions), handling);
         }
     }
 }

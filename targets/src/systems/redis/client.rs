@@ -1,4 +1,4 @@
-//! A client of one Redis, or of the master that Sentinel names: registers and sets.
+//! A client of one Redis, or of the master that Sentinel reports: registers and sets.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,27 +6,28 @@ use std::time::Duration;
 use redis::Value;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
-use super::connection::{RedisConnection, SentinelClient, bad_answer, text};
+use super::connection::{RedisConnection, SentinelClient, reply_text, unexpected_reply};
 use super::{MasterLookup, Options, RedisDeployment};
-use crate::systems::stored;
+use crate::systems::to_json_bytes;
 use crate::target::{Client, ClientSpec, Failure, Pending};
 
 /// Sets a register if it has the expected value.
 const CAS: &[u8] = b"if redis.call('get', KEYS[1]) == ARGV[1] then \
     redis.call('set', KEYS[1], ARGV[2]) return 1 else return 0 end";
-/// Precedes a script that may only read. Replicas that confirm this write have everything that the
-/// script read. Without it, `WAIT` succeeds even on an idle master that is cut off.
+/// A dummy write that is prepended to a Lua script that might otherwise only read. A replica that
+/// acknowledges this write also has all the data that the script read. Without the write, `WAIT`
+/// would succeed even on an idle master that is partitioned from its replicas.
 const BARRIER: &[u8] = b"redis.call('incr', 'barrier') ";
 /// Reads a key with the given command.
 const READ: &[u8] = b"return redis.call(ARGV[1], KEYS[1])";
-/// The share of an operation's time for which it may wait for replicas.
-const WAITING_SHARE: f64 = 0.6;
+/// The fraction of an operation's timeout that may be spent waiting for replicas to acknowledge.
+const REPLICA_WAIT_FRACTION: f64 = 0.6;
 
 pub(super) struct RedisClient {
     connection: RedisConnection,
     address: SocketAddr,
-    /// The Sentinel that it asks for the master, if there is one.
-    watch: Option<SentinelClient>,
+    /// The Sentinel that reports the master, if there is one.
+    sentinel: Option<SentinelClient>,
     options: Options,
     timeout: Duration,
     /// The server has reported that it is not the master.
@@ -34,200 +35,249 @@ pub(super) struct RedisClient {
 }
 
 /// Connects to the client's node, or to the master.
-pub(super) async fn open(options: Options, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-    let mut watch = match options.mode {
+pub(super) async fn open_client(
+    options: Options,
+    spec: &ClientSpec,
+) -> Result<Box<dyn Client>, Reason> {
+    let mut sentinel = match options.mode {
         RedisDeployment::Sentinel => Some(SentinelClient::open(spec).await?),
         RedisDeployment::Single | RedisDeployment::Redlock => None,
     };
-    let address = match &mut watch {
-        Some(watch) => watch.master().await?,
+    let address = match &mut sentinel {
+        Some(sentinel) => sentinel.query_master_address().await?,
         None => spec.address,
     };
-    let connection = connect(address, watch.is_some()).await?;
+    let connection = connect_and_check_role(address, sentinel.is_some()).await?;
     Ok(Box::new(RedisClient {
         connection,
         address,
-        watch,
+        sentinel,
         options,
         timeout: spec.timeout,
         is_deposed: false,
     }))
 }
 
-/// Connects, and if required checks that the server is a master.
-async fn connect(address: SocketAddr, to_master: bool) -> Result<RedisConnection, Reason> {
-    let lost = |e| Reason::new("no-connection", format!("{address}: {e}"));
-    let mut connection = RedisConnection::open(address).await.map_err(lost)?;
-    if to_master {
-        let role = connection.ask(&[b"ROLE"]).await.map_err(Failure::reason)?;
-        let role = role.as_sequence().and_then(|items| text(items.first()?));
+/// Connects to a server. If `must_be_master` is set, fails unless the server reports that role.
+async fn connect_and_check_role(
+    address: SocketAddr,
+    must_be_master: bool,
+) -> Result<RedisConnection, Reason> {
+    let no_connection = |e| Reason::new("no-connection", format!("{address}: {e}"));
+    let mut connection = RedisConnection::open(address)
+        .await
+        .map_err(no_connection)?;
+    // A Sentinel's view may be out of date, so ask the server itself.
+    if must_be_master {
+        let role = connection
+            .request(&[b"ROLE"])
+            .await
+            .map_err(Failure::reason)?;
+        let role = role
+            .as_sequence()
+            .and_then(|items| reply_text(items.first()?));
         if role != Some("master") {
-            let text = format!("{address} says that it is {}", role.unwrap_or("no master"));
+            let text = format!(
+                "{address} is not the master: its role is {}",
+                role.unwrap_or("unknown")
+            );
             return Err(Reason::new("no-master", text));
         }
     }
     Ok(connection)
 }
 
-fn restored(answer: &Value) -> Result<Scalar, Failure> {
-    let value = text(answer).map(serde_json::from_str);
+fn parse_stored_value(answer: &Value) -> Result<Scalar, Failure> {
+    let value = reply_text(answer).map(serde_json::from_str);
     match value {
         Some(Ok(value)) => Ok(value),
-        _ => Err(bad_answer(answer)),
+        _ => Err(unexpected_reply(answer)),
     }
 }
 
-fn done(answer: &Value, is_good: bool) -> Result<Answer, Failure> {
-    match is_good {
+fn done_if_expected(answer: &Value, is_expected: bool) -> Result<Answer, Failure> {
+    match is_expected {
         true => Ok(Answer::Done),
-        false => Err(bad_answer(answer)),
+        false => Err(unexpected_reply(answer)),
     }
 }
 
-fn register(key: &Scalar) -> Vec<u8> {
+fn register_key(key: &Scalar) -> Vec<u8> {
     format!("register/{key}").into_bytes()
 }
 
-fn set(key: &Scalar) -> Vec<u8> {
+fn set_key(key: &Scalar) -> Vec<u8> {
     format!("set/{key}").into_bytes()
 }
 
 impl RedisClient {
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
-        if let Err(reason) = self.resolve().await {
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
+        if let Err(reason) = self.follow_master().await {
+            // The operation was not sent, so it definitely failed.
             return Outcome::Fail(reason);
         }
-        let ended = match operation {
-            Operation::Read { key } => self.read(key).await,
-            Operation::Members { key } => self.members(key).await,
+        let result = match operation {
+            Operation::Read { key } => self.read_register(key).await,
+            Operation::Members { key } => self.read_set(key).await,
             Operation::Write { key, value } => {
-                let words = [b"SET".as_slice(), &register(key), &stored(value)];
-                self.update(&words, |said| done(said, *said == Value::Okay))
-                    .await
+                let command = [b"SET".as_slice(), &register_key(key), &to_json_bytes(value)];
+                self.write_replicated(&command, |reply| {
+                    done_if_expected(reply, *reply == Value::Okay)
+                })
+                .await
             }
             Operation::Add { key, value } => {
-                let words = [b"SADD".as_slice(), &set(key), &stored(value)];
-                self.update(&words, |said| done(said, matches!(said, Value::Int(_))))
-                    .await
+                let command = [b"SADD".as_slice(), &set_key(key), &to_json_bytes(value)];
+                self.write_replicated(&command, |reply| {
+                    done_if_expected(reply, matches!(reply, Value::Int(_)))
+                })
+                .await
             }
-            Operation::Cas { key, from, to } => self.cas(key, from, to).await,
+            Operation::Cas { key, from, to } => self.compare_and_set(key, from, to).await,
             _ => Err(Failure::unsupported(operation)),
         };
-        if let Err(failure) = &ended {
+        // These errors come from a replica: the master has changed, so the session must reconnect.
+        if let Err(failure) = &result {
             self.is_deposed |= ["readonly", "masterdown"].contains(&failure.code());
         }
-        ended.map_or_else(|failure| failure.outcome(operation), Outcome::Ok)
+        result.map_or_else(|failure| failure.outcome(operation), Outcome::Ok)
     }
 
-    /// Changes to the current master, if the master is looked up before each operation.
-    async fn resolve(&mut self) -> Result<(), Reason> {
-        let Some(watch) = &mut self.watch else {
+    /// Reconnects to the current master, if the master is looked up before each operation.
+    async fn follow_master(&mut self) -> Result<(), Reason> {
+        let Some(sentinel) = &mut self.sentinel else {
             return Ok(());
         };
         if self.options.client == MasterLookup::Sticky {
             return Ok(());
         }
-        let master = watch.master().await?;
+        let master = sentinel.query_master_address().await?;
         if master != self.address {
-            self.connection = connect(master, true).await?;
+            self.connection = connect_and_check_role(master, true).await?;
             self.address = master;
         }
         Ok(())
     }
 
-    /// Sends a request that changes something, and waits until enough replicas confirm it. A change
-    /// that was not confirmed may still be lost, so its outcome is unknown.
-    async fn update(
+    /// Sends a write, and waits until enough replicas confirm it. An unconfirmed write has taken
+    /// effect on the master but may be lost in a failover, so it is indeterminate.
+    async fn write_replicated(
         &mut self,
-        words: &[&[u8]],
-        judge: impl Fn(&Value) -> Result<Answer, Failure>,
+        command: &[&[u8]],
+        parse: impl Fn(&Value) -> Result<Answer, Failure>,
     ) -> Result<Answer, Failure> {
-        let (said, confirmed) = self.confirmed(words).await?;
-        let answer = judge(&said)?;
+        let (reply, confirmed) = self.request_replicated(command).await?;
+        let answer = parse(&reply)?;
         match confirmed {
             true => Ok(answer),
-            false => Err(Failure::Unknown(self.not_replicated())),
+            false => Err(Failure::Unknown(self.not_replicated_reason())),
         }
     }
 
-    /// Checkers take `precondition-failed` for a read, so it needs the same confirmation as a read.
-    async fn cas(&mut self, key: &Scalar, from: &Scalar, to: &Scalar) -> Result<Answer, Failure> {
+    /// Sets a register if it has the value `from`. Checkers treat `precondition-failed` as a read,
+    /// so a mismatch must be confirmed by replicas, too.
+    async fn compare_and_set(
+        &mut self,
+        key: &Scalar,
+        from: &Scalar,
+        to: &Scalar,
+    ) -> Result<Answer, Failure> {
         let script = match self.options.wait {
             0 => CAS.to_vec(),
             _ => [BARRIER, CAS].concat(),
         };
-        let (key, expected, new) = (register(key), stored(from), stored(to));
-        let words = [b"EVAL".as_slice(), &script, b"1", &key, &expected, &new];
-        match self.confirmed(&words).await? {
+        let (key, expected, new) = (register_key(key), to_json_bytes(from), to_json_bytes(to));
+        let command = [b"EVAL".as_slice(), &script, b"1", &key, &expected, &new];
+        match self.request_replicated(&command).await? {
             (Value::Int(1), true) => Ok(Answer::Done),
-            (Value::Int(1), false) => Err(Failure::Unknown(self.not_replicated())),
+            (Value::Int(1), false) => Err(Failure::Unknown(self.not_replicated_reason())),
             (Value::Int(0), true) => {
-                let text = format!("it does not hold {from}");
+                let text = format!("the current value is not {from}");
                 Err(Failure::Refused(Reason::new("precondition-failed", text)))
             }
-            (Value::Int(0), false) => Err(Failure::Refused(self.not_replicated())),
-            (answer, _) => Err(bad_answer(&answer)),
+            // The register was not written, so this is definite. The comparison may have been
+            // stale, so it must not be reported as `precondition-failed`.
+            (Value::Int(0), false) => Err(Failure::Refused(self.not_replicated_reason())),
+            (answer, _) => Err(unexpected_reply(&answer)),
         }
     }
 
-    fn not_replicated(&self) -> Reason {
-        let text = format!("fewer than {} replicas confirmed it", self.options.wait);
+    fn not_replicated_reason(&self) -> Reason {
+        let text = format!(
+            "fewer than {} replicas confirmed the operation",
+            self.options.wait
+        );
         Reason::new("not-replicated", text)
     }
 
-    async fn confirmed(&mut self, words: &[&[u8]]) -> Result<(Value, bool), Failure> {
+    /// Sends a command followed by `WAIT`. Returns the reply, and whether enough replicas confirmed.
+    async fn request_replicated(&mut self, command: &[&[u8]]) -> Result<(Value, bool), Failure> {
         if self.options.wait == 0 {
-            return Ok((self.connection.ask(words).await?, true));
+            return Ok((self.connection.request(command).await?, true));
         }
         let replicas = self.options.wait.to_string();
-        let within = self.timeout.mul_f64(WAITING_SHARE).as_millis().to_string();
-        let wait = [b"WAIT".as_slice(), replicas.as_bytes(), within.as_bytes()];
-        let said = self.connection.ask(words).await?;
-        let waited = self.connection.ask(&wait).await;
+        let timeout_ms = self
+            .timeout
+            .mul_f64(REPLICA_WAIT_FRACTION)
+            .as_millis()
+            .to_string();
+        let wait = [
+            b"WAIT".as_slice(),
+            replicas.as_bytes(),
+            timeout_ms.as_bytes(),
+        ];
+        let reply = self.connection.request(command).await?;
+        // The command was executed, so a failed `WAIT` only means that it is unconfirmed.
+        let waited = self.connection.request(&wait).await;
         let enough = |n: i64| usize::try_from(n).is_ok_and(|n| n >= self.options.wait);
-        Ok((said, matches!(waited, Ok(Value::Int(n)) if enough(n))))
+        Ok((reply, matches!(waited, Ok(Value::Int(n)) if enough(n))))
     }
 
-    /// Reads a key. With `wait`, returns only what enough replicas have.
-    async fn look(&mut self, command: &[u8], key: &[u8]) -> Result<Value, Failure> {
+    /// Reads a key with the Redis command `command`. If the option `wait` is set, the value is
+    /// returned only once that many replicas have acknowledged it.
+    async fn read_key(&mut self, command: &[u8], key: &[u8]) -> Result<Value, Failure> {
         if self.options.wait == 0 {
-            return self.connection.ask(&[command, key]).await;
+            return self.connection.request(&[command, key]).await;
         }
         let script = [BARRIER, READ].concat();
-        let words = [b"EVAL".as_slice(), &script, b"1", key, command];
-        let (said, confirmed) = self.confirmed(&words).await?;
-        match (said, confirmed) {
-            (said @ Value::ServerError(_), _) => Err(bad_answer(&said)),
-            (said, true) => Ok(said),
-            (_, false) => Err(Failure::Refused(self.not_replicated())),
+        let eval = [b"EVAL".as_slice(), &script, b"1", key, command];
+        let (reply, confirmed) = self.request_replicated(&eval).await?;
+        match (reply, confirmed) {
+            (reply @ Value::ServerError(_), _) => Err(unexpected_reply(&reply)),
+            (reply, true) => Ok(reply),
+            // An unconfirmed value may be rolled back by a failover, so the read returns nothing.
+            (_, false) => Err(Failure::Refused(self.not_replicated_reason())),
         }
     }
 
-    async fn read(&mut self, key: &Scalar) -> Result<Answer, Failure> {
-        let value = match self.look(b"GET", &register(key)).await? {
+    async fn read_register(&mut self, key: &Scalar) -> Result<Answer, Failure> {
+        let value = match self.read_key(b"GET", &register_key(key)).await? {
             Value::Nil => None,
-            said => Some(restored(&said)?),
+            reply => Some(parse_stored_value(&reply)?),
         };
         Ok(Answer::Value(value))
     }
 
-    async fn members(&mut self, key: &Scalar) -> Result<Answer, Failure> {
-        let said = self.look(b"SMEMBERS", &set(key)).await?;
-        let Value::Array(items) = &said else {
-            return Err(bad_answer(&said));
+    async fn read_set(&mut self, key: &Scalar) -> Result<Answer, Failure> {
+        let reply = self.read_key(b"SMEMBERS", &set_key(key)).await?;
+        let Value::Array(items) = &reply else {
+            return Err(unexpected_reply(&reply));
         };
-        let members = items.iter().map(restored).collect::<Result<_, _>>()?;
+        let members = items
+            .iter()
+            .map(parse_stored_value)
+            .collect::<Result<_, _>>()?;
         Ok(Answer::Values(members))
     }
 }
 
 impl Client for RedisClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn is_usable(&mut self) -> bool {
-        let watched = self.watch.as_ref().is_none_or(SentinelClient::is_usable);
-        !self.is_deposed && watched && self.connection.is_usable()
+        let has_sentinel = self.sentinel.as_ref().is_none_or(SentinelClient::is_usable);
+        !self.is_deposed && has_sentinel && self.connection.is_usable()
     }
 }

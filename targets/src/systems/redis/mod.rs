@@ -1,12 +1,12 @@
-//! `redis`: the installed Redis, unmodified: a single server, replicas with Sentinel, or
-//! independent instances for Redlock; with clients of ours.
+//! `redis`: the installed Redis, unmodified, with our own clients: a single server, replicas with
+//! Sentinel, or independent instances for Redlock.
 //!
-//! Each node is unmodified processes with an address of its own; Sentinels are at port 26379.
+//! Each node has its own address; Sentinels listen on port 26379.
 //!
 //! | mode | operations |
 //! |---|---|
 //! | `single` | registers (SET, GET, EVAL) and sets (SADD, SMEMBERS) of one Redis |
-//! | `sentinel` | the same, at the master that the Sentinel of the client's node names |
+//! | `sentinel` | the same, at the master that the Sentinel of the client's node reports |
 //! | `redlock` | locks on a majority of instances |
 //!
 //! | module | what it does |
@@ -35,14 +35,14 @@ use tribunal_results::OperationKind::{
 use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::{NodeId, Reason};
 
-use self::connection::{NAME, PORT, RedisConnection, SentinelView};
+use self::connection::{MASTER_NAME, RedisConnection, SENTINEL_PORT, SentinelView};
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::program::Program;
-use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, locked};
+use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, lock_mutex};
 
 earlier_names!(systems::redis);
 
-/// The target.
+/// The target `redis`.
 pub static TARGET: Typed<Redis> = Typed::unconfigured();
 
 /// The target `redis` with its options.
@@ -59,45 +59,48 @@ const PROGRAM: Program = Program {
     install: "apt-get install redis-server",
 };
 
-/// Operations on registers and sets, and then on locks.
+/// All supported operations: first those on registers and sets, then those on locks.
 const OPERATIONS: &[OperationKind] = &[
     Read, Write, Cas, Add, Members, Request, Acquire, Renew, Release,
 ];
 
 impl Redis {
-    /// Asks a node, and in a cluster also the Sentinel next to it: all must see each other.
-    async fn how_is(&self, address: SocketAddr) -> io::Result<Status> {
+    /// Queries a node, and in Sentinel mode also the Sentinel next to it.
+    async fn query_status(&self, address: SocketAddr) -> io::Result<Status> {
         let failed = |failure: Failure| io::Error::other(failure.reason().to_string());
         let mut redis = RedisConnection::open(address).await?;
         if self.options.mode != RedisDeployment::Sentinel {
-            let said = redis.ask(&[b"PING"]).await.map_err(failed)?;
-            let ready = connection::text(&said) == Some("PONG");
-            return Ok(Status::new(ready, "instance", format!("{said:?}")));
+            let reply = redis.request(&[b"PING"]).await.map_err(failed)?;
+            let ready = connection::reply_text(&reply) == Some("PONG");
+            return Ok(Status::new(ready, "instance", format!("{reply:?}")));
         }
-        let said = redis.ask(&[b"ROLE"]).await.map_err(failed)?;
-        let role = RedisRole::of(&said).ok_or_else(|| io::Error::other(format!("{said:?}")))?;
-        let beside = SocketAddr::new(address.ip(), PORT);
-        let mut sentinel = RedisConnection::open(beside).await?;
-        let words = [b"SENTINEL".as_slice(), b"MASTER", NAME.as_bytes()];
-        let said = sentinel.ask(&words).await.map_err(failed)?;
-        let view = SentinelView::of(&said).ok_or_else(|| io::Error::other(format!("{said:?}")))?;
-        let nodes = locked(&self.nodes);
-        Ok(status(&role, &view, &nodes))
+        let reply = redis.request(&[b"ROLE"]).await.map_err(failed)?;
+        let role =
+            RedisRole::parse(&reply).ok_or_else(|| io::Error::other(format!("{reply:?}")))?;
+        let sentinel_address = SocketAddr::new(address.ip(), SENTINEL_PORT);
+        let mut sentinel = RedisConnection::open(sentinel_address).await?;
+        let words = [b"SENTINEL".as_slice(), b"MASTER", MASTER_NAME.as_bytes()];
+        let reply = sentinel.request(&words).await.map_err(failed)?;
+        let view =
+            SentinelView::parse(&reply).ok_or_else(|| io::Error::other(format!("{reply:?}")))?;
+        let nodes = lock_mutex(&self.nodes);
+        Ok(sentinel_status(&role, &view, &nodes))
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RedisRole {
-    /// With the number of its replicas.
+    /// The node is a master. Holds the number of its replicas.
     Master(usize),
-    /// With the address of its master, and whether it is connected.
+    /// The node is a replica. Holds the address of its master, and whether the replica is connected
+    /// to it.
     Replica(IpAddr, bool),
 }
 
 impl RedisRole {
-    fn of(said: &Value) -> Option<Self> {
-        let items = said.as_sequence()?;
-        let text = |place: usize| connection::text(items.get(place)?);
+    fn parse(reply: &Value) -> Option<Self> {
+        let items = reply.as_sequence()?;
+        let text = |index: usize| connection::reply_text(items.get(index)?);
         match text(0)? {
             "master" => Some(Self::Master(items.get(2)?.as_sequence()?.len())),
             "slave" => {
@@ -109,16 +112,22 @@ impl RedisRole {
     }
 }
 
-/// A node is ready if it and its Sentinel see all others, and agree on the master.
-fn status(role: &RedisRole, view: &SentinelView, nodes: &BTreeMap<IpAddr, NodeId>) -> Status {
+/// Builds the status of a node in Sentinel mode. The node is ready if the server and its Sentinel
+/// both see all their peers, and agree on which node is the master.
+fn sentinel_status(
+    role: &RedisRole,
+    view: &SentinelView,
+    nodes: &BTreeMap<IpAddr, NodeId>,
+) -> Status {
     let others = nodes.len().saturating_sub(1);
-    let watched = view.flags == "master" && view.replicas == others && view.others == others;
+    let is_monitored =
+        view.flags == "master" && view.replicas == others && view.other_sentinels == others;
     let leader = nodes.get(&view.master).cloned();
     let (name, agreed) = match role {
         RedisRole::Master(replicas) => ("master", *replicas == others),
-        RedisRole::Replica(of, connected) => ("replica", *connected && *of == view.master),
+        RedisRole::Replica(master, connected) => ("replica", *connected && *master == view.master),
     };
-    let ready = watched && agreed && leader.is_some();
+    let ready = is_monitored && agreed && leader.is_some();
     let detail = format!("{role:?}; its Sentinel: {view:?}");
     Status {
         leader,
@@ -126,15 +135,16 @@ fn status(role: &RedisRole, view: &SentinelView, nodes: &BTreeMap<IpAddr, NodeId
     }
 }
 
-/// The name and version in a text like `Redis server v=7.0.15 …`, also of Valkey.
-fn product(version: &str) -> Option<String> {
+/// Extracts `Redis 7.0.15` from a text like `Redis server v=7.0.15 …`. Also works for Valkey.
+fn parse_name_and_version(version: &str) -> Option<String> {
     let (name, rest) = version.split_once(" server v=")?;
     let number = rest.split_whitespace().next()?;
     Some(format!("{name} {number}"))
 }
 
-/// The version in a server's answer to `INFO`. Valkey also tells the Redis that it is compatible with.
-fn told_version(info: &str) -> Option<String> {
+/// Extracts the version from a server's reply to `INFO`. Valkey's own version field is preferred,
+/// since Valkey also reports the Redis version that it is compatible with.
+fn parse_info_version(info: &str) -> Option<String> {
     let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
     let version = field("valkey_version:").or_else(|| field("redis_version:"))?;
     Some(version.trim().to_owned())
@@ -164,7 +174,7 @@ impl Configured for Redis {
     fn installed(&self) -> Result<Option<String>, String> {
         let path = PROGRAM.find(self.options.binary.as_deref())?;
         let version = PROGRAM.version(&path)?;
-        Ok(Some(product(&version).unwrap_or(version)))
+        Ok(Some(parse_name_and_version(&version).unwrap_or(version)))
     }
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
@@ -179,20 +189,20 @@ impl Configured for Redis {
     fn launch(&self, spec: &NodeSpec) -> Launch {
         let peers = spec.peers.iter().map(|(id, at)| (at.ip(), id.clone()));
         let all = peers.chain([(spec.listen.ip(), spec.id.clone())]);
-        let mut nodes = locked(&self.nodes);
+        let mut nodes = lock_mutex(&self.nodes);
         nodes.extend(all);
         let program = PROGRAM.path(self.options.binary.as_deref());
-        launch(&self.options, program, spec)
+        build_launch(&self.options, program, spec)
     }
 
     async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        self.how_is(address).await
+        self.query_status(address).await
     }
 
     async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
         let mut redis = RedisConnection::open(address).await.ok()?;
-        let said = redis.ask(&[b"INFO", b"server"]).await.ok()?;
-        told_version(connection::text(&said)?)
+        let reply = redis.request(&[b"INFO", b"server"]).await.ok()?;
+        parse_info_version(connection::reply_text(&reply)?)
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
@@ -202,14 +212,15 @@ impl Configured for Redis {
                 Ok(Box::new(client) as Box<dyn Client>)
             }
             RedisDeployment::Single | RedisDeployment::Sentinel => {
-                client::open(self.options.clone(), spec).await
+                client::open_client(self.options.clone(), spec).await
             }
         }
     }
 }
 
-/// Redis and Sentinel write what they learn into their configurations, which must survive restarts.
-/// So the initial ones are copied only before the first start.
+/// The shell script that starts a node. Redis and Sentinel store their state in their configuration
+/// files, which must therefore survive restarts. The script copies the initial configuration files
+/// only before the first start.
 const SCRIPT: &str = concat!(
     include_str!("../set_up.sh"),
     r#"set -e
@@ -222,9 +233,10 @@ fi
 exec "$1" redis.conf"#
 );
 
-/// How to start a Redis, perhaps with a Sentinel in the same process group.
-fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
-    let settings = settings(options, spec);
+/// Builds the launch of a Redis server. In Sentinel mode, a Sentinel starts in the same process
+/// group.
+fn build_launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
+    let settings = redis_settings(options, spec);
     if options.mode != RedisDeployment::Sentinel {
         let words = settings
             .into_iter()
@@ -244,10 +256,13 @@ fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
             .chain([program.display().to_string(), data])
             .collect(),
         files: vec![
-            (spec.data.join("redis.initial.conf"), written(settings)),
+            (
+                spec.data.join("redis.initial.conf"),
+                render_config(settings),
+            ),
             (
                 spec.data.join("sentinel.initial.conf"),
-                written(watching(spec)),
+                render_config(sentinel_settings(spec)),
             ),
         ],
         ..Launch::default()
@@ -256,7 +271,7 @@ fn launch(options: &Options, program: PathBuf, spec: &NodeSpec) -> Launch {
 
 type RedisSettings = Vec<(&'static str, Vec<String>)>;
 
-fn written(settings: RedisSettings) -> String {
+fn render_config(settings: RedisSettings) -> String {
     let line = |(name, values): (&str, Vec<String>)| {
         let values = values.iter().map(|value| format!(" \"{value}\""));
         format!("{name}{}\n", values.collect::<String>())
@@ -264,14 +279,14 @@ fn written(settings: RedisSettings) -> String {
     settings.into_iter().map(line).collect()
 }
 
-/// The address of the node with the first master.
-fn first(spec: &NodeSpec) -> String {
+/// The IP address of the first node, which starts as the master.
+fn initial_master_ip(spec: &NodeSpec) -> String {
     let first = spec.nodes.first();
     let found = spec.peers.iter().find(|(id, _)| Some(id) == first);
     found.map_or(spec.listen, |(_, at)| *at).ip().to_string()
 }
 
-fn settings(options: &Options, spec: &NodeSpec) -> RedisSettings {
+fn redis_settings(options: &Options, spec: &NodeSpec) -> RedisSettings {
     let one = |value: &str| vec![value.to_owned()];
     let mut settings = vec![
         ("port", one(&spec.listen.port().to_string())),
@@ -298,40 +313,49 @@ fn settings(options: &Options, spec: &NodeSpec) -> RedisSettings {
         ]);
         if spec.nodes.first() != Some(&spec.id) {
             let port = spec.listen.port().to_string();
-            settings.push(("replicaof", vec![first(spec), port]));
+            settings.push(("replicaof", vec![initial_master_ip(spec), port]));
         }
     }
     settings
 }
 
-/// The configuration of a Sentinel: most agree on a master's end after a second.
-fn watching(spec: &NodeSpec) -> RedisSettings {
+/// The configuration of a Sentinel: a majority declares the master down after one second.
+fn sentinel_settings(spec: &NodeSpec) -> RedisSettings {
     let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
     let (quorum, port) = (spec.nodes.len() / 2 + 1, spec.listen.port());
     let (quorum, port) = (quorum.to_string(), port.to_string());
     vec![
-        ("port", words(&[&PORT.to_string()])),
+        ("port", words(&[&SENTINEL_PORT.to_string()])),
         ("bind", words(&["0.0.0.0"])),
         ("protected-mode", words(&["no"])),
         ("dir", words(&[&spec.data.display().to_string()])),
         (
             "sentinel",
-            words(&["monitor", NAME, &first(spec), &port, &quorum]),
+            words(&[
+                "monitor",
+                MASTER_NAME,
+                &initial_master_ip(spec),
+                &port,
+                &quorum,
+            ]),
         ),
         (
             "sentinel",
-            words(&["down-after-milliseconds", NAME, "1000"]),
+            words(&["down-after-milliseconds", MASTER_NAME, "1000"]),
         ),
-        ("sentinel", words(&["failover-timeout", NAME, "3000"])),
-        ("sentinel", words(&["parallel-syncs", NAME, "5"])),
+        (
+            "sentinel",
+            words(&["failover-timeout", MASTER_NAME, "3000"]),
+        ),
+        ("sentinel", words(&["parallel-syncs", MASTER_NAME, "5"])),
     ]
 }
 
-/// The shortest and the longest duration of a lock.
+/// The valid values of `lock_ttl`.
 const LOCK_TTL: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(3_600);
 
-/// How the nodes are related.
+/// How the Redis nodes are deployed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RedisDeployment {
@@ -379,23 +403,24 @@ impl AppendFsync {
     }
 }
 
-/// The options.
+/// The options of the target.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The path of the server; searched in `PATH` if absent.
     pub binary: Option<String>,
-    /// How the nodes are related.
+    /// How the Redis nodes are deployed.
     pub mode: RedisDeployment,
     /// When clients ask for the master.
     pub client: MasterLookup,
     /// How many replicas must confirm what is written or read, by `WAIT`; 0 for none.
     pub wait: usize,
-    /// A master with fewer replicas accepts no writes (`min-replicas-to-write`).
+    /// The minimum number of connected replicas that a master needs to accept writes
+    /// (`min-replicas-to-write`).
     pub min_replicas: usize,
-    /// Whether nodes log what is written.
+    /// Whether nodes persist writes to an append-only file (`appendonly`).
     pub appendonly: bool,
-    /// When this log is synced to disk.
+    /// When the append-only file is synced to disk.
     pub fsync: AppendFsync,
     /// The duration of a lock.
     pub lock_ttl: HumanDuration,
@@ -405,12 +430,12 @@ impl Options {
     /// Parses and checks the options.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn read(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
         if !LOCK_TTL.contains(&options.lock_ttl.0) {
             let (least, most) = (LOCK_TTL.start(), LOCK_TTL.end());
-            let text = format!("from {least:?} to {most:?}");
+            let text = format!("must be from {least:?} to {most:?}");
             return Err(OptionError::new("lock_ttl", text));
         }
         Ok(options)
@@ -419,23 +444,28 @@ impl Options {
     /// Checks the options for a cluster of these nodes.
     ///
     /// # Errors
-    /// The path and nature of the first wrong option.
+    /// The first invalid option, with its path.
     pub fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
         let refuse = |path: &str, text: String| Err(OptionError::new(path, text));
         let count = nodes.len();
         match self.mode {
             RedisDeployment::Single if count != 1 => {
-                let text = "`single` is one node: write `nodes: 1`, or another mode";
+                let text = "the mode `single` supports only one node: set `nodes: 1`, or choose another mode";
                 refuse("mode", text.into())
             }
             RedisDeployment::Sentinel | RedisDeployment::Redlock if count < 3 => {
-                let text = "needs at least 3 nodes: with fewer there is no majority without one";
+                let text = "this mode needs at least 3 nodes: a smaller cluster loses its \
+                    majority if one node fails";
                 refuse("mode", text.into())
             }
-            _ if self.wait >= count => refuse("wait", format!("there are {} replicas", count - 1)),
-            _ if self.min_replicas >= count => {
-                refuse("min_replicas", format!("there are {} replicas", count - 1))
-            }
+            _ if self.wait >= count => refuse(
+                "wait",
+                format!("must be at most {}, the number of replicas", count - 1),
+            ),
+            _ if self.min_replicas >= count => refuse(
+                "min_replicas",
+                format!("must be at most {}, the number of replicas", count - 1),
+            ),
             _ => Ok(()),
         }
     }
@@ -464,10 +494,16 @@ mod tests {
     #[test]
     fn a_server_is_called_what_it_calls_itself() {
         let redis = "Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc-5.3.0 bits=64";
-        assert_eq!(product(redis).as_deref(), Some("Redis 7.0.15"));
+        assert_eq!(
+            parse_name_and_version(redis).as_deref(),
+            Some("Redis 7.0.15")
+        );
         let valkey = "Valkey server v=9.1.2 sha=00000000:1 malloc=libc bits=64";
-        assert_eq!(product(valkey).as_deref(), Some("Valkey 9.1.2"));
-        assert_eq!(product("KeyDB 6"), None);
+        assert_eq!(
+            parse_name_and_version(valkey).as_deref(),
+            Some("Valkey 9.1.2")
+        );
+        assert_eq!(parse_name_and_version("KeyDB 6"), None);
     }
 
     fn ip(last: u8) -> IpAddr {
@@ -479,7 +515,7 @@ mod tests {
             master: ip(master),
             flags: "master".into(),
             replicas: 2,
-            others: 2,
+            other_sentinels: 2,
         }
     }
 
@@ -488,15 +524,16 @@ mod tests {
         let nodes: BTreeMap<IpAddr, NodeId> = [(1, "n1"), (2, "n2"), (3, "n3")]
             .map(|(last, id)| (ip(last), id.into()))
             .into();
-        let ready = |role: RedisRole, view: SentinelView| status(&role, &view, &nodes).ready;
+        let ready =
+            |role: RedisRole, view: SentinelView| sentinel_status(&role, &view, &nodes).ready;
         assert!(ready(Master(2), view(1)));
         assert!(ready(Replica(ip(1), true), view(1)));
-        let refused = |why: &str, role, view| assert!(!ready(role, view), "{why}");
+        let refused = |case: &str, role, view| assert!(!ready(role, view), "{case}");
         refused("a replica is missing", Master(1), view(1));
         refused("they disagree", Replica(ip(2), true), view(1));
         refused("it is cut off", Replica(ip(1), false), view(1));
-        refused("nobody knows that master", Master(2), view(9));
-        for (flags, replicas, others) in [
+        refused("the master is unknown", Master(2), view(9));
+        for (flags, replicas, other_sentinels) in [
             ("s_down,master", 2, 2),
             ("o_down,master,failover_in_progress", 2, 2),
             ("master", 2, 1),
@@ -506,19 +543,19 @@ mod tests {
                 master: ip(1),
                 flags: flags.into(),
                 replicas,
-                others,
+                other_sentinels,
             };
             refused(flags, Master(2), view);
         }
     }
 
     #[test]
-    fn roles_are_read_as_redis_tells_them() {
+    fn roles_are_parsed() {
         let text = |text: &str| Value::BulkString(text.into());
         let array = |items: Vec<Value>| Value::Array(items);
         let replica = array(vec![text("10.0.0.2"), text("21000"), text("7")]);
         let master = array(vec![text("master"), Value::Int(7), array(vec![replica])]);
-        assert_eq!(RedisRole::of(&master), Some(Master(1)));
+        assert_eq!(RedisRole::parse(&master), Some(Master(1)));
         let slave = |state: &str| {
             let port = Value::Int(21_000);
             array(vec![
@@ -530,13 +567,13 @@ mod tests {
             ])
         };
         assert_eq!(
-            RedisRole::of(&slave("connected")),
+            RedisRole::parse(&slave("connected")),
             Some(Replica(ip(1), true))
         );
         assert_eq!(
-            RedisRole::of(&slave("connecting")),
+            RedisRole::parse(&slave("connecting")),
             Some(Replica(ip(1), false))
         );
-        assert_eq!(RedisRole::of(&array(vec![text("sentinel")])), None);
+        assert_eq!(RedisRole::parse(&array(vec![text("sentinel")])), None);
     }
 }

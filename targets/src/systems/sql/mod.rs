@@ -1,11 +1,11 @@
 //! Operations as SQL transactions, and their outcomes.
 //!
-//! The same holds for every server. A transaction that was never asked to commit has no effect.
-//! After that, the answer to `commit` decides, and without one the outcome is unknown.
+//! The same rule holds for every server: a transaction for which `commit` was never sent has no
+//! effect. Otherwise the answer to `commit` decides, and without one the outcome is indeterminate.
 //!
 //! Keys and values are stored as JSON, so that a number and a text never share a row.
 //!
-//! `url` holds what the URLs of servers have in common.
+//! The module `url` holds the URL parsing that PostgreSQL and MySQL share.
 
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 pub(super) mod url;
@@ -19,14 +19,15 @@ use tribunal_results::{
 use crate::target::program::Program;
 use crate::target::{Bank, Failure, Pending};
 
-/// Gives a program another user's number. Every Debian has it.
+/// The program `unshare`, which is used to run a command under another user id. Every Debian system
+/// has it.
 static UNSHARE: Program = Program {
     names: &["unshare"],
     version: &["--version"],
     install: "apt-get install util-linux",
 };
 
-/// Checks that what [`not_as_root`] needs is installed.
+/// Checks that `unshare` is installed, if [`wrap_as_non_root`] needs it.
 pub(crate) fn check_unshare() -> Result<(), String> {
     match geteuid().is_root() {
         true => UNSHARE.find(None).map(drop),
@@ -34,15 +35,15 @@ pub(crate) fn check_unshare() -> Result<(), String> {
     }
 }
 
-/// A program and its arguments, run by a user who isn't root: PostgreSQL refuses to run as root,
-/// and an rsync of root's gives up root's rights and may not write any more.
-pub(crate) fn not_as_root(program: &str, args: Vec<String>) -> (String, Vec<String>) {
+/// Wraps a command so that it does not run as root. PostgreSQL refuses to run as root, and an rsync
+/// started by root drops its privileges and can no longer write.
+pub(crate) fn wrap_as_non_root(program: &str, args: Vec<String>) -> (String, Vec<String>) {
     if !geteuid().is_root() {
         return (program.to_owned(), args);
     }
-    let before = ["--user", "--map-user=1000", "--map-group=1000", program];
-    let before = before.map(str::to_owned).to_vec();
-    ("unshare".to_owned(), [before, args].concat())
+    let prefix = ["--user", "--map-user=1000", "--map-group=1000", program];
+    let prefix = prefix.map(str::to_owned).to_vec();
+    ("unshare".to_owned(), [prefix, args].concat())
 }
 
 /// A row of an answer, as texts; `None` for null.
@@ -50,10 +51,10 @@ pub type SqlRow = Vec<Option<String>>;
 
 /// A connection that runs one statement after the other.
 pub trait SqlConnection: Send {
-    /// A failure is a refusal only if the server says that the transaction has no effect.
+    /// Runs a statement. A failure is `Refused` only if the transaction definitely has no effect.
     fn run<'a>(&'a mut self, statement: &'a str) -> Pending<'a, Result<Vec<SqlRow>, Failure>>;
 
-    /// Prevents further use: the connection may be in the middle of a transaction.
+    /// Marks the connection as unusable, because a transaction may still be open on it.
     fn spoil(&mut self);
 
     /// Whether it can run another statement.
@@ -65,15 +66,15 @@ pub trait SqlConnection: Send {
 /// How a value is written to a row that may exist.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SqlUpsert {
-    /// By an `insert` with one of these ends.
+    /// With an `insert` that ends in one of these clauses.
     Insert {
-        /// Into `registers (k, v)`: replaces an existing value.
+        /// The clause for the table `registers (k, v)`, which replaces an existing value.
         or_replace: &'static str,
-        /// Into `lists (k, v)`: appends to an existing value.
+        /// The clause for the table `lists (k, v)`, which appends to an existing value.
         or_append: &'static str,
     },
-    /// By a look at the row, and an `insert` or `update` with standard SQL.
-    Look {
+    /// With a `select`, followed by an `insert` or `update`, in standard SQL.
+    SelectFirst {
         /// Whether texts are joined by `concat`, not by `||`.
         concat: bool,
     },
@@ -84,17 +85,17 @@ pub(crate) enum SqlUpsert {
 pub(crate) struct SqlDialect {
     /// The statements that begin a transaction.
     pub(crate) begin: Vec<String>,
-    /// What the names of all tables begin with.
+    /// The prefix of all table names.
     pub(crate) prefix: String,
     pub(crate) upsert: SqlUpsert,
     /// Whether backslashes in literals must be doubled.
     pub(crate) doubles_backslashes: bool,
-    /// The end of an `insert` that changes nothing if the row exists.
-    pub(crate) or_nothing: &'static str,
+    /// The clause that makes an `insert` do nothing if the row exists.
+    pub(crate) or_ignore: &'static str,
 }
 
 impl SqlDialect {
-    fn literal(&self, text: &str) -> String {
+    fn quote_literal(&self, text: &str) -> String {
         let text = match self.doubles_backslashes {
             true => text.replace('\\', "\\\\"),
             false => text.to_owned(),
@@ -103,7 +104,7 @@ impl SqlDialect {
     }
 }
 
-pub(crate) fn only_reads(operation: &Operation) -> bool {
+pub(crate) fn is_read_only(operation: &Operation) -> bool {
     match operation {
         Operation::Txn { micros } => micros.iter().all(|m| matches!(m, MicroOp::Read { .. })),
         Operation::TableTxn { steps } => {
@@ -114,14 +115,15 @@ pub(crate) fn only_reads(operation: &Operation) -> bool {
     }
 }
 
-pub(crate) async fn perform(
+pub(crate) async fn run_transaction(
     connection: &mut dyn SqlConnection,
     dialect: &SqlDialect,
     operation: &Operation,
 ) -> Outcome {
-    let answer = match transaction(connection, dialect, operation).await {
+    let answer = match run_until_commit(connection, dialect, operation).await {
         Ok(answer) => answer,
-        // The server was not asked to commit, so it never will.
+        // `commit` was never sent, so the failure is definite, whatever its cause. If the rollback
+        // fails, too, the connection is not reused: a later `commit` on it could commit this work.
         Err(reason) => {
             if connection.run("rollback").await.is_err() {
                 connection.spoil();
@@ -133,7 +135,9 @@ pub(crate) async fn perform(
         Ok(_) => Outcome::Ok(answer),
         Err(failure) => {
             connection.spoil();
-            match only_reads(operation) {
+            // A read-only transaction has no effect even if it committed. For a write, the server's
+            // error decides.
+            match is_read_only(operation) {
                 true => Outcome::Fail(failure.reason()),
                 false => failure.outcome(operation),
             }
@@ -142,7 +146,7 @@ pub(crate) async fn perform(
 }
 
 /// Runs the whole transaction except the commit.
-async fn transaction(
+async fn run_until_commit(
     connection: &mut dyn SqlConnection,
     dialect: &SqlDialect,
     operation: &Operation,
@@ -155,8 +159,10 @@ async fn transaction(
         dialect,
     };
     match operation {
-        Operation::Txn { micros } => steps.micros(micros).await.map(Answer::Txn),
-        Operation::TableTxn { steps: all } => steps.on_table(all).await.map(Answer::TableTxn),
+        Operation::Txn { micros } => steps.run_micro_ops(micros).await.map(Answer::Txn),
+        Operation::TableTxn { steps: all } => {
+            steps.run_table_steps(all).await.map(Answer::TableTxn)
+        }
         Operation::Transfer {
             key,
             from,
@@ -166,9 +172,9 @@ async fn transaction(
             let moved = steps.transfer(key, (from, to), *amount).await;
             moved.map(|()| Answer::Done)
         }
-        Operation::Balances { key } => steps.balances(key).await.map(Answer::Balances),
-        Operation::Add { key, value } => steps.add(key, value).await.map(|()| Answer::Done),
-        Operation::Members { key } => steps.members(key).await.map(Answer::Values),
+        Operation::Balances { key } => steps.read_balances(key).await.map(Answer::Balances),
+        Operation::Add { key, value } => steps.add_to_set(key, value).await.map(|()| Answer::Done),
+        Operation::Members { key } => steps.read_set(key).await.map(Answer::Values),
         other => Err(Reason::new("not-supported", other.to_string())),
     }
 }
@@ -179,74 +185,85 @@ pub(super) struct SqlTransaction<'a> {
 }
 
 impl SqlTransaction<'_> {
-    async fn run(&mut self, statement: &str) -> Result<Vec<SqlRow>, Reason> {
+    async fn run_statement(&mut self, statement: &str) -> Result<Vec<SqlRow>, Reason> {
         let rows = self.connection.run(statement).await;
         rows.map_err(Failure::reason)
     }
 
-    fn literal(&self, value: &Scalar) -> String {
-        self.dialect.literal(&json!(value).to_string())
+    fn json_literal(&self, value: &Scalar) -> String {
+        self.dialect.quote_literal(&json!(value).to_string())
     }
 
-    /// Runs the steps, and returns them with what the reads saw.
-    pub(super) async fn micros(&mut self, micros: &[MicroOp]) -> Result<Vec<MicroOp>, Reason> {
-        let lists = are_lists(micros);
-        let mut done = Vec::with_capacity(micros.len());
+    /// Runs the micro-operations of a transaction, and returns them with the observed value filled
+    /// in for each read.
+    pub(super) async fn run_micro_ops(
+        &mut self,
+        micros: &[MicroOp],
+    ) -> Result<Vec<MicroOp>, Reason> {
+        let lists = uses_lists(micros);
+        let mut results = Vec::with_capacity(micros.len());
         for micro in micros {
-            let key = self.literal(micro.key());
-            done.push(match micro {
+            let key = self.json_literal(micro.key());
+            results.push(match micro {
                 MicroOp::Read { key: name, .. } => MicroOp::Read {
                     key: name.clone(),
-                    seen: self.read(&key, lists).await?,
+                    seen: self.read_key(&key, lists).await?,
                 },
                 MicroOp::Append { value, .. } | MicroOp::Write { value, .. } => {
-                    let value = self.literal(value);
+                    let value = self.json_literal(value);
                     let is_append = matches!(micro, MicroOp::Append { .. });
-                    self.write(&key, &value, is_append).await?;
+                    self.write_key(&key, &value, is_append).await?;
                     micro.clone()
                 }
             });
         }
-        Ok(done)
+        Ok(results)
     }
 
     /// Writes a register, or appends to a list.
-    async fn write(&mut self, key: &str, value: &str, is_append: bool) -> Result<(), Reason> {
-        let table = self.table(if is_append { "lists" } else { "registers" });
+    async fn write_key(&mut self, key: &str, value: &str, is_append: bool) -> Result<(), Reason> {
+        let table = self.table_name(if is_append { "lists" } else { "registers" });
         let insert = format!("insert into {table} (k, v) values ({key}, {value})");
         let statement = match self.dialect.upsert {
             SqlUpsert::Insert { or_append, .. } if is_append => format!("{insert} {or_append}"),
             SqlUpsert::Insert { or_replace, .. } => format!("{insert} {or_replace}"),
-            SqlUpsert::Look { concat } => {
+            SqlUpsert::SelectFirst { concat } => {
                 let select = format!("select k from {table} where k = {key}");
                 let new = match (is_append, concat) {
                     (false, _) => value.to_owned(),
                     (true, true) => format!("concat(v, ',', {value})"),
                     (true, false) => format!("v || ',' || {value}"),
                 };
-                match self.run(&select).await?.is_empty() {
+                match self.run_statement(&select).await?.is_empty() {
                     true => insert,
                     false => format!("update {table} set v = {new} where k = {key}"),
                 }
             }
         };
-        self.run(&statement).await.map(drop)
+        self.run_statement(&statement).await.map(drop)
     }
 
-    fn table(&self, name: &str) -> String {
+    fn table_name(&self, name: &str) -> String {
         format!("{}{name}", self.dialect.prefix)
     }
 
-    /// The value of a key. Keys to which transactions append are in `lists`, all others in
-    /// `registers`. A transaction that only reads cannot know which, and selects from both.
-    async fn read(&mut self, key: &str, lists: Option<bool>) -> Result<ReadObservation, Reason> {
-        let (list_table, register_table) = (self.table("lists"), self.table("registers"));
+    /// Reads a key from the table `lists` if `is_list` is true, or from `registers` if it is false.
+    /// If `is_list` is `None`, as in a read-only transaction, both tables are queried.
+    async fn read_key(
+        &mut self,
+        key: &str,
+        is_list: Option<bool>,
+    ) -> Result<ReadObservation, Reason> {
+        let (list_table, register_table) = (self.table_name("lists"), self.table_name("registers"));
         let list = format!("select 'list', v from {list_table} where k = {key}");
         let register = format!("select 'register', v from {register_table} where k = {key}");
-        let rows = match lists {
-            Some(true) => self.run(&list).await?,
-            Some(false) => self.run(&register).await?,
-            None => self.run(&format!("{list} union all {register}")).await?,
+        let rows = match is_list {
+            Some(true) => self.run_statement(&list).await?,
+            Some(false) => self.run_statement(&register).await?,
+            None => {
+                self.run_statement(&format!("{list} union all {register}"))
+                    .await?
+            }
         };
         let Some(row) = rows.into_iter().next() else {
             return Ok(ReadObservation::Nothing);
@@ -260,69 +277,82 @@ impl SqlTransaction<'_> {
         seen.map_err(|e| Reason::new("bad-answer", format!("{text:?}: {e}")))
     }
 
-    /// Runs steps on the rows of `elements (k, v)`, whose class is `k`.
-    async fn on_table(&mut self, steps: &[TableStep]) -> Result<Vec<TableStep>, Reason> {
-        let mut done = Vec::with_capacity(steps.len());
+    /// Runs select, insert and delete steps on the table `elements (k, v)`. The column `k` holds a
+    /// row's class, which is the value that a select filters by. Returns the steps with the
+    /// selected rows filled in.
+    async fn run_table_steps(&mut self, steps: &[TableStep]) -> Result<Vec<TableStep>, Reason> {
+        let mut results = Vec::with_capacity(steps.len());
         for step in steps {
-            let class = self.literal(step.class());
-            done.push(match step {
+            let class = self.json_literal(step.class());
+            results.push(match step {
                 TableStep::Select { class, .. } => TableStep::Select {
                     class: class.clone(),
-                    rows: Some(self.members(class).await?),
+                    rows: Some(self.read_set(class).await?),
                 },
                 TableStep::Insert { row, .. } => {
-                    let row = self.literal(row);
-                    let table = self.table("elements");
+                    let row = self.json_literal(row);
+                    let table = self.table_name("elements");
                     let insert = format!("insert into {table} (k, v) values ({class}, {row})");
-                    self.run(&insert).await?;
+                    self.run_statement(&insert).await?;
                     step.clone()
                 }
                 TableStep::Delete { row, .. } => {
-                    let literal = self.literal(row);
-                    let table = self.table("elements");
-                    let those = format!("from {table} where k = {class} and v = {literal}");
-                    if self.run(&format!("select v {those}")).await?.is_empty() {
+                    let literal = self.json_literal(row);
+                    let table = self.table_name("elements");
+                    let filter = format!("from {table} where k = {class} and v = {literal}");
+                    if self
+                        .run_statement(&format!("select v {filter}"))
+                        .await?
+                        .is_empty()
+                    {
                         let text = format!("there is no row {row}");
                         return Err(Reason::new("precondition-failed", text));
                     }
-                    self.run(&format!("delete {those}")).await?;
+                    self.run_statement(&format!("delete {filter}")).await?;
                     step.clone()
                 }
             });
         }
-        Ok(done)
+        Ok(results)
     }
 
     /// Adds an element to a set: a row of `elements (k, v)`.
-    pub(super) async fn add(&mut self, set: &Scalar, element: &Scalar) -> Result<(), Reason> {
-        let (key, value) = (self.literal(set), self.literal(element));
-        let end = self.dialect.or_nothing;
-        let table = self.table("elements");
-        let insert = format!("insert into {table} (k, v) values ({key}, {value}) {end}");
-        self.run(&insert).await.map(drop)
+    pub(super) async fn add_to_set(
+        &mut self,
+        set: &Scalar,
+        element: &Scalar,
+    ) -> Result<(), Reason> {
+        let (key, value) = (self.json_literal(set), self.json_literal(element));
+        let suffix = self.dialect.or_ignore;
+        let table = self.table_name("elements");
+        let insert = format!("insert into {table} (k, v) values ({key}, {value}) {suffix}");
+        self.run_statement(&insert).await.map(drop)
     }
 
-    pub(super) async fn members(&mut self, set: &Scalar) -> Result<Vec<Scalar>, Reason> {
-        let key = self.literal(set);
-        let select = format!("select v from {} where k = {key}", self.table("elements"));
-        let cells = self.run(&select).await?.into_iter().flatten();
+    pub(super) async fn read_set(&mut self, set: &Scalar) -> Result<Vec<Scalar>, Reason> {
+        let key = self.json_literal(set);
+        let select = format!(
+            "select v from {} where k = {key}",
+            self.table_name("elements")
+        );
+        let cells = self.run_statement(&select).await?.into_iter().flatten();
         let element = |cell: Option<String>| {
             let text = cell.unwrap_or_default();
-            let wrong = |e| Reason::new("bad-answer", format!("{text:?}: {e}"));
-            serde_json::from_str(&text).map_err(wrong)
+            let bad_answer = |e| Reason::new("bad-answer", format!("{text:?}: {e}"));
+            serde_json::from_str(&text).map_err(bad_answer)
         };
         cells.map(element).collect()
     }
 
     /// Creates the bank's accounts, unless they exist.
-    async fn open(&mut self, bank: &Scalar) -> Result<(), Reason> {
-        let (key, end) = (self.literal(bank), self.dialect.or_nothing);
+    async fn create_accounts(&mut self, bank: &Scalar) -> Result<(), Reason> {
+        let (key, suffix) = (self.json_literal(bank), self.dialect.or_ignore);
         let Bank { accounts, balance } = Bank::default();
         let rows = (0..accounts).map(|account| format!("({key}, {account}, {balance})"));
         let rows = rows.collect::<Vec<_>>().join(", ");
-        let table = self.table("accounts");
-        let insert = format!("insert into {table} (bank, account, v) values {rows} {end}");
-        self.run(&insert).await.map(drop)
+        let table = self.table_name("accounts");
+        let insert = format!("insert into {table} (bank, account, v) values {rows} {suffix}");
+        self.run_statement(&insert).await.map(drop)
     }
 
     /// Transfers money: reads both balances, and writes the new ones.
@@ -332,68 +362,84 @@ impl SqlTransaction<'_> {
         (from, to): (&Scalar, &Scalar),
         amount: i64,
     ) -> Result<(), Reason> {
-        let known = |account: &Scalar| match account {
+        let account_number = |account: &Scalar| match account {
             Scalar::Int(n) if (0..Bank::default().accounts).contains(n) => Ok(*n),
-            other => Err(Reason::new("no-account", format!("{bank} has no {other}"))),
+            other => Err(Reason::new(
+                "no-account",
+                format!("{bank} has no account {other}"),
+            )),
         };
-        let (from, to) = (known(from)?, known(to)?);
-        if self.rows(bank).await?.is_empty() {
-            self.open(bank).await?;
+        let (from, to) = (account_number(from)?, account_number(to)?);
+        if self.read_account_rows(bank).await?.is_empty() {
+            self.create_accounts(bank).await?;
         }
-        let paid = self.balance(bank, from).await? - amount;
-        if paid < 0 {
-            let text = format!("{from} lacks {}", -paid);
+        // Read and write in separate statements, instead of `v = v - amount`, so that lost updates
+        // under weak isolation become visible.
+        let balance = self.read_balance(bank, from).await? - amount;
+        if balance < 0 {
+            let text = format!("account {from} is short by {}", -balance);
             return Err(Reason::new("insufficient-funds", text));
         }
-        self.set_balance(bank, from, paid).await?;
-        let paid = self.balance(bank, to).await? + amount;
-        self.set_balance(bank, to, paid).await
+        self.set_balance(bank, from, balance).await?;
+        let balance = self.read_balance(bank, to).await? + amount;
+        self.set_balance(bank, to, balance).await
     }
 
-    async fn rows(&mut self, bank: &Scalar) -> Result<Vec<SqlRow>, Reason> {
-        let key = self.literal(bank);
-        let table = self.table("accounts");
+    async fn read_account_rows(&mut self, bank: &Scalar) -> Result<Vec<SqlRow>, Reason> {
+        let key = self.json_literal(bank);
+        let table = self.table_name("accounts");
         let select = format!("select account, v from {table} where bank = {key} order by account");
-        self.run(&select).await
+        self.run_statement(&select).await
     }
 
-    async fn balance(&mut self, bank: &Scalar, account: i64) -> Result<i64, Reason> {
-        let key = self.literal(bank);
-        let table = self.table("accounts");
+    async fn read_balance(&mut self, bank: &Scalar, account: i64) -> Result<i64, Reason> {
+        let key = self.json_literal(bank);
+        let table = self.table_name("accounts");
         let select = format!("select v from {table} where bank = {key} and account = {account}");
-        let rows = self.run(&select).await?;
-        let number = rows.first().and_then(|row| number(row, 0));
-        number.ok_or_else(|| Reason::new("bad-answer", format!("no balance of {account}")))
+        let rows = self.run_statement(&select).await?;
+        let number = rows.first().and_then(|row| integer_cell(row, 0));
+        number.ok_or_else(|| {
+            Reason::new(
+                "bad-answer",
+                format!("no balance found for account {account}"),
+            )
+        })
     }
 
-    async fn set_balance(&mut self, bank: &Scalar, account: i64, v: i64) -> Result<(), Reason> {
-        let key = self.literal(bank);
-        let change = format!("update {} set v = {v}", self.table("accounts"));
+    async fn set_balance(
+        &mut self,
+        bank: &Scalar,
+        account: i64,
+        balance: i64,
+    ) -> Result<(), Reason> {
+        let key = self.json_literal(bank);
+        let change = format!("update {} set v = {balance}", self.table_name("accounts"));
         let update = format!("{change} where bank = {key} and account = {account}");
-        self.run(&update).await.map(drop)
+        self.run_statement(&update).await.map(drop)
     }
 
-    pub(super) async fn balances(
+    pub(super) async fn read_balances(
         &mut self,
         bank: &Scalar,
     ) -> Result<Vec<(Scalar, Option<i64>)>, Reason> {
-        let rows = self.rows(bank).await?;
+        let rows = self.read_account_rows(bank).await?;
         if rows.is_empty() {
-            let text = "nothing was transferred here yet";
+            let text = "the accounts do not exist yet; the first transfer creates them";
             return Err(Reason::new("bank-not-open", text));
         }
-        let balance = |row: &SqlRow| Some((number(row, 0)?.into(), number(row, 1)));
+        let balance = |row: &SqlRow| Some((integer_cell(row, 0)?.into(), integer_cell(row, 1)));
         let balances = rows.iter().map(balance).collect::<Option<_>>();
-        balances.ok_or_else(|| Reason::new("bad-answer", "an account without a number"))
+        balances
+            .ok_or_else(|| Reason::new("bad-answer", "an account row has no valid account number"))
     }
 }
 
-fn number(row: &SqlRow, at: usize) -> Option<i64> {
-    row.get(at)?.as_deref()?.parse().ok()
+fn integer_cell(row: &SqlRow, column: usize) -> Option<i64> {
+    row.get(column)?.as_deref()?.parse().ok()
 }
 
-/// Whether the keys hold lists, according to what is written; `None` if nothing is.
-fn are_lists(micros: &[MicroOp]) -> Option<bool> {
+/// Whether the keys hold lists, judging by the first write; `None` if there is no write.
+fn uses_lists(micros: &[MicroOp]) -> Option<bool> {
     micros.iter().find_map(|micro| match micro {
         MicroOp::Append { .. } => Some(true),
         MicroOp::Write { .. } => Some(false),
@@ -404,17 +450,17 @@ fn are_lists(micros: &[MicroOp]) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::example;
+    use crate::target::example_operation;
 
     /// Answers each statement with the register's value 7.
     #[derive(Default)]
     struct RecordingConnection {
-        said: Vec<String>,
+        statements: Vec<String>,
     }
 
     impl SqlConnection for RecordingConnection {
         fn run<'a>(&'a mut self, statement: &'a str) -> Pending<'a, Result<Vec<SqlRow>, Failure>> {
-            self.said.push(statement.to_owned());
+            self.statements.push(statement.to_owned());
             let row = ["register", "7"].map(|cell| Some(cell.to_owned()));
             Box::pin(async { Ok(vec![row.into()]) })
         }
@@ -431,7 +477,7 @@ mod tests {
                 or_append: "appending",
             },
             doubles_backslashes: true,
-            or_nothing: "",
+            or_ignore: "",
         }
     }
 
@@ -440,22 +486,26 @@ mod tests {
         for (write, table) in [("append", " lists "), ("w", " registers ")] {
             let mut connection = RecordingConnection::default();
             let operation = format!(r#"txn - [["{write}","x",8],["r","x",null]]"#);
-            let outcome = perform(&mut connection, &dialect(), &example(&operation)).await;
+            let outcome =
+                run_transaction(&mut connection, &dialect(), &example_operation(&operation)).await;
             let Outcome::Ok(Answer::Txn(micros)) = outcome else {
                 panic!("{outcome:?}");
             };
             let expected = ReadObservation::Value(7.into());
             assert!(matches!(&micros[1], MicroOp::Read { seen, .. } if *seen == expected));
-            let said = &connection.said[1..connection.said.len() - 1];
-            assert!(said.iter().all(|said| said.contains(table)), "{said:?}");
+            let statements = &connection.statements[1..connection.statements.len() - 1];
+            assert!(
+                statements.iter().all(|sql| sql.contains(table)),
+                "{statements:?}"
+            );
         }
     }
 
     #[test]
     fn literals_hold_what_they_are_given() {
         let mut dialect = dialect();
-        assert_eq!(dialect.literal(r#"it's "\n""#), r#"'it''s "\\n"'"#);
+        assert_eq!(dialect.quote_literal(r#"it's "\n""#), r#"'it''s "\\n"'"#);
         dialect.doubles_backslashes = false;
-        assert_eq!(dialect.literal(r"it's \n"), r"'it''s \n'");
+        assert_eq!(dialect.quote_literal(r"it's \n"), r"'it''s \n'");
     }
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 /// The time for connecting to one server, including TLS and the login.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Looks up an environment variable.
 pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// An environment variable of this process, unless it is empty.
-pub(crate) fn process_variable(name: &str) -> Option<String> {
+pub(crate) fn read_env_variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
     Some(value.to_string_lossy().into_owned())
 }
@@ -24,26 +24,27 @@ pub(crate) fn percent_decode(text: &str) -> Result<String, String> {
 pub(crate) fn split_query(query: &str) -> Result<Vec<(&str, &str)>, String> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     let pairs: Option<_> = pairs.map(|pair| pair.split_once('=')).collect();
-    // Not named: it may be the rest of a password that contains `&`.
+    // The error message does not include the parameter, since it may be the rest of a password that
+    // contains `&`.
     pairs.ok_or_else(|| "a URL parameter has no `=`; percent-encode `&` and `?` in values".into())
 }
 
-pub(crate) fn unknown_parameter(name: &str) -> String {
+pub(crate) fn unknown_parameter_error(name: &str) -> String {
     format!("unknown URL parameter `{}`", name.escape_debug())
 }
 
 /// Parses `connect_timeout`, in seconds. As in libpq, zero or less means no limit.
 pub(crate) fn parse_connect_timeout(seconds: Option<&str>) -> Result<Duration, String> {
     match seconds.map(str::parse::<i32>) {
-        None => Ok(CONNECT_WITHIN),
+        None => Ok(DEFAULT_CONNECT_TIMEOUT),
         Some(Ok(..=0)) => Ok(Duration::MAX),
         Some(Ok(seconds)) => Ok(Duration::from_secs(seconds.unsigned_abs().into())),
         Some(Err(_)) => Err("`connect_timeout` must be a whole number of seconds".into()),
     }
 }
 
-/// Limits the time for connecting.
-pub(crate) async fn connect_within<T>(
+/// Awaits `connecting`, and returns an error if it takes longer than `limit`.
+pub(crate) async fn with_connect_timeout<T>(
     limit: Duration,
     connecting: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {

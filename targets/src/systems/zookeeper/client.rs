@@ -1,7 +1,8 @@
 //! One session of one client with one server, which answers requests in order.
 //!
-//! Each connection opens a new session. So the first answer is compared with what the previous
-//! connection had seen: a server would refuse a session that has seen more than itself.
+//! Each connection opens a new ZooKeeper session, so the client itself has to ensure that reads do
+//! not go backwards across connections. It compares the zxid of the first response with the last
+//! zxid that the previous connection saw, as a server would when a session reconnects.
 
 use std::io;
 
@@ -15,10 +16,11 @@ use crate::target::{Client, ClientSpec, Failure, Pending, write_request};
 
 /// How long a server keeps a silent session, in milliseconds.
 const SESSION_MS: i32 = 30_000;
-/// How often a write begins again because another client has just created the missing znode.
-const CREATES_MAX: usize = 3;
+/// How many times a write alternates between setting and creating a znode. Retries are needed when
+/// another client creates the znode concurrently.
+const CREATE_ATTEMPTS_MAX: usize = 3;
 
-/// The result of a request, or why there is none.
+/// The body of a reply, or the server's error.
 type ZooKeeperResponse = Result<Vec<u8>, Failure>;
 
 struct ZooKeeperClient {
@@ -26,34 +28,40 @@ struct ZooKeeperClient {
     reads: ZooKeeperReadMode,
     next_xid: i32,
     /// The last transaction whose effect the session has seen.
-    seen: i64,
+    last_zxid: i64,
     context: Option<Json>,
-    /// What the session had seen before this connection; `None` after the first answer.
-    resumed: Option<i64>,
-    broken: bool,
+    /// The last zxid that the session saw before this connection; `None` after the first answer.
+    resumed_zxid: Option<i64>,
+    is_broken: bool,
 }
 
-pub(super) async fn open(
+pub(super) async fn open_client(
     spec: &ClientSpec,
     reads: ZooKeeperReadMode,
 ) -> Result<Box<dyn Client>, Reason> {
     let opening = async {
         let mut stream = TcpStream::connect(spec.address).await?;
         stream.set_nodelay(true)?;
-        // Protocol version, last transaction seen, timeout, and an empty session and password.
-        let hello = (JuteWriter::new().int(0).long(0).int(SESSION_MS).long(0))
-            .bytes(&[0; 16])
-            .bool(false);
-        stream.write_all(&hello.frame()).await?;
-        let answer = receive(&mut stream).await?;
+        // The connect request: protocol version, last zxid seen, session timeout, and an empty
+        // session id and password.
+        let hello = (JuteWriter::new()
+            .put_i32(0)
+            .put_i64(0)
+            .put_i32(SESSION_MS)
+            .put_i64(0))
+        .put_bytes(&[0; 16])
+        .put_bool(false);
+        stream.write_all(&hello.into_frame()).await?;
+        let answer = read_frame(&mut stream).await?;
         let mut answer = JuteReader(&answer);
         let granted = (|| {
-            let (_, timeout, session) = (answer.int()?, answer.int()?, answer.long()?);
+            let (_, timeout, session) =
+                (answer.read_i32()?, answer.read_i32()?, answer.read_i64()?);
             Ok::<_, String>(timeout > 0 && session != 0)
         })();
         match granted.map_err(io::Error::other)? {
             true => Ok(stream),
-            false => Err(io::Error::other("it gave no session")),
+            false => Err(io::Error::other("the server granted no session")),
         }
     };
     let stream = opening.await.map_err(|e: io::Error| {
@@ -67,26 +75,28 @@ pub(super) async fn open(
         stream,
         reads,
         next_xid: 1,
-        seen: 0,
+        last_zxid: 0,
         context: None,
-        resumed: None,
-        broken: false,
+        resumed_zxid: None,
+        is_broken: false,
     }))
 }
 
-async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let length = stream.read_u32().await?;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > FRAME_MAX {
-        return Err(io::Error::other(format!("an answer of {length} bytes")));
+        return Err(io::Error::other(format!(
+            "the response is too long: {length} bytes"
+        )));
     }
     let mut frame = vec![0; length];
     stream.read_exact(&mut frame).await?;
     Ok(frame)
 }
 
-/// The znode of a register. Numbers and texts never share one.
-fn path(key: &Scalar) -> String {
+/// The znode of a register. Numbers and strings never share one.
+fn znode_path(key: &Scalar) -> String {
     match key {
         Scalar::Int(number) => format!("/i{number}"),
         Scalar::Text(text) => {
@@ -102,120 +112,132 @@ fn path(key: &Scalar) -> String {
     }
 }
 
-fn is_refused(response: &ZooKeeperResponse, code: &str) -> bool {
+fn is_refused_with(response: &ZooKeeperResponse, code: &str) -> bool {
     matches!(response, Err(Failure::Refused(reason)) if reason.code == code)
 }
 
 impl ZooKeeperClient {
-    /// Begins a request about a znode.
-    fn request(&mut self, code: ZooKeeperOpCode, path: &str) -> JuteWriter {
+    /// Returns a writer with the header and path of a request. Assigns the next request id (xid).
+    fn start_request(&mut self, code: ZooKeeperOpCode, path: &str) -> JuteWriter {
         let xid = self.next_xid;
         self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
-        JuteWriter::request(xid, code).bytes(path.as_bytes())
+        JuteWriter::with_request_header(xid, code).put_bytes(path.as_bytes())
     }
 
-    /// Sends requests together, and waits for all answers.
-    async fn ask<const N: usize>(
+    /// Pipelines requests, and waits for all replies.
+    async fn pipeline_requests<const N: usize>(
         &mut self,
         requests: [JuteWriter; N],
     ) -> Result<[ZooKeeperResponse; N], Failure> {
         let first = self.next_xid - N as i32;
-        let bytes = requests.map(JuteWriter::frame).concat();
+        let bytes = requests.map(JuteWriter::into_frame).concat();
         // Until the answers have arrived, the connection cannot be used for another operation.
-        self.broken = true;
+        self.is_broken = true;
         write_request(&mut self.stream, &bytes).await?;
         let mut replies = [const { Ok(Vec::new()) }; N];
         for (xid, reply) in (first..).zip(&mut replies) {
-            *reply = self.reply(xid).await.map_err(Failure::lost)?;
+            *reply = self.read_reply(xid).await.map_err(Failure::lost)?;
         }
-        self.broken = false;
+        self.is_broken = false;
         Ok(replies)
     }
 
-    async fn reply(&mut self, expected: i32) -> io::Result<ZooKeeperResponse> {
-        let frame = receive(&mut self.stream).await?;
+    async fn read_reply(&mut self, expected: i32) -> io::Result<ZooKeeperResponse> {
+        let frame = read_frame(&mut self.stream).await?;
         let mut reader = JuteReader(&frame);
-        let header = (|| Ok::<_, String>((reader.int()?, reader.long()?, reader.int()?)))();
+        let header =
+            (|| Ok::<_, String>((reader.read_i32()?, reader.read_i64()?, reader.read_i32()?)))();
         let (xid, zxid, error) = header.map_err(io::Error::other)?;
         if xid != expected {
-            let text = format!("answer {xid} where {expected} was due");
+            let text = format!("got the answer to request {xid} instead of {expected}");
             return Err(io::Error::other(text));
         }
-        if zxid > self.seen {
-            self.seen = zxid;
+        if zxid > self.last_zxid {
+            self.last_zxid = zxid;
             self.context = Some(json!(zxid));
         }
-        if let Some(before) = self.resumed.take_if(|_| zxid > 0)
+        // This server is behind what the session has seen. The request was already sent, so the
+        // caller treats this like a lost connection.
+        if let Some(before) = self.resumed_zxid.take_if(|_| zxid > 0)
             && zxid < before
         {
-            let text = format!("it is at {zxid:#x}, and the session has seen {before:#x}");
+            let text =
+                format!("the server is at zxid {zxid:#x}, but the session has seen {before:#x}");
             return Err(io::Error::new(io::ErrorKind::NotConnected, text));
         }
-        Ok(match (error, refusal(error)) {
+        Ok(match (error, definite_error_name(error)) {
             (0, _) => Ok(reader.0.to_vec()),
             (_, Some(code)) => {
-                let reason = Reason::new(code, "the server refused it");
+                let reason = Reason::new(code, "the server rejected the request");
                 Err(Failure::Refused(reason))
             }
             (error, None) => {
-                let reason = Reason::new("error", format!("error {error}"));
+                let reason = Reason::new("error", format!("ZooKeeper error code {error}"));
                 Err(Failure::Unknown(reason))
             }
         })
     }
 
-    async fn perform(&mut self, operation: &Operation) -> Outcome {
-        let ended = match operation {
-            Operation::Read { key } => self.read(&path(key)).await,
-            Operation::Write { key, value } => self.write(&path(key), value).await,
-            Operation::Cas { key, from, to } => self.cas(&path(key), (from, to)).await,
+    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
+        let result = match operation {
+            Operation::Read { key } => self.read_register(&znode_path(key)).await,
+            Operation::Write { key, value } => self.write_register(&znode_path(key), value).await,
+            Operation::Cas { key, from, to } => {
+                self.compare_and_set(&znode_path(key), (from, to)).await
+            }
             _ => Err(Failure::unsupported(operation)),
         };
-        ended.map_or_else(|failure| failure.outcome(operation), Outcome::Ok)
+        result.map_or_else(|failure| failure.outcome(operation), Outcome::Ok)
     }
 
-    async fn get(&mut self, path: &str, reads: ZooKeeperReadMode) -> ZooKeeperResponse {
+    async fn get_data(&mut self, path: &str, reads: ZooKeeperReadMode) -> ZooKeeperResponse {
         if reads == ZooKeeperReadMode::Plain {
-            let get = self.request(ZooKeeperOpCode::GetData, path);
-            let [data] = self.ask([get.bool(false)]).await?;
+            let get = self.start_request(ZooKeeperOpCode::GetData, path);
+            let [data] = self.pipeline_requests([get.put_bool(false)]).await?;
             return data;
         }
         // Sent together: a server executes the requests of a session in order.
-        let sync = self.request(ZooKeeperOpCode::Sync, path);
-        let get = self.request(ZooKeeperOpCode::GetData, path);
-        let [synced, data] = self.ask([sync, get.bool(false)]).await?;
-        // After a failed `sync`, an absent register proves nothing.
+        let sync = self.start_request(ZooKeeperOpCode::Sync, path);
+        let get = self.start_request(ZooKeeperOpCode::GetData, path);
+        let [synced, data] = self.pipeline_requests([sync, get.put_bool(false)]).await?;
+        // If `sync` failed, the read may be stale, so even a reply that the znode does not exist
+        // cannot be trusted.
         synced.map_err(|failure| Failure::Unknown(failure.reason()))?;
         data
     }
 
-    async fn read(&mut self, path: &str) -> Result<Answer, Failure> {
-        let read = self.get(path, self.reads).await;
-        if is_refused(&read, NO_NODE) {
+    async fn read_register(&mut self, path: &str) -> Result<Answer, Failure> {
+        let read = self.get_data(path, self.reads).await;
+        if is_refused_with(&read, NO_NODE) {
             return Ok(Answer::Value(None));
         }
-        let (value, _) = held(&read?)?;
+        let (value, _) = parse_znode(&read?)?;
         Ok(Answer::Value(Some(value)))
     }
 
     /// Sets the znode, or creates it.
-    async fn write(&mut self, path: &str, value: &Scalar) -> Result<Answer, Failure> {
+    async fn write_register(&mut self, path: &str, value: &Scalar) -> Result<Answer, Failure> {
         let data = json!(value).to_string();
         let mut last = Ok(Vec::new());
-        for _ in 0..CREATES_MAX {
-            let set = self.request(ZooKeeperOpCode::SetData, path);
-            [last] = self.ask([set.bytes(data.as_bytes()).int(-1)]).await?;
-            if !is_refused(&last, NO_NODE) {
+        // `no-node` and `node-exists` are definite, so a retry cannot apply the write twice.
+        for _ in 0..CREATE_ATTEMPTS_MAX {
+            let set = self.start_request(ZooKeeperOpCode::SetData, path);
+            // Version -1 matches any version.
+            [last] = self
+                .pipeline_requests([set.put_bytes(data.as_bytes()).put_i32(-1)])
+                .await?;
+            if !is_refused_with(&last, NO_NODE) {
                 break;
             }
-            // One access rule: everyone may do everything. No flags: the znode is persistent.
-            let create = self.request(ZooKeeperOpCode::Create, path);
-            let create = (create.bytes(data.as_bytes()).int(1).int(31))
-                .bytes(b"world")
-                .bytes(b"anyone")
-                .int(0);
-            [last] = self.ask([create]).await?;
-            if !is_refused(&last, NODE_EXISTS) {
+            // Create the znode with one ACL entry, which grants everyone all permissions, and with
+            // no flags, which makes it persistent.
+            let create = self.start_request(ZooKeeperOpCode::Create, path);
+            let create = (create.put_bytes(data.as_bytes()).put_i32(1).put_i32(31))
+                .put_bytes(b"world")
+                .put_bytes(b"anyone")
+                .put_i32(0);
+            [last] = self.pipeline_requests([create]).await?;
+            if !is_refused_with(&last, NODE_EXISTS) {
                 break;
             }
         }
@@ -223,44 +245,56 @@ impl ZooKeeperClient {
     }
 
     /// Sets the znode if no other client has changed it since it was read.
-    async fn cas(&mut self, path: &str, (from, to): (&Scalar, &Scalar)) -> Result<Answer, Failure> {
-        let read = self.get(path, ZooKeeperReadMode::Plain).await;
-        let is_absent = is_refused(&read, NO_NODE);
-        let version = match read.and_then(|data| held(&data)) {
+    async fn compare_and_set(
+        &mut self,
+        path: &str,
+        (from, to): (&Scalar, &Scalar),
+    ) -> Result<Answer, Failure> {
+        let read = self.get_data(path, ZooKeeperReadMode::Plain).await;
+        let is_absent = is_refused_with(&read, NO_NODE);
+        let version = match read.and_then(|data| parse_znode(&data)) {
             Ok((value, version)) if value == *from => version,
-            // Nothing but a read was sent.
+            // Only a read was sent, so the failure is definite.
             Err(failure) if !is_absent => return Err(Failure::Refused(failure.reason())),
-            // The read may be old, so it does not prove that the register has another value now.
+            // The read may be stale, so this must not be `precondition-failed`, which checkers
+            // treat as proof that the register has another value now.
             _ => {
-                let reason = Reason::new("other-value", "another value was read here");
+                let reason = Reason::new(
+                    "other-value",
+                    "this server returned a different value, which may be stale",
+                );
                 return Err(Failure::Refused(reason));
             }
         };
         let data = json!(to).to_string();
-        let set = self.request(ZooKeeperOpCode::SetData, path);
-        let [reply] = self.ask([set.bytes(data.as_bytes()).int(version)]).await?;
+        let set = self.start_request(ZooKeeperOpCode::SetData, path);
+        // The leader checks the version, so a stale read can only cause `bad-version`, which is
+        // definite.
+        let [reply] = self
+            .pipeline_requests([set.put_bytes(data.as_bytes()).put_i32(version)])
+            .await?;
         reply.map(|_| Answer::Done)
     }
 }
 
 /// The value and the version of a znode.
-fn held(data: &[u8]) -> Result<(Scalar, i32), Failure> {
+fn parse_znode(data: &[u8]) -> Result<(Scalar, i32), Failure> {
     let mut reader = JuteReader(data);
-    let value = reader.bytes().map_err(Failure::bad_answer)?;
+    let value = reader.read_bytes().map_err(Failure::bad_answer)?;
     let value = serde_json::from_slice(value).map_err(|e| {
         let text = String::from_utf8_lossy(value);
         let text: String = text.chars().take(200).collect();
         Failure::bad_answer(format!("the znode holds {text:?}: {e}"))
     })?;
-    // The version follows four other statistics: created by, modified by, and when each.
-    let version = (0..4).try_for_each(|_| reader.long().map(drop));
-    let version = version.and_then(|()| reader.int());
+    // The version follows four other fields: `czxid`, `mzxid`, `ctime` and `mtime`.
+    let version = (0..4).try_for_each(|_| reader.read_i64().map(drop));
+    let version = version.and_then(|()| reader.read_i32());
     Ok((value, version.map_err(Failure::bad_answer)?))
 }
 
 impl Client for ZooKeeperClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.perform(operation))
+        Box::pin(self.execute_operation(operation))
     }
 
     fn context(&self) -> Option<&Json> {
@@ -268,15 +302,15 @@ impl Client for ZooKeeperClient {
     }
 
     fn resume(&mut self, context: Json) {
-        self.resumed = context.as_i64();
-        self.seen = self.resumed.unwrap_or_default();
+        self.resumed_zxid = context.as_i64();
+        self.last_zxid = self.resumed_zxid.unwrap_or_default();
         self.context = Some(context);
     }
 
     fn is_usable(&mut self) -> bool {
-        // No answer is due: anything that can be read is the end of the connection.
+        // No reply is outstanding, so any input means that the connection is closing.
         let silent = self.stream.try_read(&mut [0]);
-        !self.broken && silent.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
+        !self.is_broken && silent.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
     }
 }
 
@@ -294,8 +328,9 @@ pub(super) enum ZooKeeperOpCode {
 const NO_NODE: &str = "no-node";
 const NODE_EXISTS: &str = "node-exists";
 
-/// The name of an error after which a request certainly had no effect.
-const fn refusal(error: i32) -> Option<&'static str> {
+/// The name of an error that guarantees that the request had no effect. Others, such as a lost
+/// connection to the leader, are indeterminate.
+const fn definite_error_name(error: i32) -> Option<&'static str> {
     Some(match error {
         -101 => NO_NODE,
         -103 => "bad-version",
@@ -316,37 +351,37 @@ impl JuteWriter {
         Self(vec![0; 4])
     }
 
-    pub(super) fn request(xid: i32, code: ZooKeeperOpCode) -> Self {
-        Self::new().int(xid).int(code as i32)
+    pub(super) fn with_request_header(xid: i32, code: ZooKeeperOpCode) -> Self {
+        Self::new().put_i32(xid).put_i32(code as i32)
     }
 
-    pub(super) fn int(mut self, value: i32) -> Self {
+    pub(super) fn put_i32(mut self, value: i32) -> Self {
         self.0.extend(value.to_be_bytes());
         self
     }
 
-    pub(super) fn long(mut self, value: i64) -> Self {
+    pub(super) fn put_i64(mut self, value: i64) -> Self {
         self.0.extend(value.to_be_bytes());
         self
     }
 
-    pub(super) fn bool(mut self, value: bool) -> Self {
+    pub(super) fn put_bool(mut self, value: bool) -> Self {
         self.0.push(value.into());
         self
     }
 
-    pub(super) fn bytes(self, bytes: &[u8]) -> Self {
+    pub(super) fn put_bytes(self, bytes: &[u8]) -> Self {
         let length = i32::try_from(bytes.len()).unwrap_or(i32::MAX);
-        let mut written = self.int(length);
+        let mut written = self.put_i32(length);
         written.0.extend(bytes);
         written
     }
 
     /// The frame, with its length in front.
-    pub(super) fn frame(mut self) -> Vec<u8> {
+    pub(super) fn into_frame(mut self) -> Vec<u8> {
         let length = u32::try_from(self.0.len().saturating_sub(4)).unwrap_or(u32::MAX);
-        for (byte, of_length) in self.0.iter_mut().zip(length.to_be_bytes()) {
-            *byte = of_length;
+        for (byte, length_byte) in self.0.iter_mut().zip(length.to_be_bytes()) {
+            *byte = length_byte;
         }
         self.0
     }
@@ -357,30 +392,33 @@ impl JuteWriter {
 pub(super) struct JuteReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> JuteReader<'a> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], String> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or("the answer is cut off")?;
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], String> {
+        let (chunk, rest) = self
+            .0
+            .split_first_chunk()
+            .ok_or("the response is truncated")?;
         self.0 = rest;
-        Ok(*taken)
+        Ok(*chunk)
     }
 
-    pub(super) fn int(&mut self) -> Result<i32, String> {
-        self.take().map(i32::from_be_bytes)
+    pub(super) fn read_i32(&mut self) -> Result<i32, String> {
+        self.take_array().map(i32::from_be_bytes)
     }
 
-    pub(super) fn long(&mut self) -> Result<i64, String> {
-        self.take().map(i64::from_be_bytes)
+    pub(super) fn read_i64(&mut self) -> Result<i64, String> {
+        self.take_array().map(i64::from_be_bytes)
     }
 
     /// Reads bytes with their length. A length of -1 means null, which is read as empty.
-    pub(super) fn bytes(&mut self) -> Result<&'a [u8], String> {
-        let length = match self.int()? {
+    pub(super) fn read_bytes(&mut self) -> Result<&'a [u8], String> {
+        let length = match self.read_i32()? {
             -1 => 0,
-            length => usize::try_from(length).map_err(|_| format!("a length of {length}"))?,
+            length => usize::try_from(length).map_err(|_| format!("invalid length {length}"))?,
         };
-        let (taken, rest) = (self.0.split_at_checked(length))
-            .ok_or_else(|| format!("the answer ends before {length} bytes"))?;
+        let (chunk, rest) = (self.0.split_at_checked(length))
+            .ok_or_else(|| format!("the response ends within a field of {length} bytes"))?;
         self.0 = rest;
-        Ok(taken)
+        Ok(chunk)
     }
 }
 
@@ -391,11 +429,11 @@ mod tests {
     #[test]
     fn lengths_that_lie_are_refused() {
         let none = (-1i32).to_be_bytes();
-        assert_eq!(JuteReader(&none).bytes(), Ok(&b""[..]));
+        assert_eq!(JuteReader(&none).read_bytes(), Ok(&b""[..]));
         for length in [-2i32, 5, i32::MAX] {
             let bytes = [&length.to_be_bytes()[..], b"1234"].concat();
-            assert!(JuteReader(&bytes).bytes().is_err(), "{length}");
+            assert!(JuteReader(&bytes).read_bytes().is_err(), "{length}");
         }
-        assert!(JuteReader(&[0, 0]).int().is_err());
+        assert!(JuteReader(&[0, 0]).read_i32().is_err());
     }
 }

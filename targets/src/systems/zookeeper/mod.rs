@@ -23,7 +23,7 @@ use crate::node::{Launch, NodeSpec, Status};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
-/// The target.
+/// The target `zookeeper`.
 pub static TARGET: Typed<ZooKeeper> = Typed::unconfigured();
 
 /// The target `zookeeper` with its options.
@@ -38,7 +38,8 @@ static JAVA: Program = Program {
     install: "apt-get install default-jre-headless",
 };
 
-/// Where Debian installs ZooKeeper. Its manifest names all other jars but the logger.
+/// The jars that Debian installs. The manifest of the first refers to all other jars except the
+/// logger.
 const JARS: [&str; 2] = [
     "/usr/share/java/zookeeper.jar",
     "/usr/share/java/slf4j-simple.jar",
@@ -48,7 +49,7 @@ const INSTALL: &str = "apt-get install zookeeper libslf4j-java";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum ZooKeeperReadMode {
-    /// As the client's own server has it.
+    /// From the client's own server, which may be stale.
     Plain,
     /// After a `sync`, which waits until the server has caught up with the leader.
     Sync,
@@ -64,7 +65,7 @@ struct Options {
     sync_limit: u32,
     /// The path of Java; searched in `PATH` if absent.
     java: Option<String>,
-    /// The classpath, as for `java -cp`; Debian's if absent.
+    /// The classpath, as for `java -cp`. If absent, the jars of Debian's package are used.
     classpath: Option<String>,
     /// The directory of an unpacked release, instead of `classpath`.
     binary: Option<String>,
@@ -84,7 +85,7 @@ impl Default for Options {
 }
 
 impl Options {
-    fn read(options: &Json) -> Result<Self, OptionError> {
+    fn from_json(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
         if !(50..=10_000).contains(&options.tick_ms) {
             let text = "must be between 50 and 10000";
@@ -96,10 +97,11 @@ impl Options {
         Ok(options)
     }
 
-    /// The classpath, or what is missing.
-    fn classpath(&self) -> Result<String, String> {
+    /// Returns the classpath from `binary`, from `classpath`, or of Debian's package. Fails if jars
+    /// are missing.
+    fn resolve_classpath(&self) -> Result<String, String> {
         if let Some(folder) = &self.binary {
-            return release(Path::new(folder));
+            return release_classpath(Path::new(folder));
         }
         if let Some(classpath) = &self.classpath {
             return Ok(classpath.clone());
@@ -109,14 +111,14 @@ impl Options {
             || Ok(JARS.join(":")),
             |missing| {
                 Err(format!(
-                    "ZooKeeper is not here: there is no {missing}; install it (Debian: `{INSTALL}`), \
+                    "ZooKeeper is not installed: {missing} is missing; install it (Debian: `{INSTALL}`), \
                      or give its jars in the target's option `classpath`"
                 ))
             },
         )
     }
 
-    fn configuration(&self, spec: &NodeSpec) -> String {
+    fn render_config(&self, spec: &NodeSpec) -> String {
         let mut text = format!(
             "tickTime={}\ninitLimit=10\nsyncLimit={}\ndataDir={}\nclientPort={}\n\
              maxClientCnxns=0\nmaxSessionTimeout=60000\nadmin.enableServer=false\n\
@@ -135,13 +137,13 @@ impl Options {
     }
 }
 
-/// The classpath of an unpacked release: the settings of its log, and its jars.
-fn release(folder: &Path) -> Result<String, String> {
+/// The classpath of an unpacked release: its logging configuration and its jars.
+fn release_classpath(folder: &Path) -> Result<String, String> {
     let lib = folder.join("lib");
     let mut places = [lib.as_path(), folder].into_iter();
     let jars = places.find_map(|place| {
-        let all = place.join("*").display().to_string();
-        version(&all).map(|_| all)
+        let pattern = place.join("*").display().to_string();
+        find_jar_version(&pattern).map(|_| pattern)
     });
     let jars = jars.ok_or_else(|| {
         format!(
@@ -154,7 +156,7 @@ fn release(folder: &Path) -> Result<String, String> {
 }
 
 /// The version, from the name of a jar in one of the classpath's directories.
-fn version(classpath: &str) -> Option<String> {
+fn find_jar_version(classpath: &str) -> Option<String> {
     let folders = classpath
         .split(':')
         .filter_map(|jar| Path::new(jar).parent());
@@ -183,26 +185,26 @@ impl Configured for ZooKeeper {
     };
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        Options::read(options).map(|options| Self { options })
+        Options::from_json(options).map(|options| Self { options })
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
         let options = &self.options;
         JAVA.find(options.java.as_deref())?;
-        let classpath = options.classpath()?;
-        let version = version(&classpath).unwrap_or_else(|| "of unknown version".into());
+        let classpath = options.resolve_classpath()?;
+        let version = find_jar_version(&classpath).unwrap_or_else(|| "of unknown version".into());
         Ok(Some(format!("ZooKeeper {version}")))
     }
 
     fn assume(&self, assume: &mut Assumptions) {
-        // Exceptions that end threads of a server that is told to stop, or to follow another one.
+        // These exceptions only end threads of a server that is stopping or changing its role.
         assume.harmless_patterns = vec!["shutdown Follower".into(), "shutdown Leader".into()];
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
         let options = &self.options;
         let number = spec.nodes.iter().position(|node| *node == spec.id);
-        let number = number.map_or(1, |at| at + 1);
+        let number = number.map_or(1, |index| index + 1);
         let file = spec.data.join("zoo.cfg");
         let mut args: Vec<String> = [
             "-Xmx256m",
@@ -211,7 +213,8 @@ impl Configured for ZooKeeper {
             "-Dorg.slf4j.simpleLogger.showDateTime=true",
             "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
             "-Dzookeeper.jmx.log4j.disable=true",
-            // Otherwise, each request for the status logs two lines.
+            // Raise this logger's level. Otherwise each status request would add two lines to the
+            // node's log.
             "-Dorg.slf4j.simpleLogger.log.org.apache.zookeeper.server.command=warn",
             "-Dorg.slf4j.simpleLogger.log.org.apache.zookeeper.server.NIOServerCnxn=warn",
             "-cp",
@@ -220,7 +223,7 @@ impl Configured for ZooKeeper {
         .into();
         args.extend([
             // Missing files were reported before the run.
-            options.classpath().unwrap_or_default(),
+            options.resolve_classpath().unwrap_or_default(),
             "org.apache.zookeeper.server.quorum.QuorumPeerMain".into(),
             file.display().to_string(),
         ]);
@@ -228,7 +231,7 @@ impl Configured for ZooKeeper {
             program: Some(JAVA.path(options.java.as_deref())),
             args,
             files: vec![
-                (file, options.configuration(spec)),
+                (file, options.render_config(spec)),
                 (spec.data.join("myid"), number.to_string()),
             ],
             ..Launch::default()
@@ -236,40 +239,46 @@ impl Configured for ZooKeeper {
     }
 
     async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        let mut status = ask(address).await?;
+        let mut status = query_status(address).await?;
         status.leader = node.filter(|_| status.role == "leader").cloned();
         Ok(status)
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open(spec, self.options.reads).await
+        client::open_client(spec, self.options.reads).await
     }
 }
 
 /// The longest answer that is read, in bytes.
 const ANSWER_MAX: u64 = 16 << 10;
 
-async fn ask(address: SocketAddr) -> io::Result<Status> {
+async fn query_status(address: SocketAddr) -> io::Result<Status> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"srvr").await?;
-    let mut said = String::new();
-    stream.take(ANSWER_MAX).read_to_string(&mut said).await?;
-    parse_status(&said)
+    let mut response = String::new();
+    stream
+        .take(ANSWER_MAX)
+        .read_to_string(&mut response)
+        .await?;
+    parse_status(&response)
 }
 
-/// Parses the status. A server that looks for a leader does not name its mode.
-fn parse_status(said: &str) -> io::Result<Status> {
-    let of = |name: &str| {
-        let mut lines = said.lines();
+/// Parses the answer to `srvr`. A server in a leader election does not report a mode.
+fn parse_status(response: &str) -> io::Result<Status> {
+    let field = |name: &str| {
+        let mut lines = response.lines();
         lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.trim()))
     };
-    match of("Mode") {
+    match field("Mode") {
         Some(mode) => {
-            let zxid = of("Zxid").map(|zxid| format!("zxid {zxid}"));
+            let zxid = field("Zxid").map(|zxid| format!("zxid {zxid}"));
             Ok(Status::new(true, mode, zxid.unwrap_or_default()))
         }
         None => {
-            let line = said.lines().next().unwrap_or("it closed the connection");
+            let line = response
+                .lines()
+                .next()
+                .unwrap_or("the server closed the connection");
             let line: String = line.chars().take(200).collect();
             Err(io::Error::other(line))
         }
@@ -284,7 +293,7 @@ mod tests {
     use crate::target::Target as _;
 
     #[test]
-    fn the_version_is_told_by_the_name_of_a_jar() {
+    fn the_version_comes_from_the_name_of_a_jar() {
         let dir = tempfile::tempdir().unwrap();
         for name in [
             "zookeeper-jute-3.9.jar",
@@ -294,19 +303,22 @@ mod tests {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
         let classpath = format!("/no/such.jar:{}/*", dir.path().display());
-        assert_eq!(version(&classpath).as_deref(), Some("3.9.4"));
-        assert_eq!(version("/no/such.jar"), None);
+        assert_eq!(find_jar_version(&classpath).as_deref(), Some("3.9.4"));
+        assert_eq!(find_jar_version("/no/such.jar"), None);
     }
 
     #[test]
-    fn a_release_has_its_jars_or_it_is_said_that_they_are_missing() {
+    fn a_release_without_jars_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().display().to_string();
-        let missing = release(dir.path()).unwrap_err();
+        let missing = release_classpath(dir.path()).unwrap_err();
         assert!(missing.contains("no `lib/zookeeper-….jar`"), "{missing}");
         std::fs::create_dir(dir.path().join("lib")).unwrap();
         std::fs::write(dir.path().join("lib/zookeeper-3.9.4.jar"), "").unwrap();
-        assert_eq!(release(dir.path()), Ok(format!("{path}/conf:{path}/lib/*")));
+        assert_eq!(
+            release_classpath(dir.path()),
+            Ok(format!("{path}/conf:{path}/lib/*"))
+        );
     }
 
     #[test]
@@ -335,14 +347,14 @@ mod tests {
 
     #[test]
     fn a_server_is_ready_when_it_says_its_mode() {
-        let said = "Zookeeper version: 3.8.0\nZxid: 0x100000002\nMode: leader\nNode count: 5\n";
-        let status = parse_status(said).unwrap();
+        let response = "Zookeeper version: 3.8.0\nZxid: 0x100000002\nMode: leader\nNode count: 5\n";
+        let status = parse_status(response).unwrap();
         assert!(status.ready);
         assert_eq!(status.role, "leader");
         assert_eq!(status.detail, "zxid 0x100000002");
-        let said = "This ZooKeeper instance is not currently serving requests\n";
-        let why = parse_status(said).unwrap_err().to_string();
-        assert!(why.contains("not currently serving"), "{why}");
+        let response = "This ZooKeeper instance is not currently serving requests\n";
+        let error = parse_status(response).unwrap_err().to_string();
+        assert!(error.contains("not currently serving"), "{error}");
         assert!(parse_status("").is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! One round of one thread: what is drawn beforehand, and what it does while it holds the lock.
+//! One round of the lock workload, in which one thread acquires and releases a lock: the round's
+//! random choices, and the thread's actions while it holds the lock.
 
 use std::collections::VecDeque;
 
@@ -13,75 +14,85 @@ use crate::generator::TurnRng;
 #[derive(Debug)]
 pub(super) struct LockRoundParameters {
     pub(super) options: Options,
-    /// Whether locks have a queue. Otherwise each thread tries until it gets one.
+    /// Whether locks have a queue. Otherwise each thread retries until it gets one.
     pub(super) queued: bool,
-    /// The locks; the last one is held long now and then.
+    /// The names of the locks. The last lock is occasionally held for longer than one lease.
     pub(super) locks: Vec<Scalar>,
     pub(super) may_write: bool,
-    /// Whether threads also release others' locks that have no tokens.
-    pub(super) bold_strangers: bool,
+    /// Whether a thread may try to release another thread's lock even if that lock was granted
+    /// without a token.
+    pub(super) steals_tokenless: bool,
 }
 
-/// The choices for one round, drawn before it begins.
+/// The random choices for one round of acquiring, holding and releasing a lock. They are made
+/// before the round begins.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct LockRoundPlan {
     pub(super) lock: usize,
-    /// If set, release another thread's lock instead; the number selects it.
+    /// If set, the thread tries to release another thread's lock instead of acquiring one. This
+    /// random number selects the lock.
     pub(super) stranger: Option<u64>,
-    /// Try instead of queueing.
-    pub(super) at_once: bool,
-    /// Wait for a lock that nobody wants before trying.
-    pub(super) patient: bool,
-    /// How long to hold, from the shortest (0) to the longest (1).
+    /// Use `try-acquire` instead of queueing.
+    pub(super) uses_try: bool,
+    /// Whether to wait until some lock is uncontended before sending `try-acquire`.
+    pub(super) waits_for_free_lock: bool,
+    /// How long to hold the lock. 0 stands for the minimum of the option `hold`, and 1 for its
+    /// maximum.
     length: f64,
-    /// Length of a long hold, in leases.
+    /// How long to hold the lock if it is held beyond its first lease, as a multiple of the lease
+    /// duration.
     leases: f64,
     renew: bool,
     reenter: bool,
     abandon: bool,
-    /// How long to rest after it, from the shortest (0) to the longest (1).
+    /// How long to pause after the round. 0 stands for the minimum of the option `rest`, and 1 for
+    /// its maximum.
     rest: f64,
 }
 
 impl LockRoundPlan {
-    pub(super) fn draw(shape: &LockRoundParameters, chance: &TurnRng) -> Self {
-        let options = &shape.options;
-        let mut draws = chance.draws();
-        let mut chosen = |share: f64| draws.random::<f64>() < share;
-        let stranger = chosen(options.stranger_share);
-        let at_once = chosen(options.try_share);
-        let (renew, reenter) = (chosen(options.renew_share), chosen(options.reenter_share));
-        let abandon = chosen(options.abandon_share);
+    pub(super) fn draw(parameters: &LockRoundParameters, turn_rng: &TurnRng) -> Self {
+        let options = &parameters.options;
+        let mut rng = turn_rng.draws();
+        let mut happens = |share: f64| rng.random::<f64>() < share;
+        let stranger = happens(options.stranger_share);
+        let uses_try = happens(options.try_share);
+        let (renew, reenter) = (happens(options.renew_share), happens(options.reenter_share));
+        let abandon = happens(options.abandon_share);
         Self {
-            lock: draws.random_range(0..shape.locks.len().max(1)),
-            stranger: stranger.then_some(draws.random()),
-            at_once,
-            patient: draws.random(),
-            length: draws.random(),
-            leases: draws.random_range(1.3..1.6),
+            lock: rng.random_range(0..parameters.locks.len().max(1)),
+            stranger: stranger.then_some(rng.random()),
+            uses_try,
+            waits_for_free_lock: rng.random(),
+            length: rng.random(),
+            leases: rng.random_range(1.3..1.6),
             renew,
             reenter,
             abandon,
-            rest: draws.random(),
+            rest: rng.random(),
         }
     }
 
     /// The pause after the critical section, in nanoseconds.
-    pub(super) fn rest(&self, shape: &LockRoundParameters) -> Nanos {
-        Nanos::try_from(shape.options.rest.at(self.rest).as_nanos()).unwrap_or(Nanos::MAX)
+    pub(super) fn rest_nanos(&self, parameters: &LockRoundParameters) -> Nanos {
+        Nanos::try_from(parameters.options.rest.at(self.rest).as_nanos()).unwrap_or(Nanos::MAX)
     }
 
-    /// The actions of a hold, with their times in nanoseconds after the grant. The hold ends well
-    /// within its lease, unless it is abandoned.
-    fn script(
+    /// Plans the thread's actions while it holds the lock. Returns each action with its time, in
+    /// nanoseconds after the grant. Unless the lock is abandoned, it is released well before its
+    /// lease expires.
+    fn schedule_hold(
         &self,
-        shape: &LockRoundParameters,
-        got: ReceivedGrant,
-        lease: f64,
+        parameters: &LockRoundParameters,
+        grant: ReceivedGrant,
+        lease_nanos: f64,
     ) -> Vec<(f64, HolderAction)> {
-        let length = (shape.options.hold.at(self.length).as_nanos() as f64).min(lease * 0.8);
-        let fenced = got.token.is_some();
-        let mut script = writes(shape, length);
+        // Limit the hold time to 80 % of the lease, so that the lease does not expire before the
+        // release.
+        let length =
+            (parameters.options.hold.at(self.length).as_nanos() as f64).min(lease_nanos * 0.8);
+        let fenced = grant.token.is_some();
+        let mut script = schedule_writes(parameters, length);
         if self.renew {
             script.push((length * 0.5, HolderAction::Renew));
         }
@@ -90,39 +101,48 @@ impl LockRoundPlan {
                 (length * 0.2, HolderAction::Enter),
                 (length * 0.4, HolderAction::LeaveInner),
             ]);
-            // After the inner release the lock must still be ours: writes show if it isn't.
-            if shape.may_write {
+            // After the inner release, the thread must still hold the lock. Further guarded writes
+            // reveal it if the lock was released too early.
+            if parameters.may_write {
                 script.extend([0.7, 0.95].map(|share| (length * share, HolderAction::Write)));
             }
         }
-        // An abandoned lock without a lease would be lost to all.
-        if !self.abandon || got.lease_ms == LockGrant::UNLIMITED {
+        // Abandon the lock only if it has a lease. Otherwise it would stay locked forever.
+        if !self.abandon || grant.lease_ms == LockGrant::UNLIMITED {
             script.push((length, HolderAction::Leave));
-        } else if shape.may_write {
-            // A write after the lease has expired, under a token that may be stale.
-            script.push((lease * 1.2, HolderAction::Write));
+        } else if parameters.may_write {
+            // The lock is abandoned. Write once more after the lease has expired, when the fencing
+            // token may be stale.
+            script.push((lease_nanos * 1.2, HolderAction::Write));
         }
         script.sort_by(|a, b| a.0.total_cmp(&b.0));
         script
     }
 
-    /// Like `script`, for a hold that outlasts its first lease.
-    fn long_script(&self, shape: &LockRoundParameters, lease: f64) -> Vec<(f64, HolderAction)> {
-        let length = lease * self.leases;
-        let mut script = writes(shape, length);
-        script.extend([0.6, 1.2].map(|leases| (lease * leases, HolderAction::Renew)));
+    /// Like `schedule_hold`, but the thread renews the lease and holds the lock for longer than one
+    /// lease.
+    fn schedule_long_hold(
+        &self,
+        parameters: &LockRoundParameters,
+        lease_nanos: f64,
+    ) -> Vec<(f64, HolderAction)> {
+        let length = lease_nanos * self.leases;
+        let mut script = schedule_writes(parameters, length);
+        // The lock is held for at most 1.6 lease periods, so two renewals keep the lease from
+        // expiring.
+        script.extend([0.6, 1.2].map(|leases| (lease_nanos * leases, HolderAction::Renew)));
         script.push((length, HolderAction::Leave));
         script.sort_by(|a, b| a.0.total_cmp(&b.0));
         script
     }
 }
 
-/// Guarded writes spread evenly over a hold of that length.
-fn writes(shape: &LockRoundParameters, length: f64) -> Vec<(f64, HolderAction)> {
-    let count = shape.options.guarded_writes;
+/// Spreads the guarded writes evenly over a critical section that lasts `hold_nanos`.
+fn schedule_writes(parameters: &LockRoundParameters, hold_nanos: f64) -> Vec<(f64, HolderAction)> {
+    let count = parameters.options.guarded_writes;
     let shares = (1..=count).map(|i| i as f64 / (count + 1) as f64);
     shares
-        .map(|share| (length * share, HolderAction::Write))
+        .map(|share| (hold_nanos * share, HolderAction::Write))
         .collect()
 }
 
@@ -133,8 +153,8 @@ pub(super) struct ReceivedGrant {
 }
 
 impl ReceivedGrant {
-    /// Reads the answer to an acquire or a try.
-    pub(super) const fn by(answer: &Answer) -> Self {
+    /// Extracts the grant from the answer to `acquire` or `try-acquire`.
+    pub(super) const fn from_answer(answer: &Answer) -> Self {
         let (token, lease_ms) = match answer {
             Answer::Grant(grant) => (grant.fencing(), grant.lease_ms),
             _ => (None, LockGrant::UNLIMITED),
@@ -143,13 +163,13 @@ impl ReceivedGrant {
     }
 }
 
-pub(super) const fn release(lock: Scalar, token: Option<u64>) -> Operation {
-    let token = named(token);
+pub(super) const fn release_operation(lock: Scalar, token: Option<u64>) -> Operation {
+    let token = token_or_sentinel(token);
     Operation::Release { lock, token }
 }
 
-/// The token, or the number that stands for none.
-const fn named(token: Option<u64>) -> u64 {
+/// Returns the fencing token, or a sentinel value if the lock was granted without a token.
+const fn token_or_sentinel(token: Option<u64>) -> u64 {
     match token {
         Some(token) => token,
         None => LockGrant::NO_TOKEN,
@@ -161,7 +181,7 @@ enum HolderAction {
     Write,
     Renew,
     Enter,
-    /// Releases one entry of several.
+    /// Releases the inner, re-entrant acquisition. The thread still holds the lock afterwards.
     LeaveInner,
     Leave,
 }
@@ -169,51 +189,53 @@ enum HolderAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HolderStep {
     at: Nanos,
-    act: HolderAction,
+    action: HolderAction,
 }
 
-/// Pause before a release that did not arrive is repeated.
+/// The pause before retrying a release that did not reach the lock manager.
 const RETRY_PAUSE: Nanos = 50_000_000;
 
-/// A lock that a thread holds, as far as it knows, and what it is going to do with it.
+/// A lock that a thread believes it holds, and the thread's remaining actions.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct HeldLock {
     pub(super) lock: Scalar,
     pub(super) token: Option<u64>,
     /// When the lease ends, as far as the holder knows.
     lease_end: Nanos,
-    /// Entries that are not released yet.
+    /// The re-entry count: acquisitions that are not released yet.
     entries: u32,
     script: VecDeque<HolderStep>,
     release_retried: bool,
 }
 
 impl HeldLock {
-    /// Starts a hold according to `plan`; `long` holds outlast the first lease.
+    /// Records a newly granted lock, and schedules the holder's actions according to `plan`. With
+    /// `is_long`, the lock is held for longer than one lease.
     pub(super) fn new(
         plan: &LockRoundPlan,
-        shape: &LockRoundParameters,
+        parameters: &LockRoundParameters,
         lock: Scalar,
-        got: ReceivedGrant,
+        grant: ReceivedGrant,
         now: Nanos,
-        long: bool,
+        is_long: bool,
     ) -> Self {
-        let lease = nanos(got.lease_ms);
-        let mut script = if long && got.lease_ms != LockGrant::UNLIMITED {
-            plan.long_script(shape, lease as f64)
+        let lease = millis_to_nanos(grant.lease_ms);
+        let mut script = if is_long && grant.lease_ms != LockGrant::UNLIMITED {
+            plan.schedule_long_hold(parameters, lease as f64)
         } else {
-            plan.script(shape, got, lease as f64)
+            plan.schedule_hold(parameters, grant, lease as f64)
         };
-        if got.token.is_none() {
-            script.retain(|(_, act)| *act != HolderAction::Write);
+        // A guarded write needs a fencing token.
+        if grant.token.is_none() {
+            script.retain(|(_, action)| *action != HolderAction::Write);
         }
-        let step = |(after, act): &(f64, HolderAction)| HolderStep {
+        let step = |(after, action): &(f64, HolderAction)| HolderStep {
             at: now + *after as Nanos,
-            act: *act,
+            action: *action,
         };
         Self {
             lock,
-            token: got.token,
+            token: grant.token,
             lease_end: now.saturating_add(lease),
             entries: 1,
             script: script.iter().map(step).collect(),
@@ -221,16 +243,17 @@ impl HeldLock {
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         self.entries == 0 || self.script.is_empty()
     }
 
-    pub(super) fn is_live(&self, now: Nanos) -> bool {
-        !self.is_over() && now < self.lease_end
+    pub(super) fn is_lease_valid(&self, now: Nanos) -> bool {
+        !self.is_finished() && now < self.lease_end
     }
 
-    /// When the next step is due: at once if `closing`, to release. `None` if the round is over.
-    pub(super) fn due(&self, closing: bool) -> Option<Nanos> {
+    /// Returns the time at which the holder's next action is due, or `None` if the round is over.
+    /// If `closing` is set, the workload is ending, so the release is due immediately.
+    pub(super) fn next_step_time(&self, closing: bool) -> Option<Nanos> {
         if closing {
             Some(0)
         } else {
@@ -238,15 +261,16 @@ impl HeldLock {
         }
     }
 
-    /// The next step. `value` is for a guarded write.
-    pub(super) fn operation(&self, closing: bool, value: Scalar) -> Option<Operation> {
-        let act = if closing {
+    /// Returns the operation for the holder's next action. If that is a write under the fencing
+    /// token, it writes `value`.
+    pub(super) fn next_operation(&self, closing: bool, value: Scalar) -> Option<Operation> {
+        let action = if closing {
             HolderAction::Leave
         } else {
-            self.script.front()?.act
+            self.script.front()?.action
         };
         let lock = self.lock.clone();
-        Some(match (act, self.token) {
+        Some(match (action, self.token) {
             (HolderAction::Write, token) => Operation::GuardedWrite {
                 key: lock,
                 value,
@@ -254,72 +278,89 @@ impl HeldLock {
             },
             (HolderAction::Renew, token) => Operation::Renew {
                 lock,
-                token: named(token),
+                token: token_or_sentinel(token),
             },
             (HolderAction::Enter, _) => Operation::Acquire { lock, ticket: None },
-            (HolderAction::LeaveInner | HolderAction::Leave, token) => release(lock, token),
+            (HolderAction::LeaveInner | HolderAction::Leave, token) => {
+                release_operation(lock, token)
+            }
         })
     }
 
-    /// Notes that a step was invoked. A release skips all steps before it.
-    pub(super) fn taken(&mut self, operation: &Operation) {
+    /// Removes the invoked action from the remaining actions. If the lock is released early, all
+    /// actions that were planned before the release are removed too.
+    pub(super) fn record_invocation(&mut self, operation: &Operation) {
         while let Some(step) = self.script.pop_front() {
-            let leaves = matches!(step.act, HolderAction::LeaveInner | HolderAction::Leave);
+            let leaves = matches!(step.action, HolderAction::LeaveInner | HolderAction::Leave);
             if leaves || operation.kind() != OperationKind::Release {
                 break;
             }
         }
     }
 
-    /// Notes the end of a step whose outcome is known.
-    pub(super) fn ended(&mut self, operation: &Operation, outcome: &Outcome, now: Nanos) {
+    /// Updates the holder's remaining actions after one of its operations succeeded or definitely
+    /// failed.
+    pub(super) fn record_completion(
+        &mut self,
+        operation: &Operation,
+        outcome: &Outcome,
+        now: Nanos,
+    ) {
         match (operation, outcome) {
             (Operation::Release { .. }, Outcome::Ok(_)) => {
                 self.entries = self.entries.saturating_sub(1);
             }
             (Operation::Release { .. }, Outcome::Fail(reason)) => {
-                if refused(reason) || self.release_retried {
+                // If a release did not reach the lock manager, retry it once. After that, give up
+                // and let the lease expire.
+                if is_rejected_by_manager(reason) || self.release_retried {
                     self.script.clear();
                 } else {
                     self.release_retried = true;
                     self.script.push_front(HolderStep {
                         at: now + RETRY_PAUSE,
-                        act: HolderAction::Leave,
+                        action: HolderAction::Leave,
                     });
                 }
             }
             (_, Outcome::Ok(Answer::Grant(grant))) => {
-                self.lease_end = now.saturating_add(nanos(grant.lease_ms));
+                self.lease_end = now.saturating_add(millis_to_nanos(grant.lease_ms));
                 if let Operation::Acquire { .. } = operation {
                     self.entries += 1;
                 }
             }
-            (_, Outcome::Fail(reason)) if refused(reason) => self.leave_at(now),
+            // If the lock manager rejects an operation, the thread has lost the lock. Skip to the
+            // final release.
+            (_, Outcome::Fail(reason)) if is_rejected_by_manager(reason) => {
+                self.skip_to_release(now)
+            }
+            // The re-entry failed, so there is no inner hold to release.
             (Operation::Acquire { .. }, Outcome::Fail(_)) => {
                 self.script
-                    .retain(|step| step.act != HolderAction::LeaveInner);
+                    .retain(|step| step.action != HolderAction::LeaveInner);
             }
-            // A write succeeded, or an operation had no effect: the hold is unchanged.
+            // A write succeeded, or an operation had no effect. Neither changes the state of the
+            // held lock.
             _ => {}
         }
     }
 
-    /// Drops everything but one last release.
-    fn leave_at(&mut self, at: Nanos) {
+    /// Replaces the remaining steps by one final release.
+    fn skip_to_release(&mut self, at: Nanos) {
         self.entries = 1;
         self.script = VecDeque::from([HolderStep {
             at,
-            act: HolderAction::Leave,
+            action: HolderAction::Leave,
         }]);
     }
 }
 
-const fn nanos(ms: u64) -> Nanos {
+const fn millis_to_nanos(ms: u64) -> Nanos {
     ms.saturating_mul(1_000_000)
 }
 
-/// Whether the lock manager refused, rather than never receiving the request.
-pub(super) fn refused(reason: &Reason) -> bool {
+/// Whether the lock manager refused the request, as opposed to never receiving it.
+pub(super) fn is_rejected_by_manager(reason: &Reason) -> bool {
     matches!(
         reason.code.as_str(),
         "precondition-failed" | "temporarily-unavailable"

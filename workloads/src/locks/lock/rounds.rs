@@ -1,36 +1,43 @@
-//! Round after round, on every thread.
+//! The generator that runs lock rounds on every thread.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribunal_results::{Answer, Nanos, Operation, OperationKind, Outcome, Scalar};
 
-use super::round::{HeldLock, LockRoundParameters, LockRoundPlan, ReceivedGrant, refused, release};
+use super::round::{
+    HeldLock, LockRoundParameters, LockRoundPlan, ReceivedGrant, is_rejected_by_manager,
+    release_operation,
+};
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 
-/// How long a thread waits after a failure, so that others use the rate.
+/// How long a thread pauses after a failed operation, so that its retries do not use up the rate
+/// limit that all threads share.
 const FAILURE_PAUSE: Nanos = 20_000_000;
 
-/// How often a thread asks for the lock with one ticket.
+/// The maximum number of `acquire` attempts with the same queue ticket.
 const ACQUIRES_MAX: u32 = 5;
 
-/// With queues, no lock would ever be free for a thread that only tries. So in the last part of
-/// each period only tries begin, and the queues drain.
+/// The interval between *lulls*, in nanoseconds. During a lull, no thread joins a lock's queue, so
+/// the queues drain. Without lulls, a lock with a queue would never be free, and `try-acquire`
+/// would always fail.
 const LULL_PERIOD: Nanos = 600_000_000;
 const LULL: Nanos = 150_000_000;
 
-/// The rounds of all threads. After `window` nanoseconds, they only release.
+/// Generates the lock rounds (acquire, hold, release) of all threads. After `window` nanoseconds,
+/// threads only release their locks and start no new rounds.
 pub(super) struct LockRounds {
-    shape: LockRoundParameters,
+    parameters: LockRoundParameters,
     window: Nanos,
-    began: Option<Nanos>,
+    started_at: Option<Nanos>,
     workers: Vec<LockWorker>,
-    /// Guarded writes so far; their values are numbers in order.
+    /// The number of guarded writes so far. Their values are consecutive numbers.
     written: i64,
     last_lock_holds: u64,
     is_over: bool,
 }
 
-/// Rounds that two generators share: the main load, and the final releases.
+/// A shared handle to the lock rounds. The generator of the main phase and the generator of the
+/// final releases both use it.
 pub(super) struct SharedLockRounds(Arc<Mutex<LockRounds>>);
 
 impl SharedLockRounds {
@@ -38,51 +45,62 @@ impl SharedLockRounds {
         Self(Arc::new(Mutex::new(rounds)))
     }
 
-    fn rounds(&self) -> MutexGuard<'_, LockRounds> {
+    fn lock_state(&self) -> MutexGuard<'_, LockRounds> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Releases the locks that were granted after the end of the rounds.
-    pub(super) fn remainder(&self) -> LockReleases {
+    /// Returns a generator that releases the locks that were granted after the rounds ended.
+    pub(super) fn final_releases(&self) -> LockReleases {
         LockReleases(Self(Arc::clone(&self.0)))
     }
 }
 
 impl Generator for SharedLockRounds {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        self.rounds().offer(view)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        self.lock_state().offer(context)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.rounds().taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.lock_state().taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.rounds().completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.lock_state().completed(context, completion, route);
     }
 }
 
-/// See [`SharedLockRounds::remainder`].
+/// Generates the releases of the locks that are still held when the main phase has ended; see
+/// [`SharedLockRounds::final_releases`].
 pub(super) struct LockReleases(SharedLockRounds);
 
 impl Generator for LockReleases {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        self.0.rounds().is_over = true;
-        self.0.offer(view)
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        self.0.lock_state().is_over = true;
+        self.0.offer(context)
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.0.taken(view, proposal, route);
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        self.0.taken(context, proposal, route);
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, ended: &Completion<'_>, route: &[u32]) {
-        self.0.completed(view, ended, route);
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        self.0.completed(context, completion, route);
     }
 }
 
 struct LockWorker {
-    /// A turn is a round.
-    chance: TurnRng,
+    /// The source of the thread's random choices. It advances once per round.
+    rng: TurnRng,
     plan: LockRoundPlan,
     stage: LockRoundStage,
     lock: Option<Scalar>,
@@ -90,7 +108,7 @@ struct LockWorker {
 }
 
 enum LockRoundStage {
-    /// Between rounds, or the first operation of a round is under way.
+    /// The thread is between rounds, or is waiting for the first operation of a round to complete.
     Outside,
     Queued {
         ticket: u64,
@@ -100,21 +118,21 @@ enum LockRoundStage {
 }
 
 impl LockWorker {
-    fn new(chance: TurnRng, shape: &LockRoundParameters) -> Self {
+    fn new(rng: TurnRng, parameters: &LockRoundParameters) -> Self {
         Self {
-            chance,
-            plan: LockRoundPlan::draw(shape, &chance),
+            rng,
+            plan: LockRoundPlan::draw(parameters, &rng),
             stage: LockRoundStage::Outside,
             lock: None,
             not_before: 0,
         }
     }
 
-    fn end_round(&mut self, shape: &LockRoundParameters, until: Nanos) {
-        self.chance.advance();
+    fn end_round(&mut self, parameters: &LockRoundParameters, next_start: Nanos) {
+        self.rng.advance();
         *self = Self {
-            not_before: until,
-            ..Self::new(self.chance, shape)
+            not_before: next_start,
+            ..Self::new(self.rng, parameters)
         };
     }
 }
@@ -123,156 +141,181 @@ impl LockRounds {
     pub(super) fn new(
         seed: Seed,
         threads: usize,
-        shape: LockRoundParameters,
+        parameters: LockRoundParameters,
         window: Nanos,
     ) -> Self {
-        let worker = |thread| LockWorker::new(TurnRng::new(seed.numbered(thread as u64)), &shape);
+        let worker =
+            |thread| LockWorker::new(TurnRng::new(seed.numbered(thread as u64)), &parameters);
         Self {
             workers: (0..threads).map(worker).collect(),
-            shape,
+            parameters,
             window,
-            began: None,
+            started_at: None,
             written: 0,
             last_lock_holds: 0,
             is_over: false,
         }
     }
 
-    fn is_closing(&self, now: Nanos) -> bool {
-        let ends = |began: Nanos| began.saturating_add(self.window);
-        self.is_over || self.began.is_some_and(|began| now >= ends(began))
+    /// Whether the time for new rounds is over, so that threads only finish their current one.
+    fn is_past_round_deadline(&self, now: Nanos) -> bool {
+        let ends = |started_at: Nanos| started_at.saturating_add(self.window);
+        self.is_over
+            || self
+                .started_at
+                .is_some_and(|started_at| now >= ends(started_at))
     }
 
-    /// When a worker continues; `None` if it does not.
-    fn due(&self, worker: &LockWorker, now: Nanos) -> Option<Nanos> {
-        let closing = self.is_closing(now);
+    /// When a worker's next operation is due; `None` if it has none.
+    fn next_operation_time(&self, worker: &LockWorker, now: Nanos) -> Option<Nanos> {
+        let closing = self.is_past_round_deadline(now);
         let due = match &worker.stage {
+            // At the end of the main phase no new round starts, but rounds in progress finish.
             LockRoundStage::Outside if closing => return None,
-            LockRoundStage::Outside => self.begins(&worker.plan, worker.not_before.max(now)),
+            LockRoundStage::Outside => {
+                self.round_start_time(&worker.plan, worker.not_before.max(now))
+            }
             LockRoundStage::Queued { .. } => now,
-            LockRoundStage::Inside(hold) => hold.due(closing)?,
+            LockRoundStage::Inside(hold) => hold.next_step_time(closing)?,
         };
         Some(due.max(worker.not_before).max(now))
     }
 
-    /// When a round that could begin at `time` does begin.
-    fn begins(&self, plan: &LockRoundPlan, time: Nanos) -> Nanos {
-        if !self.shape.queued {
+    /// Returns the earliest time, from `time` on, at which a round may start. A round that joins a
+    /// queue waits while the queues are being drained. A `try-acquire` round may wait for an
+    /// uncontended lock.
+    fn round_start_time(&self, plan: &LockRoundPlan, time: Nanos) -> Nanos {
+        if !self.parameters.queued {
             return time;
         }
-        let elapsed = time.saturating_sub(self.began.unwrap_or(time)) % LULL_PERIOD;
-        let lull = self.shape.options.try_share > 0.0 && elapsed >= LULL_PERIOD - LULL;
-        let waits = if plan.at_once {
-            plan.patient
+        let elapsed = time.saturating_sub(self.started_at.unwrap_or(time)) % LULL_PERIOD;
+        let lull = self.parameters.options.try_share > 0.0 && elapsed >= LULL_PERIOD - LULL;
+        let waits = if plan.uses_try {
+            plan.waits_for_free_lock
                 && self
-                    .shape
+                    .parameters
                     .locks
                     .iter()
-                    .all(|lock| self.count_threads_at(lock) > 0)
+                    .all(|lock| self.count_contenders(lock) > 0)
         } else {
             lull
         };
-        // Until the end of the lull; sooner if something happens.
+        // If the round must wait, delay it until the next `LULL_PERIOD` begins. The scheduler
+        // requests a new offer after every event, so the round may still start sooner.
         time + if waits { LULL_PERIOD - elapsed } else { 0 }
     }
 
-    fn operation(&self, worker: &LockWorker, now: Nanos) -> Option<Operation> {
-        let closing = self.is_closing(now);
+    fn next_operation(&self, worker: &LockWorker, now: Nanos) -> Option<Operation> {
+        let closing = self.is_past_round_deadline(now);
         match &worker.stage {
-            LockRoundStage::Outside => self.first_operation(worker, now),
+            LockRoundStage::Outside => self.first_operation_of_round(worker, now),
             LockRoundStage::Queued { ticket, .. } => Some(Operation::Acquire {
                 lock: worker.lock.clone()?,
                 ticket: Some(*ticket),
             }),
-            LockRoundStage::Inside(hold) => hold.operation(closing, Scalar::Int(self.written + 1)),
+            LockRoundStage::Inside(hold) => {
+                hold.next_operation(closing, Scalar::Int(self.written + 1))
+            }
         }
     }
 
-    fn first_operation(&self, worker: &LockWorker, now: Nanos) -> Option<Operation> {
+    fn first_operation_of_round(&self, worker: &LockWorker, now: Nanos) -> Option<Operation> {
         let plan = &worker.plan;
         let victim = plan.stranger;
-        if let Some(victim) = victim.and_then(|pick| self.hold_of_another(pick, now)) {
-            return Some(release(victim.lock.clone(), victim.token));
+        if let Some(victim) = victim.and_then(|pick| self.pick_other_threads_lock(pick, now)) {
+            return Some(release_operation(victim.lock.clone(), victim.token));
         }
-        let share = self.workers.len().div_ceil(self.shape.locks.len()).max(2);
-        Some(if !self.shape.queued {
-            let lock = self.choose_lock(plan.lock, share)?.clone();
+        // Allow at least two threads per lock, so that there is contention.
+        let max_threads = self
+            .workers
+            .len()
+            .div_ceil(self.parameters.locks.len())
+            .max(2);
+        Some(if !self.parameters.queued {
+            let lock = self.choose_lock(plan.lock, max_threads)?.clone();
             Operation::TryAcquire { lock }
-        } else if plan.at_once {
-            // A lock that nobody else asks for, or else it would never be free.
+        } else if plan.uses_try {
+            // Pick an uncontended lock, or `try-acquire` would always fail.
             let lock = self.choose_lock(plan.lock, 1)?.clone();
             Operation::TryAcquire { lock }
         } else {
-            let lock = self.choose_lock(plan.lock, share)?.clone();
+            let lock = self.choose_lock(plan.lock, max_threads)?.clone();
             Operation::Request { lock }
         })
     }
 
-    /// One of the present holds. The caller holds nothing, so it belongs to another thread.
-    fn hold_of_another(&self, pick: u64, now: Nanos) -> Option<&HeldLock> {
+    /// Picks a lock that another thread holds under an unexpired lease, to test a release by a
+    /// non-owner. The number `random` selects among those locks.
+    fn pick_other_threads_lock(&self, random: u64, now: Nanos) -> Option<&HeldLock> {
         let holds = || {
             self.workers
                 .iter()
                 .filter_map(|worker| match &worker.stage {
-                    LockRoundStage::Inside(hold) if hold.is_live(now) => {
-                        let known = hold.token.is_some() || self.shape.bold_strangers;
-                        known.then_some(hold)
+                    LockRoundStage::Inside(hold) if hold.is_lease_valid(now) => {
+                        let is_eligible = hold.token.is_some() || self.parameters.steals_tokenless;
+                        is_eligible.then_some(hold)
                     }
                     _ => None,
                 })
         };
-        let i = pick.checked_rem(holds().count() as u64)?;
+        let i = random.checked_rem(holds().count() as u64)?;
         holds().nth(i as usize)
     }
 
-    /// Notes that a thread has its lock.
-    fn enter(&mut self, thread: usize, got: ReceivedGrant, now: Nanos) {
+    /// Records that a thread has acquired its lock.
+    fn start_hold(&mut self, thread: usize, grant: ReceivedGrant, now: Nanos) {
         let Some(worker) = self.workers.get_mut(thread) else {
             return;
         };
         let Some(lock) = worker.lock.clone() else {
             return;
         };
-        let is_last = self.shape.locks.last() == Some(&lock);
-        let long = is_last && is_in_share(self.last_lock_holds, self.shape.options.long_share);
+        let is_last = self.parameters.locks.last() == Some(&lock);
+        let is_long =
+            is_last && is_evenly_sampled(self.last_lock_holds, self.parameters.options.long_share);
         self.last_lock_holds += u64::from(is_last);
-        let hold = HeldLock::new(&worker.plan, &self.shape, lock, got, now, long);
-        if hold.is_over() {
-            worker.end_round(&self.shape, now)
+        let hold = HeldLock::new(&worker.plan, &self.parameters, lock, grant, now, is_long);
+        if hold.is_finished() {
+            worker.end_round(&self.parameters, now)
         } else {
             worker.stage = LockRoundStage::Inside(hold)
         }
     }
 
-    fn count_threads_at(&self, lock: &Scalar) -> usize {
+    fn count_contenders(&self, lock: &Scalar) -> usize {
         let workers = self.workers.iter();
         workers.filter(|w| w.lock.as_ref() == Some(lock)).count()
     }
 
-    /// The preferred lock, or the next one that has not got its share of the threads yet: or else
-    /// all threads would end up waiting for the lock that is held the longest.
-    fn choose_lock(&self, preferred: usize, share: usize) -> Option<&Scalar> {
-        let locks = &self.shape.locks;
+    /// Returns the lock at index `preferred`, or the next lock for which fewer than `max_threads`
+    /// threads compete. Without this limit, all threads would end up waiting for the lock that is
+    /// held longest.
+    fn choose_lock(&self, preferred: usize, max_threads: usize) -> Option<&Scalar> {
+        let locks = &self.parameters.locks;
         let (before, after) = locks.split_at(preferred.min(locks.len()));
         let mut in_order = after.iter().chain(before);
         in_order
-            .find(|lock| self.count_threads_at(lock) < share)
+            .find(|lock| self.count_contenders(lock) < max_threads)
             .or(locks.get(preferred))
     }
 }
 
-/// Whether `n` is one of an evenly spread share of all numbers.
-fn is_in_share(n: u64, share: f64) -> bool {
-    let before = |n: u64| (n as f64 * share + 0.5).floor();
+/// Whether `n` belongs to an evenly spaced sample that contains this `fraction` of all integers.
+/// With a fraction of 0.25, for example, this is true for every fourth `n`.
+fn is_evenly_sampled(n: u64, fraction: f64) -> bool {
+    // `before(n)` is the number of sampled integers below `n`. So `n` itself is sampled if
+    // `before(n + 1)` is larger.
+    let before = |n: u64| (n as f64 * fraction + 0.5).floor();
     before(n + 1) > before(n)
 }
 
 impl Generator for LockRounds {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let mut soonest: Option<(Nanos, usize, &LockWorker)> = None;
-        for thread in view.free() {
-            let worker = self.workers.get(thread - view.range.start);
-            if let Some((due, worker)) = worker.and_then(|w| Some((self.due(w, view.time)?, w)))
+        for thread in context.free() {
+            let worker = self.workers.get(thread - context.range.start);
+            if let Some((due, worker)) =
+                worker.and_then(|w| Some((self.next_operation_time(w, context.time)?, w)))
                 && soonest.is_none_or(|(best, ..)| due < best)
             {
                 soonest = Some((due, thread, worker));
@@ -282,26 +325,26 @@ impl Generator for LockRounds {
             Some(Proposal::new(
                 thread,
                 due,
-                self.operation(worker, view.time)?,
+                self.next_operation(worker, context.time)?,
             ))
         });
         match proposal {
             Some(proposal) => Offer::Invoke(proposal),
-            None if view.all_free() => Offer::Exhausted,
+            None if context.all_free() => Offer::Exhausted,
             None => Offer::Pending,
         }
     }
 
-    fn taken(&mut self, view: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        self.began.get_or_insert(view.time);
-        let Some(worker) = self.workers.get_mut(proposal.thread - view.range.start) else {
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
+        self.started_at.get_or_insert(context.time);
+        let Some(worker) = self.workers.get_mut(proposal.thread - context.range.start) else {
             return;
         };
         if let Operation::GuardedWrite { .. } = proposal.operation {
             self.written += 1;
         }
         match (&mut worker.stage, &proposal.operation) {
-            (LockRoundStage::Inside(hold), operation) => hold.taken(operation),
+            (LockRoundStage::Inside(hold), operation) => hold.record_invocation(operation),
             (
                 LockRoundStage::Outside,
                 Operation::Request { lock } | Operation::TryAcquire { lock },
@@ -312,19 +355,25 @@ impl Generator for LockRounds {
         }
     }
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
-        let thread = completion.thread - view.range.start;
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        _: &[u32],
+    ) {
+        let thread = completion.thread - context.range.start;
         let Some(worker) = self.workers.get_mut(thread) else {
             return;
         };
         match (&mut worker.stage, completion.outcome) {
-            // The thread goes on as another process, which holds nothing.
-            (_, Outcome::Info(_)) => worker.end_round(&self.shape, view.time),
+            // After an indeterminate outcome, the thread continues as a new process. That process
+            // holds no lock, so the round ends.
+            (_, Outcome::Info(_)) => worker.end_round(&self.parameters, context.time),
             (LockRoundStage::Inside(hold), outcome) => {
-                hold.ended(completion.operation, outcome, view.time);
-                if hold.is_over() {
-                    let rest = worker.plan.rest(&self.shape);
-                    worker.end_round(&self.shape, view.time.saturating_add(rest));
+                hold.record_completion(completion.operation, outcome, context.time);
+                if hold.is_finished() {
+                    let rest = worker.plan.rest_nanos(&self.parameters);
+                    worker.end_round(&self.parameters, context.time.saturating_add(rest));
                 }
             }
             (LockRoundStage::Outside, Outcome::Ok(Answer::Ticket(ticket))) => {
@@ -333,19 +382,24 @@ impl Generator for LockRounds {
                     attempts_left: ACQUIRES_MAX,
                 };
             }
-            // A release of another thread's lock.
+            // The thread released another thread's lock.
             (_, Outcome::Ok(_)) if completion.operation.kind() == OperationKind::Release => {
-                worker.end_round(&self.shape, view.time);
+                worker.end_round(&self.parameters, context.time);
             }
-            (_, Outcome::Ok(answer)) => self.enter(thread, ReceivedGrant::by(answer), view.time),
-            // The request did not arrive. An unclaimed place in the queue would block the lock.
+            (_, Outcome::Ok(answer)) => {
+                self.start_hold(thread, ReceivedGrant::from_answer(answer), context.time)
+            }
+            // The `acquire` did not reach the lock manager. Retry it, because the thread's unused
+            // ticket would otherwise block the queue.
             (LockRoundStage::Queued { attempts_left, .. }, Outcome::Fail(reason))
-                if *attempts_left > 1 && !refused(reason) =>
+                if *attempts_left > 1 && !is_rejected_by_manager(reason) =>
             {
                 *attempts_left -= 1;
-                worker.not_before = view.time + FAILURE_PAUSE;
+                worker.not_before = context.time + FAILURE_PAUSE;
             }
-            (_, Outcome::Fail(_)) => worker.end_round(&self.shape, view.time + FAILURE_PAUSE),
+            (_, Outcome::Fail(_)) => {
+                worker.end_round(&self.parameters, context.time + FAILURE_PAUSE)
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Rounds on one semaphore: take, hold, give back.
+//! Generates the load on one semaphore. In each *round*, a thread acquires permits, holds them for
+//! a while, and releases them.
 
 use rand::RngExt;
 use tribunal_results::{Answer, Nanos, Operation, Outcome, Scalar};
@@ -6,13 +7,16 @@ use tribunal_results::{Answer, Nanos, Operation, Outcome, Scalar};
 use super::Options;
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 
-/// How long a thread waits after a failure, so that others use the rate.
+/// How long a thread pauses after a failed operation, so that its retries do not use up the rate
+/// limit that all threads share.
 const FAILURE_PAUSE: Nanos = 20_000_000;
 
-/// Attempts to release permits, if requests do not arrive.
+/// The maximum number of attempts to release permits, if the requests fail without reaching the
+/// semaphore.
 const RELEASES_MAX: u32 = 4;
 
-/// The rounds of all threads on one semaphore. They never end by themselves.
+/// Generates the rounds (acquire, hold, release) of all threads on one semaphore. This generator is
+/// never exhausted, so the caller must limit it.
 pub(super) struct SemaphoreRounds {
     key: Scalar,
     options: Options,
@@ -20,17 +24,19 @@ pub(super) struct SemaphoreRounds {
 }
 
 struct SemaphoreWorker {
-    /// A turn is a round.
-    chance: TurnRng,
+    /// The source of the thread's random choices. It advances once per round.
+    rng: TurnRng,
     plan: SemaphoreRoundPlan,
     hold: Option<HeldPermits>,
     not_before: Nanos,
 }
 
-/// The choices for one round, drawn before it begins.
+/// The random choices for one round of acquiring, holding and releasing permits. They are made
+/// before the round begins.
 struct SemaphoreRoundPlan {
     permits: u32,
-    /// If set, give back permits of another thread instead; the number selects it.
+    /// If set, the thread tries to release another thread's permits instead of acquiring any. This
+    /// random number selects the other thread.
     stranger: Option<u64>,
     split: bool,
     abandon: bool,
@@ -44,15 +50,15 @@ struct HeldPermits {
 }
 
 impl SemaphoreRoundPlan {
-    fn draw(options: &Options, chance: &TurnRng) -> Self {
-        let mut draws = chance.draws();
-        let mut chosen = |share: f64| draws.random::<f64>() < share;
-        let stranger = chosen(options.stranger_share.unwrap_or_default());
-        let (split, abandon) = (chosen(options.split_share), chosen(options.abandon_share));
-        let length = options.hold.at(draws.random()).as_nanos();
+    fn draw(options: &Options, turn_rng: &TurnRng) -> Self {
+        let mut rng = turn_rng.draws();
+        let mut happens = |share: f64| rng.random::<f64>() < share;
+        let stranger = happens(options.stranger_share.unwrap_or_default());
+        let (split, abandon) = (happens(options.split_share), happens(options.abandon_share));
+        let length = options.hold.at(rng.random()).as_nanos();
         Self {
-            permits: draws.random_range(1..=options.permits_at_once),
-            stranger: stranger.then_some(draws.random()),
+            permits: rng.random_range(1..=options.permits_at_once),
+            stranger: stranger.then_some(rng.random()),
             split,
             abandon,
             length: Nanos::try_from(length).unwrap_or(Nanos::MAX),
@@ -61,21 +67,21 @@ impl SemaphoreRoundPlan {
 }
 
 impl SemaphoreWorker {
-    fn new(chance: TurnRng, options: &Options, not_before: Nanos) -> Self {
+    fn new(rng: TurnRng, options: &Options, not_before: Nanos) -> Self {
         Self {
-            plan: SemaphoreRoundPlan::draw(options, &chance),
-            chance,
+            plan: SemaphoreRoundPlan::draw(options, &rng),
+            rng,
             hold: None,
             not_before,
         }
     }
 
-    fn end_round(&mut self, options: &Options, until: Nanos) {
-        self.chance.advance();
-        *self = Self::new(self.chance, options, until);
+    fn end_round(&mut self, options: &Options, next_start: Nanos) {
+        self.rng.advance();
+        *self = Self::new(self.rng, options, next_start);
     }
 
-    fn release_failed(&mut self, options: &Options, refused: bool, now: Nanos) {
+    fn record_failed_release(&mut self, options: &Options, refused: bool, now: Nanos) {
         match &mut self.hold {
             Some(hold) if !refused && hold.releases_left > 1 => {
                 hold.releases_left -= 1;
@@ -85,8 +91,9 @@ impl SemaphoreWorker {
         }
     }
 
-    fn released(&mut self, options: &Options, permits: u32, now: Nanos) {
+    fn record_release(&mut self, options: &Options, permits: u32, now: Nanos) {
         match &mut self.hold {
+            // A partial release: keep the remaining permits for half the hold time.
             Some(hold) if hold.permits > permits => {
                 hold.permits -= permits;
                 self.not_before = now + self.plan.length / 2;
@@ -107,11 +114,11 @@ impl SemaphoreRounds {
         }
     }
 
-    fn operation(&self, worker: &SemaphoreWorker) -> Operation {
+    fn next_operation(&self, worker: &SemaphoreWorker) -> Operation {
         let (key, plan) = (self.key.clone(), &worker.plan);
         match (
             &worker.hold,
-            plan.stranger.and_then(|n| self.hold_of_another(n)),
+            plan.stranger.and_then(|n| self.pick_others_permits(n)),
         ) {
             (Some(hold), _) => Operation::ReleasePermits {
                 key,
@@ -130,28 +137,30 @@ impl SemaphoreRounds {
         }
     }
 
-    /// One of the present holds. The caller holds nothing, so it belongs to another thread.
-    fn hold_of_another(&self, pick: u64) -> Option<&HeldPermits> {
+    /// Picks permits that another thread holds, to test a release by a non-owner. The number
+    /// `random` selects the other thread.
+    fn pick_others_permits(&self, random: u64) -> Option<&HeldPermits> {
         let holds = || {
             self.workers
                 .iter()
                 .filter_map(|worker| worker.hold.as_ref())
         };
-        let at = pick.checked_rem(holds().count() as u64)?;
+        let at = random.checked_rem(holds().count() as u64)?;
         holds().nth(usize::try_from(at).ok()?)
     }
 }
 
 impl Generator for SemaphoreRounds {
-    fn offer(&self, view: &GeneratorContext<'_>) -> Offer {
-        let workers = view.free().filter_map(|thread| {
-            let worker = self.workers.get(thread - view.range.start)?;
-            Some((worker.not_before.max(view.time), thread, worker))
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let workers = context.free().filter_map(|thread| {
+            let worker = self.workers.get(thread - context.range.start)?;
+            Some((worker.not_before.max(context.time), thread, worker))
         });
-        // The first of equals is the thread that was taken the longest ago.
+        // Choose the thread whose operation is due first. On a tie, keep the earlier candidate,
+        // which is the least recently used thread.
         match workers.reduce(|best, next| if next.0 < best.0 { next } else { best }) {
             Some((at, thread, worker)) => {
-                Offer::Invoke(Proposal::new(thread, at, self.operation(worker)))
+                Offer::Invoke(Proposal::new(thread, at, self.next_operation(worker)))
             }
             None => Offer::Pending,
         }
@@ -159,13 +168,22 @@ impl Generator for SemaphoreRounds {
 
     fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {}
 
-    fn completed(&mut self, view: &GeneratorContext<'_>, completion: &Completion<'_>, _: &[u32]) {
-        let (now, options) = (view.time, &self.options);
-        let Some(worker) = self.workers.get_mut(completion.thread - view.range.start) else {
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        _: &[u32],
+    ) {
+        let (now, options) = (context.time, &self.options);
+        let Some(worker) = self
+            .workers
+            .get_mut(completion.thread - context.range.start)
+        else {
             return;
         };
         match (completion.operation, completion.outcome) {
-            // The thread goes on as another process, which holds nothing.
+            // After an indeterminate outcome, the thread continues as a new process. That process
+            // holds no permits, so the round ends.
             (_, Outcome::Info(_)) => worker.end_round(options, now),
             (Operation::AcquirePermits { .. }, Outcome::Ok(_)) if worker.plan.abandon => {
                 worker.end_round(options, now);
@@ -182,11 +200,11 @@ impl Generator for SemaphoreRounds {
                 worker.not_before = now.saturating_add(worker.plan.length);
             }
             (Operation::ReleasePermits { permits, .. }, Outcome::Ok(_)) => {
-                worker.released(options, *permits, now);
+                worker.record_release(options, *permits, now);
             }
             (Operation::ReleasePermits { .. }, Outcome::Fail(reason)) => {
                 let refused = reason.code == "precondition-failed";
-                worker.release_failed(options, refused, now);
+                worker.record_failed_release(options, refused, now);
             }
             _ => worker.end_round(options, now + FAILURE_PAUSE),
         }

@@ -1,7 +1,9 @@
-//! Transactions on tables as transactions on registers.
+//! Encodes transactions on tables as transactions on registers.
 //!
-//! Each row of a class is a register that holds [`THERE`] or nothing. A `select` reads all registers of
-//! its class: it found the rows that it returned, and missed those that anybody else ever inserted.
+//! Every row belongs to a *class*, the predicate by which selects find it. Each row is encoded as a
+//! register that holds [`PRESENT`] or is empty. A `select` is encoded as a read of all registers of
+//! its class: the rows that it returned are read as present, and all other rows of that class in
+//! the history as empty.
 
 use std::sync::LazyLock;
 
@@ -10,25 +12,26 @@ use tribunal_results::{Answer, Call, History, Operation, Outcome, Scalar, TableS
 
 use crate::history::intern::ScalarInterner;
 
-use super::{GONE, MicroOpKind, TransactionHistory, TransactionHistoryBuilder, outcome_of};
+use super::{MicroOpKind, TransactionHistory, TransactionHistoryBuilder, transaction_outcome};
+use crate::history::normal::GONE;
 
-/// What the register of a row holds while the row is in the table.
-static THERE: LazyLock<Scalar> = LazyLock::new(|| "there".into());
-/// The number of [`THERE`].
-const THERE_VALUE: u32 = 0;
+/// The value of a row's register while the row is in the table.
+static PRESENT: LazyLock<Scalar> = LazyLock::new(|| "there".into());
+/// The value number of [`PRESENT`].
+const PRESENT_NUMBER: u32 = 0;
 
-/// The rows that anybody inserted, deleted or found.
+/// Every row that was inserted, deleted or selected.
 #[derive(Default)]
 struct TableRows<'a> {
-    /// The register of each row.
+    /// For each pair of a class and a row, the key number of the register that encodes the row.
     numbers: FxHashMap<(&'a Scalar, &'a Scalar), u32>,
     classes: FxHashMap<&'a Scalar, Vec<u32>>,
-    /// Of each register, the class and the row.
+    /// The class and the row of each register.
     rows: Vec<(&'a Scalar, &'a Scalar)>,
 }
 
-/// The steps that a call is known to have done.
-fn known_steps(call: &Call) -> Option<(&[TableStep], bool)> {
+/// The steps of a table transaction, and whether their results are known.
+fn table_steps(call: &Call) -> Option<(&[TableStep], bool)> {
     match (&call.operation, &call.outcome) {
         (Operation::TableTxn { .. }, Outcome::Ok(Answer::TableTxn(steps))) => Some((steps, true)),
         (Operation::TableTxn { steps }, _) => Some((steps, false)),
@@ -37,23 +40,25 @@ fn known_steps(call: &Call) -> Option<(&[TableStep], bool)> {
 }
 
 impl<'a> TableRows<'a> {
-    fn of(history: &'a History) -> Self {
-        let mut all = Self::default();
-        let steps = history.calls().iter().filter_map(known_steps);
+    fn new(history: &'a History) -> Self {
+        let mut table = Self::default();
+        let steps = history.calls().iter().filter_map(table_steps);
         for step in steps.flat_map(|(steps, _)| steps) {
             match step {
                 TableStep::Insert { class, row } | TableStep::Delete { class, row } => {
-                    all.add(class, row);
+                    table.register_row(class, row);
                 }
                 TableStep::Select { class, rows } => {
-                    rows.iter().flatten().for_each(|row| all.add(class, row));
+                    rows.iter()
+                        .flatten()
+                        .for_each(|row| table.register_row(class, row));
                 }
             }
         }
-        all
+        table
     }
 
-    fn add(&mut self, class: &'a Scalar, row: &'a Scalar) {
+    fn register_row(&mut self, class: &'a Scalar, row: &'a Scalar) {
         let next = self.rows.len() as u32;
         let number = *self.numbers.entry((class, row)).or_insert(next);
         if number == next {
@@ -63,10 +68,10 @@ impl<'a> TableRows<'a> {
     }
 }
 
-/// How many registers all selects of a history read.
-pub(crate) fn table_reads(history: &History) -> usize {
-    let rows = TableRows::of(history);
-    let steps = history.calls().iter().filter_map(known_steps);
+/// The total number of register reads that the selects of a history expand to.
+pub(crate) fn count_table_reads(history: &History) -> usize {
+    let rows = TableRows::new(history);
+    let steps = history.calls().iter().filter_map(table_steps);
     let steps = steps.flat_map(|(steps, _)| steps);
     let selects = steps.filter(|step| matches!(step, TableStep::Select { rows: Some(_), .. }));
     let of_class = |step: &TableStep| rows.classes.get(step.class()).map_or(0, Vec::len);
@@ -74,34 +79,36 @@ pub(crate) fn table_reads(history: &History) -> usize {
 }
 
 impl<'a> TransactionHistory<'a> {
-    /// Treats transactions on tables as such on registers, and ignores all other operations. Without
-    /// `misses`, selects read only what they found.
-    pub(crate) fn of_tables(history: &'a History, misses: bool) -> Self {
-        let rows = TableRows::of(history);
-        let mut all = Self::none(history, 0);
-        all.keys = rows.rows.iter().map(|(_, row)| *row).collect();
-        all.classes = rows.rows.iter().map(|(class, _)| *class).collect();
-        all.values.push(&THERE);
+    /// Encodes the table transactions of a history, and ignores all other operations. With
+    /// `reads_absent_rows`, a select also reads the rows of its class that it did not return.
+    pub(crate) fn from_tables(history: &'a History, reads_absent_rows: bool) -> Self {
+        let rows = TableRows::new(history);
+        let mut txns = Self::with_capacity(history, 0);
+        txns.keys = rows.rows.iter().map(|(_, row)| *row).collect();
+        txns.classes = rows.rows.iter().map(|(class, _)| *class).collect();
+        txns.values.push(&PRESENT);
         let mut builder = TransactionHistoryBuilder {
-            all,
+            txns,
             keys: ScalarInterner::default(),
             values: ScalarInterner::default(),
         };
-        // Of each register, the last select that found its row.
-        let mut found = vec![0_u32; rows.rows.len()];
+        // `last_select` maps each register to the last select that returned its row. So the current
+        // select returned a row exactly if the row's entry is that select. This is cheaper than a
+        // set of rows that has to be cleared for each select.
+        let mut last_select = vec![0_u32; rows.rows.len()];
         let mut selects = 0;
         for (place, call) in (0_u32..).zip(history.calls()) {
-            let Some((steps, is_known)) = known_steps(call) else {
+            let Some((steps, is_known)) = table_steps(call) else {
                 continue;
             };
             for step in steps {
                 let number = |row| rows.numbers.get(&(step.class(), row)).copied();
                 match step {
                     TableStep::Insert { row, .. } => {
-                        builder.row(MicroOpKind::Wrote, number(row), THERE_VALUE);
+                        builder.push_row_step(MicroOpKind::Wrote, number(row), PRESENT_NUMBER);
                     }
                     TableStep::Delete { row, .. } => {
-                        builder.row(MicroOpKind::Wrote, number(row), GONE);
+                        builder.push_row_step(MicroOpKind::Wrote, number(row), GONE);
                     }
                     TableStep::Select {
                         class,
@@ -109,44 +116,44 @@ impl<'a> TransactionHistory<'a> {
                     } if is_known => {
                         selects += 1;
                         for number in returned.iter().filter_map(number) {
-                            found[number as usize] = selects;
+                            last_select[number as usize] = selects;
                         }
                         for &number in rows.classes.get(class).into_iter().flatten() {
-                            let did = match found[number as usize] == selects {
+                            let kind = match last_select[number as usize] == selects {
                                 true => MicroOpKind::Saw,
-                                false if misses => MicroOpKind::SawNothing,
+                                false if reads_absent_rows => MicroOpKind::SawNothing,
                                 false => continue,
                             };
-                            builder.row(did, Some(number), THERE_VALUE);
+                            builder.push_row_step(kind, Some(number), PRESENT_NUMBER);
                         }
                     }
                     TableStep::Select { .. } => {}
                 }
             }
-            builder.end(place, call, outcome_of(call));
+            builder.finish_transaction(place, call, transaction_outcome(call));
         }
-        let mut all = builder.all;
-        all.trace();
-        all
+        let mut txns = builder.txns;
+        txns.resolve_origins();
+        txns
     }
 
-    /// The class and the row that a register stands for; `None` if it is one of its own.
-    pub(crate) fn row(&self, key: u32) -> Option<(&'a Scalar, &'a Scalar)> {
+    /// The class and the row that a register stands for; `None` for an ordinary register.
+    pub(crate) fn table_row(&self, key: u32) -> Option<(&'a Scalar, &'a Scalar)> {
         Some((*self.classes.get(key as usize)?, self.key(key)?))
     }
 
     /// Whether the registers are rows of tables.
-    pub(crate) const fn is_of_tables(&self) -> bool {
+    pub(crate) const fn has_table_rows(&self) -> bool {
         !self.classes.is_empty()
     }
 }
 
 impl TransactionHistoryBuilder<'_> {
-    fn row(&mut self, did: MicroOpKind, key: Option<u32>, value: u32) {
+    fn push_row_step(&mut self, kind: MicroOpKind, key: Option<u32>, value: u32) {
         if let Some(key) = key {
-            self.all.steps.push(did);
-            self.all.step_keys.push(key);
-            self.all.step_values.push(value);
+            self.txns.steps.push(kind);
+            self.txns.step_keys.push(key);
+            self.txns.step_values.push(value);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What calls do to an object, and what it holds.
+//! The sequential specification of all object types: the effects of calls, and the state that they
+//! change.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,143 +8,151 @@ use tribunal_results::{
     Answer, Assumptions, Call, MicroOp, Operation, Outcome, ReadObservation, Scalar,
 };
 
-/// What one call does, in order. Nearly all do one thing.
+/// The effects of one call, in order. Nearly every call has exactly one.
 pub(super) type CallEffects<'a> = SmallVec<[CallEffect<'a>; 1]>;
 
 type MicroOpEffects<'a> = SmallVec<[MicroOpEffect<'a>; 2]>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CallEffect<'a> {
-    /// Puts at the end.
+    /// Appends to a queue or stack.
     Put(&'a Scalar),
-    /// Takes this from the front; finds nothing there if absent.
-    Front(Option<&'a Scalar>),
-    /// Takes from the front what is there.
-    AnyFront,
-    /// Takes this from the end; finds nothing there if absent.
-    Back(Option<&'a Scalar>),
-    /// Takes from the end what is there.
-    AnyBack,
-    /// Puts in; and says whether it is new.
+    /// Dequeues this value or, if it is `None`, finds the queue empty.
+    Dequeue(Option<&'a Scalar>),
+    /// Dequeues the first element, if there is one.
+    DequeueAny,
+    /// Pops this value or, if it is `None`, finds the stack empty.
+    Pop(Option<&'a Scalar>),
+    /// Pops the last element, if there is one.
+    PopAny,
+    /// Adds to a set. The flag, if known, says whether the element was new.
     Add(&'a Scalar, Option<bool>),
-    /// Takes out; and says whether it was there.
+    /// Removes from a set. The flag, if known, says whether the element was present.
     Remove(&'a Scalar, Option<bool>),
-    Has(&'a Scalar, bool),
-    /// These are there, in their order; never one twice.
-    All(Vec<&'a Scalar>),
-    /// Adds so much.
-    Sum(i64),
-    /// It stands so.
-    Stands(i64),
-    Hold(u64, u32),
-    /// This one takes so many, and they fall back before it is told.
-    Pass(u64, u32),
-    Free(u64, u32),
-    /// So many of this one fall back, or what it has left of them.
-    Lapse(u64, u32),
-    Together(MicroOpEffects<'a>),
+    Contains(&'a Scalar, bool),
+    /// Reads all elements of a set, given in sorted order. A read that lists an element twice
+    /// matches no state.
+    Members(Vec<&'a Scalar>),
+    Increment(i64),
+    /// Reads a counter.
+    Count(i64),
+    /// An owner (first field) acquires a number of permits (second field).
+    Acquire(u64, u32),
+    /// Like `Acquire`, but the lease may already have expired when the call completed.
+    AcquireExpired(u64, u32),
+    Release(u64, u32),
+    /// The lease of an owner (first field) on a number of permits (second field) expires. If the
+    /// owner holds fewer permits by then, only those expire.
+    Expire(u64, u32),
+    /// Reads and writes that happen atomically.
+    Atomic(MicroOpEffects<'a>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MicroOpEffect<'a> {
-    /// The register held this.
+    /// The register held this value.
     Value(&'a Scalar, Option<&'a Scalar>),
-    /// The register did not hold this.
-    Other(&'a Scalar, &'a Scalar),
+    /// The register did not hold this value.
+    Mismatch(&'a Scalar, &'a Scalar),
     List(&'a Scalar, Vec<&'a Scalar>),
     Set(&'a Scalar, &'a Scalar),
     Append(&'a Scalar, &'a Scalar),
 }
 
-/// What an object holds, whatever it is: only what its type needs is ever filled.
+/// The state of an object of any type. Only the fields of its own type are used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct ReplayState<'a> {
-    line: VecDeque<&'a Scalar>,
+    sequence: VecDeque<&'a Scalar>,
     set: BTreeSet<&'a Scalar>,
     sum: i128,
     held: BTreeMap<u64, u32>,
-    lapsed: BTreeMap<u64, u32>,
+    expired: BTreeMap<u64, u32>,
     registers: BTreeMap<&'a Scalar, &'a Scalar>,
     lists: BTreeMap<&'a Scalar, Vec<&'a Scalar>>,
 }
 
 impl<'a> ReplayState<'a> {
-    /// What it holds after the effect, if that can happen.
-    pub(super) fn after(&self, effect: &CallEffect<'a>, assume: &Assumptions) -> Option<Self> {
+    /// The state after the effect; `None` if the effect is impossible.
+    pub(super) fn state_after(
+        &self,
+        effect: &CallEffect<'a>,
+        assume: &Assumptions,
+    ) -> Option<Self> {
         let mut next = self.clone();
-        next.takes(effect, assume).then_some(next)
+        next.apply(effect, assume).then_some(next)
     }
 
-    /// Whether the effect can happen. If it can't, nothing holds of this state any more.
-    pub(super) fn takes(&mut self, effect: &CallEffect<'a>, assume: &Assumptions) -> bool {
+    /// Applies an effect and returns whether it was possible. If not, the state is no longer
+    /// meaningful.
+    pub(super) fn apply(&mut self, effect: &CallEffect<'a>, assume: &Assumptions) -> bool {
         let held = |state: &Self| state.held.values().map(|&n| u64::from(n)).sum::<u64>();
         match effect {
             CallEffect::Put(value) => {
-                self.line.push_back(value);
+                self.sequence.push_back(value);
                 true
             }
-            CallEffect::Front(seen) => self.line.pop_front() == *seen,
-            CallEffect::Back(seen) => self.line.pop_back() == *seen,
-            CallEffect::AnyFront => {
-                self.line.pop_front();
+            CallEffect::Dequeue(seen) => self.sequence.pop_front() == *seen,
+            CallEffect::Pop(seen) => self.sequence.pop_back() == *seen,
+            CallEffect::DequeueAny => {
+                self.sequence.pop_front();
                 true
             }
-            CallEffect::AnyBack => {
-                self.line.pop_back();
+            CallEffect::PopAny => {
+                self.sequence.pop_back();
                 true
             }
             CallEffect::Add(value, new) => {
                 let is_new = self.set.insert(value);
                 new.is_none_or(|new| new == is_new)
             }
-            CallEffect::Remove(value, was) => {
+            CallEffect::Remove(value, was_present) => {
                 let had = self.set.remove(value);
-                was.is_none_or(|was| was == had)
+                was_present.is_none_or(|was_present| was_present == had)
             }
-            CallEffect::Has(value, there) => self.set.contains(value) == *there,
-            CallEffect::All(values) => self.set.iter().eq(values),
-            CallEffect::Sum(by) => {
+            CallEffect::Contains(value, is_present) => self.set.contains(value) == *is_present,
+            CallEffect::Members(values) => self.set.iter().eq(values),
+            CallEffect::Increment(by) => {
                 self.sum += i128::from(*by);
                 true
             }
-            CallEffect::Stands(at) => self.sum == i128::from(*at),
-            CallEffect::Hold(owner, permits) => {
+            CallEffect::Count(at) => self.sum == i128::from(*at),
+            CallEffect::Acquire(owner, permits) => {
                 let fits = held(self) + u64::from(*permits) <= u64::from(assume.permits);
                 *self.held.entry(*owner).or_default() += permits;
                 fits
             }
-            CallEffect::Pass(owner, permits) => {
-                *self.lapsed.entry(*owner).or_default() += permits;
+            CallEffect::AcquireExpired(owner, permits) => {
+                *self.expired.entry(*owner).or_default() += permits;
                 held(self) + u64::from(*permits) <= u64::from(assume.permits)
             }
-            CallEffect::Free(owner, permits) => {
-                // What fell back its owner may still give back: that changes nothing.
+            CallEffect::Release(owner, permits) => {
+                // An owner may still release expired permits; that has no effect.
                 let held = self.held.remove(owner).unwrap_or_default();
-                let lapsed = self.lapsed.remove(owner).unwrap_or_default();
+                let expired = self.expired.remove(owner).unwrap_or_default();
                 let missing = permits.saturating_sub(held);
                 self.held
                     .extend((held > *permits).then(|| (*owner, held - permits)));
-                self.lapsed
-                    .extend((lapsed > missing).then(|| (*owner, lapsed - missing)));
-                missing <= lapsed
+                self.expired
+                    .extend((expired > missing).then(|| (*owner, expired - missing)));
+                missing <= expired
             }
-            CallEffect::Lapse(owner, permits) => {
+            CallEffect::Expire(owner, permits) => {
                 if let Some(held) = self.held.get_mut(owner) {
-                    let fallen = (*held).min(*permits);
-                    *held -= fallen;
-                    *self.lapsed.entry(*owner).or_default() += fallen;
+                    let count = (*held).min(*permits);
+                    *held -= count;
+                    *self.expired.entry(*owner).or_default() += count;
                 }
                 self.held.retain(|_, held| *held > 0);
                 true
             }
-            CallEffect::Together(parts) => parts.iter().all(|part| self.part(part)),
+            CallEffect::Atomic(parts) => parts.iter().all(|part| self.apply_micro_op(part)),
         }
     }
 
-    fn part(&mut self, part: &MicroOpEffect<'a>) -> bool {
+    fn apply_micro_op(&mut self, part: &MicroOpEffect<'a>) -> bool {
         match part {
             MicroOpEffect::Value(key, seen) => self.registers.get(key) == seen.as_ref(),
-            MicroOpEffect::Other(key, value) => self.registers.get(key) != Some(value),
+            MicroOpEffect::Mismatch(key, value) => self.registers.get(key) != Some(value),
             MicroOpEffect::List(key, seen) => {
                 self.lists.get(key).map_or(&[][..], Vec::as_slice) == seen
             }
@@ -159,68 +168,71 @@ impl<'a> ReplayState<'a> {
     }
 }
 
-/// What a call does, in order; nothing if it does nothing for certain and tells nothing.
-pub(super) fn effects<'a>(call: &'a Call, assume: &Assumptions) -> CallEffects<'a> {
+/// The effects of a call, in order; empty if it definitely had no effect and observed nothing.
+pub(super) fn call_effects<'a>(call: &'a Call, assume: &Assumptions) -> CallEffects<'a> {
     let owner = if assume.owned { call.process } else { 0 };
     let flag = match &call.outcome {
         Outcome::Ok(Answer::Flag(flag)) => Some(*flag),
         _ => None,
     };
     let effect = match (&call.operation, &call.outcome) {
+        // A compare-and-set that failed because of a mismatch is the only failed call that reveals
+        // anything about the state.
         (Operation::Cas { key, from, .. }, Outcome::Fail(reason))
             if reason.code == "precondition-failed" =>
         {
-            CallEffect::Together(smallvec![MicroOpEffect::Other(key, from)])
+            CallEffect::Atomic(smallvec![MicroOpEffect::Mismatch(key, from)])
         }
         (_, Outcome::Fail(_)) => return CallEffects::new(),
         (Operation::Enqueue { value, .. } | Operation::Push { value, .. }, _) => {
             CallEffect::Put(value)
         }
         (Operation::Dequeue { .. }, Outcome::Ok(Answer::Value(seen))) => {
-            CallEffect::Front(seen.as_ref())
+            CallEffect::Dequeue(seen.as_ref())
         }
-        (Operation::Drain { .. }, Outcome::Ok(Answer::Values(taken))) => {
-            let taken = taken.iter().map(|value| CallEffect::Front(Some(value)));
-            return taken.chain([CallEffect::Front(None)]).collect();
+        // A drain is not atomic: other calls may take effect between its dequeues.
+        (Operation::Drain { .. }, Outcome::Ok(Answer::Values(drained))) => {
+            let drained = drained.iter().map(|value| CallEffect::Dequeue(Some(value)));
+            return drained.chain([CallEffect::Dequeue(None)]).collect();
         }
-        (Operation::Dequeue { .. } | Operation::Drain { .. }, _) => CallEffect::AnyFront,
-        (Operation::Pop { .. }, Outcome::Ok(Answer::Value(seen))) => {
-            CallEffect::Back(seen.as_ref())
-        }
-        (Operation::Pop { .. }, _) => CallEffect::AnyBack,
+        (Operation::Dequeue { .. } | Operation::Drain { .. }, _) => CallEffect::DequeueAny,
+        (Operation::Pop { .. }, Outcome::Ok(Answer::Value(seen))) => CallEffect::Pop(seen.as_ref()),
+        (Operation::Pop { .. }, _) => CallEffect::PopAny,
         (Operation::Add { value, .. }, _) => CallEffect::Add(value, flag),
         (Operation::Remove { value, .. }, _) => CallEffect::Remove(value, flag),
-        (Operation::Contains { value, .. }, Outcome::Ok(Answer::Flag(there))) => {
-            CallEffect::Has(value, *there)
+        (Operation::Contains { value, .. }, Outcome::Ok(Answer::Flag(is_present))) => {
+            CallEffect::Contains(value, *is_present)
         }
         (Operation::Members { .. }, Outcome::Ok(Answer::Values(values))) => {
             let mut values: Vec<&Scalar> = values.iter().collect();
             values.sort_unstable();
-            CallEffect::All(values)
+            CallEffect::Members(values)
         }
-        (Operation::Increment { by, .. }, _) => CallEffect::Sum(*by),
+        (Operation::Increment { by, .. }, _) => CallEffect::Increment(*by),
         (Operation::Count { .. }, Outcome::Ok(Answer::Value(Some(Scalar::Int(at))))) => {
-            CallEffect::Stands(*at)
+            CallEffect::Count(*at)
         }
         (Operation::AcquirePermits { permits, .. }, _) if *permits > 0 => {
-            let over = lease_over(call, assume);
-            match over.zip(call.completed) {
-                Some((over, told)) if told.time >= over => CallEffect::Pass(owner, *permits),
-                _ => CallEffect::Hold(owner, *permits),
+            let lease_end = earliest_lease_end(call, assume);
+            match lease_end.zip(call.completed) {
+                Some((lease_end, completion)) if completion.time >= lease_end => {
+                    CallEffect::AcquireExpired(owner, *permits)
+                }
+                _ => CallEffect::Acquire(owner, *permits),
             }
         }
         (Operation::ReleasePermits { permits, .. }, _) if *permits > 0 => {
-            CallEffect::Free(owner, *permits)
+            CallEffect::Release(owner, *permits)
         }
-        _ => match parts(call) {
+        _ => match register_effects(call) {
             parts if parts.is_empty() => return CallEffects::new(),
-            parts => CallEffect::Together(parts),
+            parts => CallEffect::Atomic(parts),
         },
     };
     smallvec![effect]
 }
 
-fn parts(call: &Call) -> MicroOpEffects<'_> {
+fn register_effects(call: &Call) -> MicroOpEffects<'_> {
     match (&call.operation, &call.outcome) {
         (Operation::Read { key }, Outcome::Ok(Answer::Value(seen))) => {
             smallvec![MicroOpEffect::Value(key, seen.as_ref())]
@@ -238,22 +250,23 @@ fn parts(call: &Call) -> MicroOpEffects<'_> {
         }
         (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => micros
             .iter()
-            .flat_map(|micro| micro_parts(micro, true))
+            .flat_map(|micro| micro_op_effects(micro, true))
             .collect(),
         (Operation::Txn { micros }, _) => micros
             .iter()
-            .flat_map(|micro| micro_parts(micro, false))
+            .flat_map(|micro| micro_op_effects(micro, false))
             .collect(),
         _ => MicroOpEffects::new(),
     }
 }
 
-/// A read of nothing finds neither a value nor elements.
-fn micro_parts(micro: &MicroOp, answered: bool) -> MicroOpEffects<'_> {
+/// Returns the effects of one step of a transaction. A read that found nothing has two: it shows
+/// that the key holds no register value, and that it holds no list elements.
+fn micro_op_effects(micro: &MicroOp, has_result: bool) -> MicroOpEffects<'_> {
     match micro {
         MicroOp::Write { key, value } => smallvec![MicroOpEffect::Set(key, value)],
         MicroOp::Append { key, value } => smallvec![MicroOpEffect::Append(key, value)],
-        MicroOp::Read { .. } if !answered => MicroOpEffects::new(),
+        MicroOp::Read { .. } if !has_result => MicroOpEffects::new(),
         MicroOp::Read { key, seen } => match seen {
             ReadObservation::Nothing => smallvec![
                 MicroOpEffect::Value(key, None),
@@ -267,121 +280,131 @@ fn micro_parts(micro: &MicroOp, answered: bool) -> MicroOpEffects<'_> {
     }
 }
 
-pub(super) fn named(call: &Call) -> Vec<&Scalar> {
-    // Whose permits they are does not matter for values.
-    let values = effects(call, &Assumptions::default()).into_iter();
-    values.flat_map(values_of).collect()
+pub(super) fn mentioned_values(call: &Call) -> Vec<&Scalar> {
+    // Any `Assumptions` will do here. `call_effects` needs them only for semaphore operations, and
+    // those mention no values.
+    let values = call_effects(call, &Assumptions::default()).into_iter();
+    values.flat_map(effect_values).collect()
 }
 
-fn values_of(effect: CallEffect<'_>) -> Vec<&Scalar> {
+fn effect_values(effect: CallEffect<'_>) -> Vec<&Scalar> {
     match effect {
         CallEffect::Put(value)
-        | CallEffect::Front(Some(value))
-        | CallEffect::Back(Some(value))
+        | CallEffect::Dequeue(Some(value))
+        | CallEffect::Pop(Some(value))
         | CallEffect::Add(value, _)
         | CallEffect::Remove(value, _)
-        | CallEffect::Has(value, _) => vec![value],
-        CallEffect::All(values) => values,
-        CallEffect::Together(parts) => parts.into_iter().flat_map(needs).collect(),
+        | CallEffect::Contains(value, _) => vec![value],
+        CallEffect::Members(values) => values,
+        CallEffect::Atomic(parts) => parts.into_iter().flat_map(required_values).collect(),
         _ => Vec::new(),
     }
 }
 
-/// The values that must be there, or must not.
-fn needs(part: MicroOpEffect<'_>) -> Vec<&Scalar> {
+/// The values that a read requires to be present or absent.
+fn required_values(part: MicroOpEffect<'_>) -> Vec<&Scalar> {
     match part {
         MicroOpEffect::Value(_, seen) => seen.into_iter().collect(),
-        MicroOpEffect::Other(_, value) => vec![value],
+        MicroOpEffect::Mismatch(_, value) => vec![value],
         MicroOpEffect::List(_, values) => values,
         MicroOpEffect::Set(..) | MicroOpEffect::Append(..) => Vec::new(),
     }
 }
 
-/// What other calls may have done, and between which events. What nobody names or sees can be thought away
-/// together with all that happened to it.
-pub(super) fn possible<'a>(
+/// The effects that calls outside the anomaly may have had, with their event intervals. Effects on
+/// values that the anomaly's calls do not mention are dropped.
+pub(super) fn optional_effects<'a>(
     others: &[&'a Call],
     mut values: BTreeSet<&'a Scalar>,
     assume: &Assumptions,
 ) -> Vec<((u64, u64), CallEffect<'a>)> {
-    let mut left: Vec<((u64, u64), CallEffect<'a>)> = Vec::new();
+    let mut remaining: Vec<((u64, u64), CallEffect<'a>)> = Vec::new();
     for call in others {
-        let each = effects(call, assume);
-        // One of unknown end may take any number of elements, but not more than there are.
+        let each = call_effects(call, assume);
+        // An indeterminate drain may remove any number of elements, but no more than there are calls.
         let times = match call.operation {
             Operation::Drain { .. } if call.is_info() => others.len(),
             _ => 1,
         };
-        let lasted = (call.invoked.index, call.returned().unwrap_or(u64::MAX));
+        let interval = (call.invoked.index, call.returned().unwrap_or(u64::MAX));
         for _ in 0..times {
-            left.extend(each.iter().map(|e| (lasted, e.clone())));
+            remaining.extend(each.iter().map(|e| (interval, e.clone())));
         }
     }
-    let mut kept = Vec::new();
+    let mut relevant = Vec::new();
+    // If a transaction affects a relevant value, the values that it read become relevant, too.
+    // Repeat until no more values are added.
     loop {
-        let before = kept.len();
-        let matters = |(_, effect): &(_, CallEffect<'a>)| match effect {
+        let before = relevant.len();
+        let is_relevant = |(_, effect): &(_, CallEffect<'a>)| match effect {
             CallEffect::Put(value)
-            | CallEffect::Front(Some(value))
-            | CallEffect::Back(Some(value))
+            | CallEffect::Dequeue(Some(value))
+            | CallEffect::Pop(Some(value))
             | CallEffect::Add(value, _)
             | CallEffect::Remove(value, _) => values.contains(value),
-            CallEffect::Sum(_) | CallEffect::Hold(..) | CallEffect::Pass(..) => true,
-            CallEffect::Free(..) | CallEffect::Lapse(..) => true,
-            CallEffect::AnyFront | CallEffect::AnyBack => true,
-            CallEffect::Together(parts) => parts.iter().any(|part| match part {
+            CallEffect::Increment(_) | CallEffect::Acquire(..) | CallEffect::AcquireExpired(..) => {
+                true
+            }
+            CallEffect::Release(..) | CallEffect::Expire(..) => true,
+            CallEffect::DequeueAny | CallEffect::PopAny => true,
+            CallEffect::Atomic(parts) => parts.iter().any(|part| match part {
                 MicroOpEffect::Set(_, value) | MicroOpEffect::Append(_, value) => {
                     values.contains(value)
                 }
                 _ => false,
             }),
-            CallEffect::Front(None) | CallEffect::Back(None) => false,
-            CallEffect::Has(..) | CallEffect::All(_) | CallEffect::Stands(_) => false,
+            CallEffect::Dequeue(None) | CallEffect::Pop(None) => false,
+            CallEffect::Contains(..) | CallEffect::Members(_) | CallEffect::Count(_) => false,
         };
-        let (now, later): (Vec<_>, Vec<_>) = left.into_iter().partition(matters);
+        let (now, later): (Vec<_>, Vec<_>) = remaining.into_iter().partition(is_relevant);
         for (_, effect) in &now {
-            if let CallEffect::Together(_) = effect {
-                values.extend(values_of(effect.clone()));
+            if let CallEffect::Atomic(_) = effect {
+                values.extend(effect_values(effect.clone()));
             }
         }
-        kept.extend(now);
-        left = later;
-        if kept.len() == before {
-            return kept;
+        relevant.extend(now);
+        remaining = later;
+        if relevant.len() == before {
+            return relevant;
         }
     }
 }
 
-/// That the permits of a grant fall back, and the first event at which its lease may be over.
-pub(super) fn lapse<'a>(
+/// The effect by which the lease of the grant `call` expires, with the index of the first event at
+/// which that may have happened; `None` if there is no such expiry.
+pub(super) fn lease_expiry<'a>(
     call: &'a Call,
-    all: &[&Call],
+    calls: &[&Call],
     assume: &Assumptions,
 ) -> Option<(u64, CallEffect<'a>)> {
     let Operation::AcquirePermits { permits, .. } = &call.operation else {
         return None;
     };
-    // Of one that was told too late nothing is left that could fall back.
-    let over = lease_over(call, assume)?;
-    if call.completed.is_some_and(|told| told.time >= over) {
+    // If the lease may have expired before the grant completed, no separate expiry is needed,
+    // because the grant's own effect (`AcquireExpired`) already accounts for it.
+    let lease_end = earliest_lease_end(call, assume)?;
+    if call
+        .completed
+        .is_some_and(|completion| completion.time >= lease_end)
+    {
         return None;
     }
-    let stamps = all
+    let stamps = calls
         .iter()
         .flat_map(|call| [Some(call.invoked), call.completed]);
-    let late = stamps.flatten().filter(|stamp| stamp.time >= over);
+    let late = stamps.flatten().filter(|stamp| stamp.time >= lease_end);
     let from = late.map(|stamp| stamp.index).min()?;
     let owner = if assume.owned { call.process } else { 0 };
-    Some((from, CallEffect::Lapse(owner, *permits)))
+    Some((from, CallEffect::Expire(owner, *permits)))
 }
 
-/// When the lease of a grant may be over at the earliest: a millisecond is for the clocks.
-fn lease_over(call: &Call, assume: &Assumptions) -> Option<u64> {
+/// The earliest time at which a grant's lease may expire, with a millisecond of slack for the clocks.
+fn earliest_lease_end(call: &Call, assume: &Assumptions) -> Option<u64> {
     let Outcome::Ok(Answer::Grant(grant)) = &call.outcome else {
         return None;
     };
     let rate = u128::from(1_000_000_u32.saturating_sub(assume.clock_drift_ppm));
     let least = (u128::from(grant.lease_ms) * rate).saturating_sub(1_000_000);
-    let over = u128::from(call.invoked.time) + least;
-    Some(u64::try_from(over).unwrap_or(u64::MAX))
+    let lease_end = u128::from(call.invoked.time) + least;
+    Some(u64::try_from(lease_end).unwrap_or(u64::MAX))
 }

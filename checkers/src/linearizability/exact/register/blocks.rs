@@ -1,9 +1,9 @@
-//! Decides, event by event, a register whose values are each written at most once.
+//! Checks, event by event, a register whose values are each written at most once.
 //!
-//! Such a value is current during one stretch of time. A write, the reads of its value, the
-//! compare-and-set that replaces it, the reads of the new value and so on form a *block*, in this
-//! order. No other mutator can take effect in between. The register is linearizable exactly if each
-//! block respects real time, and the blocks can be put in an order.
+//! Each value is current during one interval. A write, the reads of its value, the compare-and-set
+//! that replaces it, the reads of the new value and so on form a *block*, in this order. No other
+//! mutator can take effect in between. The register is linearizable if and only if each block
+//! respects real time, and the blocks can be ordered.
 //!
 //! A block must come before another one if one of its operations returned before one of the other
 //! was called. So only two times of a block matter: its first return and its last call. If the
@@ -13,45 +13,50 @@
 //! no backward zone lies inside a forward one: Gibbons & Korach, *Testing shared memories*, SIAM J.
 //! Comput. 26(4), 1997. Compare-and-sets and indeterminate operations are our additions.
 //!
-//! We need neither sorting nor a second pass, since returns come in order: a block's first return
-//! never changes, and its last call can only become the present. A block that grows after its first
-//! return is certainly current from then to now. So the last call of every other block that has
-//! returned must be earlier, which is one comparison with the latest of them. Each event takes
-//! constant time, except for joining blocks (union-find).
+//! The monitor needs neither sorting nor a second pass, since events arrive in order: a block's
+//! first return never changes, and its last call can only move to the current time. If a block gets
+//! a new call after its first return, the block is certainly current from that return until now. So
+//! every other block with a returned operation must have its last call before that return. It is
+//! enough to check the latest of those calls. Each event takes constant time, except for joining
+//! blocks (union-find).
 
 use super::{ABSENT, RegisterStep, ValueId};
 
 const NEVER: u32 = u32::MAX;
 
-/// What is known of a value. `first_ret`, `last_call` and `furthest` describe its block, and are
-/// valid only for the first value of the block.
+/// The union-find node of one register value. A *block* is a chain of values in which each replaced
+/// the previous one by a compare-and-set. The fields `first_ret`, `last_call` and `furthest`
+/// describe the whole block, and are valid only in the node of its first value.
 #[derive(Clone, Copy, Debug)]
 struct ValueBlock {
     /// An earlier value of the block; the value itself if it is the first one.
     parent: ValueId,
     /// Distance from `parent` in the order of the block's values.
     offset: u32,
-    /// Time of the call that writes it; 0 if there is none.
-    written: u32,
+    /// The time of the call that writes the value; 0 if there is none.
+    write_call: u32,
     /// The value that the writing compare-and-set expects; [`ABSENT`] for a plain write.
     from: ValueId,
-    /// Whether this compare-and-set certainly took effect.
+    /// Whether the compare-and-set that writes this value is known to have taken effect.
     linked: bool,
     /// Whether an operation observed the value.
-    needed: bool,
+    observed: bool,
     /// Whether a compare-and-set replaced the value.
-    taken: bool,
+    replaced: bool,
     first_ret: u32,
     last_call: u32,
-    /// The last place in the block's order whose operation has returned.
+    /// The highest position, in the block's order of writes and reads, at which an operation has
+    /// already returned.
     furthest: u32,
 }
 
-/// Monitors a register with unique values. Times are indexes of events plus one.
+/// Monitors a register whose values are each written at most once. The time of an event is its
+/// index plus one.
 #[derive(Debug)]
 pub(crate) struct RegisterMonitor {
-    cells: Vec<ValueBlock>,
-    /// Of the blocks that have returned, the two with the latest last calls.
+    values: Vec<ValueBlock>,
+    /// The two blocks that were most recently extended by a call, each as its first value and the
+    /// time of that call. Only blocks in which an operation has returned are considered.
     latest: [(ValueId, u32); 2],
     unique: bool,
     contradicted: bool,
@@ -59,11 +64,11 @@ pub(crate) struct RegisterMonitor {
 
 impl Default for RegisterMonitor {
     fn default() -> Self {
-        Self::expecting(0)
+        Self::with_capacity(0)
     }
 }
 
-/// The writer of a value comes before its readers.
+/// Whether an operation writes or reads a value. In a block, the writer comes before the readers.
 #[derive(Clone, Copy)]
 enum BlockRole {
     Writer = 0,
@@ -74,87 +79,100 @@ impl RegisterMonitor {
     /// Memory needed for each value, in bytes.
     pub(crate) const VALUE_BYTES: usize = size_of::<ValueBlock>();
 
-    /// Reserves memory for this number of values.
-    pub(crate) fn expecting(values: usize) -> Self {
+    /// Creates a monitor with room for this many values.
+    pub(crate) fn with_capacity(values: usize) -> Self {
         let mut blocks = Self {
-            cells: Vec::with_capacity(values),
+            values: Vec::with_capacity(values),
             latest: [(ABSENT, 0); 2],
             unique: true,
             contradicted: false,
         };
-        blocks.reserve(ABSENT);
-        if let Some(absent) = blocks.cells.get_mut(ABSENT as usize) {
-            (absent.written, absent.first_ret) = (1, 0);
+        blocks.ensure_entry(ABSENT);
+        // The initial value acts like a write that returned before every other event.
+        if let Some(absent) = blocks.values.get_mut(ABSENT as usize) {
+            (absent.write_call, absent.first_ret) = (1, 0);
         }
         blocks
     }
 
-    /// Whether every value was written at most once so far. If not, the decision is meaningless.
-    pub(crate) const fn is_unique(&self) -> bool {
+    /// Whether every value was written at most once so far. If not, the monitor's result is
+    /// meaningless.
+    pub(crate) const fn has_unique_writes(&self) -> bool {
         self.unique
     }
 
-    pub(crate) const fn is_contradicted(&self) -> bool {
+    pub(crate) const fn has_violation(&self) -> bool {
         self.contradicted
     }
 
-    /// Adds a call. `certain` says that the operation takes effect; for a read, it must be true.
-    pub(crate) fn called(&mut self, step: RegisterStep, time: u64, certain: bool) {
+    /// Adds the invocation of a step to the block of its value. `is_certain` says that the
+    /// operation definitely takes effect, and must be true for a read.
+    pub(crate) fn record_call(&mut self, step: RegisterStep, time: u64, is_certain: bool) {
         let time = time as u32;
-        self.reserve(step.leaves().max(step.needs().unwrap_or_default()));
+        self.ensure_entry(
+            step.value_after()
+                .max(step.required_value().unwrap_or_default()),
+        );
         match step {
             RegisterStep::Read(value) => {
-                self.need(value);
-                self.touch(value, BlockRole::Reader, time);
+                self.mark_observed(value);
+                self.add_call_to_block(value, BlockRole::Reader, time);
             }
             RegisterStep::Write(value) => {
-                self.write(value, ABSENT, time);
-                if certain || self.cell(value).needed {
-                    self.touch(value, BlockRole::Writer, time);
+                self.record_write(value, ABSENT, time);
+                // An indeterminate write may never take effect, so it is taken into account only
+                // once some operation has observed its value.
+                if is_certain || self.entry(value).observed {
+                    self.add_call_to_block(value, BlockRole::Writer, time);
                 }
             }
             RegisterStep::Cas(from, to) => {
+                // A compare-and-set that sets the value it expects writes that value a second time,
+                // so the writes are no longer unique.
                 self.unique &= from != to;
-                self.write(to, from, time);
-                if certain || self.cell(to).needed {
-                    self.link(to);
-                    self.touch(to, BlockRole::Writer, time);
+                self.record_write(to, from, time);
+                if is_certain || self.entry(to).observed {
+                    self.link_to_predecessor(to);
+                    self.add_call_to_block(to, BlockRole::Writer, time);
                 }
             }
-            // Blocks cannot express refused compare-and-sets.
+            // This algorithm cannot handle a failed compare-and-set. Clearing `unique` tells the
+            // caller to disregard the monitor's result.
             RegisterStep::Not(_) => self.unique = false,
         }
     }
 
-    pub(crate) fn returned(&mut self, step: RegisterStep, time: u64) {
+    pub(crate) fn record_return(&mut self, step: RegisterStep, time: u64) {
         let time = time as u32;
-        let part = match step {
+        let role = match step {
             RegisterStep::Read(_) | RegisterStep::Not(_) => BlockRole::Reader,
             RegisterStep::Write(_) | RegisterStep::Cas(..) => BlockRole::Writer,
         };
-        let (block, place) = self.place(step.leaves(), part);
-        let cell = self.cell_mut(block);
-        // By now, a plain write must have begun the block.
-        let whole = cell.written > 0 && cell.from == ABSENT;
-        cell.furthest = cell.furthest.max(place);
-        if cell.first_ret == NEVER {
-            cell.first_ret = time;
-            let last_call = cell.last_call;
-            self.note(block, last_call);
+        let (block, position) = self.find_block(step.value_after(), role);
+        let entry = self.entry_mut(block);
+        // Every block must begin with a plain write. It is a violation if an operation of the block
+        // returns before that write has been called.
+        let has_initial_write = entry.write_call > 0 && entry.from == ABSENT;
+        entry.furthest = entry.furthest.max(position);
+        // A block constrains the order of other blocks only once one of its operations has returned.
+        if entry.first_ret == NEVER {
+            entry.first_ret = time;
+            let last_call = entry.last_call;
+            self.update_latest_blocks(block, last_call);
         }
-        self.contradicted |= !whole;
+        self.contradicted |= !has_initial_write;
     }
 
-    fn reserve(&mut self, value: ValueId) {
-        while self.cells.len() <= value as usize {
-            self.cells.push(ValueBlock {
-                parent: self.cells.len() as ValueId,
+    fn ensure_entry(&mut self, value: ValueId) {
+        while self.values.len() <= value as usize {
+            self.values.push(ValueBlock {
+                parent: self.values.len() as ValueId,
                 offset: 0,
-                written: 0,
+                write_call: 0,
                 from: ABSENT,
                 linked: false,
-                needed: false,
-                taken: false,
+                observed: false,
+                replaced: false,
                 first_ret: NEVER,
                 last_call: 0,
                 furthest: 0,
@@ -162,104 +180,117 @@ impl RegisterMonitor {
         }
     }
 
-    fn cell(&self, value: ValueId) -> &ValueBlock {
-        &self.cells[value as usize]
+    fn entry(&self, value: ValueId) -> &ValueBlock {
+        &self.values[value as usize]
     }
 
-    fn cell_mut(&mut self, value: ValueId) -> &mut ValueBlock {
-        &mut self.cells[value as usize]
+    fn entry_mut(&mut self, value: ValueId) -> &mut ValueBlock {
+        &mut self.values[value as usize]
     }
 
-    fn write(&mut self, value: ValueId, from: ValueId, time: u32) {
-        let cell = self.cell_mut(value);
-        let again = cell.written > 0;
-        (cell.written, cell.from) = (time, from);
-        self.unique &= !again;
+    fn record_write(&mut self, value: ValueId, from: ValueId, time: u32) {
+        let entry = self.entry_mut(value);
+        let is_repeated = entry.write_call > 0;
+        (entry.write_call, entry.from) = (time, from);
+        self.unique &= !is_repeated;
     }
 
-    /// Records that the value is observed, so that an indeterminate writer took effect.
-    fn need(&mut self, value: ValueId) {
-        let cell = self.cell_mut(value);
-        if !std::mem::replace(&mut cell.needed, true) {
-            // The call of an indeterminate writer counts from now on: nothing here has returned yet.
-            cell.last_call = cell.last_call.max(cell.written);
-            self.link(value);
+    /// Records that the value was observed, which proves that its writer took effect.
+    fn mark_observed(&mut self, value: ValueId) {
+        let entry = self.entry_mut(value);
+        if !std::mem::replace(&mut entry.observed, true) {
+            // If the writer was indeterminate, its call was ignored so far, so record it now. This
+            // cannot conflict with another block, because no operation on the value has returned
+            // yet.
+            entry.last_call = entry.last_call.max(entry.write_call);
+            self.link_to_predecessor(value);
         }
     }
 
-    /// If a compare-and-set writes the value, it took effect: joins the value to the block of the
-    /// expected one, whose writer must have taken effect, too.
-    fn link(&mut self, value: ValueId) {
+    /// Records that the compare-and-set that writes `value`, if there is one, took effect, and
+    /// merges `value` into the block of the value that it replaced. That replaced value must have
+    /// been written too, so the same is done for it, and so on along the chain.
+    fn link_to_predecessor(&mut self, value: ValueId) {
         let mut value = value;
         while let &ValueBlock {
             from,
             linked: false,
             ..
-        } = self.cell(value)
+        } = self.entry(value)
             && from != ABSENT
         {
-            self.cell_mut(value).linked = true;
-            let (block, place) = self.place(from, BlockRole::Writer);
-            // Two operations replaced the same value, or they depend on each other.
-            self.contradicted |= std::mem::replace(&mut self.cell_mut(from).taken, true);
+            self.entry_mut(value).linked = true;
+            let (block, position) = self.find_block(from, BlockRole::Writer);
+            // It is a violation if two compare-and-sets replaced one value, or if they form a cycle.
+            self.contradicted |= std::mem::replace(&mut self.entry_mut(from).replaced, true);
             if block == value {
                 self.contradicted = true;
                 return;
             }
-            let joined = *self.cell(value);
-            let cell = self.cell_mut(value);
-            (cell.parent, cell.offset) = (block, place / 2 + 1);
-            let cell = self.cell_mut(block);
-            // Nothing in the joined part can have returned: it had no first write.
-            cell.last_call = cell.last_call.max(joined.last_call);
-            self.cell_mut(from).needed = true;
+            let joined = *self.entry(value);
+            let entry = self.entry_mut(value);
+            (entry.parent, entry.offset) = (block, position / 2 + 1);
+            let entry = self.entry_mut(block);
+            // Only the time of the last call needs to be merged. The absorbed block did not start
+            // with a plain write, so none of its operations can have returned without a violation.
+            entry.last_call = entry.last_call.max(joined.last_call);
+            self.entry_mut(from).observed = true;
             value = from;
         }
     }
 
-    /// The first value of the block (with path compression), and the operation's place in it.
-    fn place(&mut self, value: ValueId, part: BlockRole) -> (ValueId, u32) {
+    /// Returns the first value of the block, and the operation's position in the block.
+    fn find_block(&mut self, value: ValueId, role: BlockRole) -> (ValueId, u32) {
         let (mut first, mut distance) = (value, 0);
-        while self.cell(first).parent != first {
-            distance += self.cell(first).offset;
-            first = self.cell(first).parent;
+        while self.entry(first).parent != first {
+            distance += self.entry(first).offset;
+            first = self.entry(first).parent;
         }
-        let (mut at, mut left) = (value, distance);
-        while self.cell(at).parent != at {
-            let cell = self.cell_mut(at);
-            let (next, step) = (cell.parent, cell.offset);
-            (cell.parent, cell.offset) = (first, left);
-            left -= step;
-            at = next;
+        // Path compression: point every value on the path directly at the first one.
+        let (mut current, mut remaining) = (value, distance);
+        while self.entry(current).parent != current {
+            let entry = self.entry_mut(current);
+            let (next, step) = (entry.parent, entry.offset);
+            (entry.parent, entry.offset) = (first, remaining);
+            remaining -= step;
+            current = next;
         }
-        (first, 2 * distance + part as u32)
+        // Each value has two positions: its writer, then its readers.
+        (first, 2 * distance + role as u32)
     }
 
     /// Adds the call of an operation that takes effect to its block.
-    fn touch(&mut self, value: ValueId, part: BlockRole, now: u32) {
-        let (block, place) = self.place(value, part);
-        let cell = self.cell_mut(block);
-        let late = cell.furthest > place;
-        cell.last_call = now;
-        let first_ret = cell.first_ret;
-        self.contradicted |= late;
+    fn add_call_to_block(&mut self, value: ValueId, role: BlockRole, now: u32) {
+        let (block, position) = self.find_block(value, role);
+        let entry = self.entry_mut(block);
+        // It is a violation if an operation that must come later in the block has already returned
+        // before this call.
+        let is_out_of_order = entry.furthest > position;
+        // Events arrive in order, so this call is the block's latest.
+        entry.last_call = now;
+        let first_ret = entry.first_ret;
+        self.contradicted |= is_out_of_order;
         if first_ret != NEVER {
-            let [(latest, one), (_, other)] = self.latest;
-            let others = if latest == block { other } else { one };
+            // This block's values must be current from its first return until now. So it is a
+            // violation if another block, in which an operation has returned, had its last call in
+            // that interval.
+            let [(latest, first), (_, second)] = self.latest;
+            let others = if latest == block { second } else { first };
             self.contradicted |= others > first_ret;
-            self.note(block, now);
+            self.update_latest_blocks(block, now);
         }
     }
 
-    /// Updates the two blocks with the latest last calls.
-    fn note(&mut self, block: ValueId, last_call: u32) {
-        let [one, other] = &mut self.latest;
-        if one.0 == block {
-            one.1 = one.1.max(last_call);
-        } else if last_call > one.1 {
-            *other = std::mem::replace(one, (block, last_call));
-        } else if last_call > other.1 {
-            *other = (block, last_call);
+    /// Updates `self.latest`, the two blocks whose last calls are the most recent, given that the
+    /// last call of `block` was at time `last_call`.
+    fn update_latest_blocks(&mut self, block: ValueId, last_call: u32) {
+        let [first, second] = &mut self.latest;
+        if first.0 == block {
+            first.1 = first.1.max(last_call);
+        } else if last_call > first.1 {
+            *second = std::mem::replace(first, (block, last_call));
+        } else if last_call > second.1 {
+            *second = (block, last_call);
         }
     }
 }

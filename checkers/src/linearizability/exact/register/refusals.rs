@@ -1,12 +1,17 @@
-//! Finds places for refused compare-and-sets in the order of a register's blocks.
+//! Extends a linearization of a register with linearization points for its failed compare-and-sets.
 //!
-//! That the [blocks](super::blocks) can be put in an order is not enough for them: each needs an
-//! instant at which the register did not hold the expected value. This algorithm creates one order
-//! of the blocks (a forward zone at its first return, a backward one at its last call, or after the
-//! forward zone in which that lies), and each refusal gets the first place in it that fits. If
-//! there is none, an indeterminate mutator whose value was not read may have replaced the value
-//! between two blocks. Otherwise another order of the blocks may have a place: then a search must
-//! decide.
+//! A compare-and-set fails if the register does not hold the expected value; the code calls this a
+//! *refusal*. So it is not enough that the [blocks](super::blocks) can be ordered: each failed
+//! compare-and-set needs an instant at which the register held another value.
+//!
+//! This algorithm tries only one order of the blocks. A block with a forward zone is placed at its
+//! first return. A block with a backward zone is placed at its last call, or after the forward zone
+//! that contains that call.
+//!
+//! Each failed compare-and-set then gets the first position that fits. If there is none, the
+//! expected value may have been replaced between two blocks by an *unobserved mutator*: an
+//! indeterminate write or compare-and-set whose value was never read. If that does not work either,
+//! another order of the blocks might, so a search must decide.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -14,26 +19,29 @@ use std::collections::{BinaryHeap, VecDeque};
 use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::Call;
 
-use super::{ABSENT, RegisterCallStep, ValueId, needed};
-use crate::graph::{JaggedArray, positions};
+use super::{ABSENT, RegisterCallStep, ValueId, needed_values};
+use crate::graph::{JaggedArray, positions_in_order};
 
 const NEVER: u64 = u64::MAX;
 
-/// Returns the calls in an order with a place for every refusal, or `None` if none was found. The
-/// entries must have unique values and a linearization.
-pub(super) fn order<'a>(
+/// Returns a linearization of `entries` that also includes the failed compare-and-sets in
+/// `refused`, or `None` if none was found. `entries` must be linearizable, and must write each
+/// value at most once.
+pub(super) fn linearize_with_refusals<'a>(
     entries: &[RegisterCallStep<'a>],
     refused: &[(ValueId, &'a Call)],
 ) -> Option<Vec<&'a Call>> {
-    let needed = needed(entries.iter().map(|entry| &entry.op));
+    let needed = needed_values(entries.iter().map(|entry| &entry.op));
     let is_kept = |entry: &&RegisterCallStep<'_>| {
-        let set = entry.op.step.sets();
+        let set = entry.op.step.written_value();
         entry.op.ret.is_some() || set.is_some_and(|value| needed.contains(&value))
     };
     let kept: Vec<RegisterCallStep<'a>> = entries.iter().filter(is_kept).copied().collect();
-    let sequence = BlockPlacement::new(&kept)?.sequence(&kept);
-    let spares = SpareMutators::of(entries, &kept, refused);
-    let mut slots = slots(&sequence, refused, spares)?.into_iter().peekable();
+    let sequence = BlockPlacement::new(&kept)?.sort_entries(&kept);
+    let unobserved = UnobservedMutators::new(entries, &kept, refused);
+    let mut slots = place_refusals(&sequence, refused, unobserved)?
+        .into_iter()
+        .peekable();
     let mut order = Vec::new();
     for at in 0..=sequence.len() {
         while let Some((_, call)) = slots.next_if(|(slot, _)| *slot == at) {
@@ -44,29 +52,36 @@ pub(super) fn order<'a>(
     Some(order)
 }
 
-/// The place of each value: the first value of its block, and the distance from that.
+/// Maps each register value to its block (a chain of values linked by compare-and-sets) and to its
+/// position in that chain.
 struct BlockPlacement {
-    stands: Vec<(usize, u32)>,
-    /// The first return and the last call of each block, plus one, at the first value of the block.
+    offsets: Vec<(usize, u32)>,
+    /// The times (event index plus one) of each block's first return and last call, indexed by the
+    /// block's first value.
     zones: Vec<(u64, u64)>,
 }
 
 impl BlockPlacement {
     fn new(entries: &[RegisterCallStep<'_>]) -> Option<Self> {
-        let leaves = |entry: &RegisterCallStep<'_>| entry.op.step.leaves();
+        let leaves = |entry: &RegisterCallStep<'_>| entry.op.step.value_after();
         let largest = entries.iter().map(leaves).max().unwrap_or_default() as usize;
-        let mut from = vec![None; largest + 1];
+        let mut expected_by = vec![None; largest + 1];
         for entry in entries {
-            if let (Some(to), Some(expected)) = (entry.op.step.sets(), entry.op.step.needs()) {
-                *from.get_mut(to as usize)? = Some(expected as usize);
+            if let (Some(to), Some(expected)) = (
+                entry.op.step.written_value(),
+                entry.op.step.required_value(),
+            ) {
+                *expected_by.get_mut(to as usize)? = Some(expected as usize);
             }
         }
-        let mut stands: Vec<Option<(usize, u32)>> = vec![None; from.len()];
-        for value in 0..from.len() {
+        let mut offsets: Vec<Option<(usize, u32)>> = vec![None; expected_by.len()];
+        // Follow each chain of compare-and-sets back to its plain write. The entries are
+        // linearizable, so the chains have no cycles.
+        for value in 0..expected_by.len() {
             let (mut chain, mut at) = (Vec::new(), value);
             let (first, mut distance) = loop {
-                match (stands.get(at)?, from.get(at)?) {
-                    (Some(known), _) => break *known,
+                match (offsets.get(at)?, expected_by.get(at)?) {
+                    (Some(offset), _) => break *offset,
                     (None, None) => break (at, 0),
                     (None, Some(before)) => {
                         chain.push(at);
@@ -74,17 +89,17 @@ impl BlockPlacement {
                     }
                 }
             };
-            *stands.get_mut(at)? = Some((first, distance));
+            *offsets.get_mut(at)? = Some((first, distance));
             for value in chain.into_iter().rev() {
                 distance += 1;
-                *stands.get_mut(value)? = Some((first, distance));
+                *offsets.get_mut(value)? = Some((first, distance));
             }
         }
-        let stands: Vec<_> = stands.into_iter().collect::<Option<_>>()?;
-        let mut zones = vec![(NEVER, 0); stands.len()];
+        let offsets: Vec<_> = offsets.into_iter().collect::<Option<_>>()?;
+        let mut zones = vec![(NEVER, 0); offsets.len()];
         *zones.get_mut(ABSENT as usize)? = (0, 0);
         for entry in entries {
-            let (first, _) = *stands.get(leaves(entry) as usize)?;
+            let (first, _) = *offsets.get(leaves(entry) as usize)?;
             let (first_ret, last_call) = zones.get_mut(first)?;
             *first_ret = entry
                 .op
@@ -92,211 +107,255 @@ impl BlockPlacement {
                 .map_or(*first_ret, |ret| (ret + 1).min(*first_ret));
             *last_call = (entry.op.call + 1).max(*last_call);
         }
-        Some(Self { stands, zones })
+        Some(Self { offsets, zones })
     }
 
-    /// Sorts the entries by block, and in it by the order of values, each after its writer.
-    fn sequence<'e, 'a>(
+    /// Sorts the entries by block, and within a block by the order of its values. The writer of a
+    /// value comes before its readers.
+    fn sort_entries<'e, 'a>(
         &self,
         entries: &'e [RegisterCallStep<'a>],
     ) -> Vec<&'e RegisterCallStep<'a>> {
-        let points = self.points();
-        let mut values: Vec<u32> = (0..points.len() as u32).collect();
-        values.sort_unstable_by_key(|value| points.get(*value as usize));
-        let ranks = positions(&values, values.len() as u32);
+        let sort_keys = self.sort_keys();
+        let mut values: Vec<u32> = (0..sort_keys.len() as u32).collect();
+        values.sort_unstable_by_key(|value| sort_keys.get(*value as usize));
+        let ranks = positions_in_order(&values, values.len() as u32);
         let group = |entry: &RegisterCallStep<'_>| {
-            let rank = ranks.get(entry.op.step.leaves() as usize);
-            2 * rank.copied().unwrap_or_default() + u32::from(entry.op.step.sets().is_none())
+            let rank = ranks.get(entry.op.step.value_after() as usize);
+            // Each value has two groups: its writer, then its readers.
+            2 * rank.copied().unwrap_or_default()
+                + u32::from(entry.op.step.written_value().is_none())
         };
         let grouped = entries.iter().map(|entry| (group(entry), entry));
-        JaggedArray::sorted(2 * ranks.len() as u32, grouped).into_items()
+        JaggedArray::from_row_items(2 * ranks.len() as u32, grouped).into_items()
     }
 
-    /// The sort key of each value: the time of its block, the block, and the place in it.
-    fn points(&self) -> Vec<(u64, usize, u32)> {
+    /// Returns a sort key for each value, which consists of the time at which its block is placed,
+    /// the block's id, and the value's position in the block.
+    fn sort_keys(&self) -> Vec<(u64, usize, u32)> {
         let zones = self.zones.iter().copied();
         let mut forward: Vec<(u64, u64)> = zones.filter(|(first, last)| first < last).collect();
         forward.sort_unstable();
-        let point = |(first_ret, last_call): (u64, u64)| {
+        let time_of = |(first_ret, last_call): (u64, u64)| {
             if first_ret < last_call {
                 return first_ret;
             }
             let before = forward.partition_point(|(first, _)| *first < last_call);
-            let around = before.checked_sub(1).and_then(|at| forward.get(at));
-            around.map_or(last_call, |(_, last)| last_call.max(*last))
+            // A block cannot take effect while another block's value must be current. If this
+            // block's time falls into such an interval (a forward zone), move it to the interval's
+            // end.
+            let enclosing = before.checked_sub(1).and_then(|at| forward.get(at));
+            enclosing.map_or(last_call, |(_, last)| last_call.max(*last))
         };
-        let stands = self.stands.iter().map(|&(first, distance)| {
+        let offsets = self.offsets.iter().map(|&(first, distance)| {
             let zone = self.zones.get(first).copied().unwrap_or_default();
-            (point(zone), first, distance)
+            (time_of(zone), first, distance)
         });
-        stands.collect()
+        offsets.collect()
     }
 }
 
-/// Indeterminate writes and compare-and-sets that no answer depends on. Each can replace one value.
-struct SpareMutators<'a> {
+/// Indeterminate writes and compare-and-sets that no result depends on. Each can be used once to
+/// overwrite a value, and so explain why a compare-and-set that expected this value failed.
+struct UnobservedMutators<'a> {
     /// Writes, in the order of invocation.
     writes: VecDeque<&'a Call>,
     /// The first compare-and-set that expects each value.
-    swaps: FxHashMap<ValueId, &'a Call>,
+    by_expected_value: FxHashMap<ValueId, &'a Call>,
 }
 
-impl<'a> SpareMutators<'a> {
-    /// Takes them from the entries that are not in `kept`.
-    fn of(
+impl<'a> UnobservedMutators<'a> {
+    /// Collects the operations that are in `entries` but not in `kept`, that is, those that the
+    /// linearization does not need.
+    fn new(
         entries: &[RegisterCallStep<'a>],
         kept: &[RegisterCallStep<'a>],
         refused: &[(ValueId, &'a Call)],
     ) -> Self {
-        let asked: FxHashSet<ValueId> = refused.iter().map(|(value, _)| *value).collect();
-        let mut spares = Self {
+        let refused_values: FxHashSet<ValueId> = refused.iter().map(|(value, _)| *value).collect();
+        let mut unobserved = Self {
             writes: VecDeque::new(),
-            swaps: FxHashMap::default(),
+            by_expected_value: FxHashMap::default(),
         };
-        // Both are in the order of invocation.
+        // `entries` and `kept` are both in the order of invocation, so one pass matches them up.
         let mut kept = kept.iter().peekable();
         for entry in entries {
-            let is_kept = kept.next_if(|kept| kept.is(entry)).is_some();
-            if is_kept || asked.contains(&entry.op.step.leaves()) {
+            let is_kept = kept.next_if(|kept| kept.is_same_call(entry)).is_some();
+            // Skip an operation that writes a value which some failed compare-and-set expected.
+            // Applying it could mean that this compare-and-set should have succeeded.
+            if is_kept || refused_values.contains(&entry.op.step.value_after()) {
                 continue;
             }
-            match entry.op.step.needs() {
-                None => spares.writes.push_back(entry.call),
-                Some(value) => drop(spares.swaps.entry(value).or_insert(entry.call)),
+            match entry.op.step.required_value() {
+                None => unobserved.writes.push_back(entry.call),
+                Some(value) => drop(
+                    unobserved
+                        .by_expected_value
+                        .entry(value)
+                        .or_insert(entry.call),
+                ),
             }
         }
-        spares
+        unobserved
     }
 
-    /// Takes one that was called before the given time and can replace `value`.
-    fn take(&mut self, value: ValueId, before: u64) -> Option<&'a Call> {
-        let in_time = |call: &&Call| call.invoked.index < before;
-        if let Some(call) = self.swaps.get(&value).filter(|call| in_time(call)) {
+    /// Removes and returns an unused indeterminate operation that can overwrite `value`, and that
+    /// was invoked before the event with index `deadline`.
+    fn take_overwriter(&mut self, value: ValueId, deadline: u64) -> Option<&'a Call> {
+        let is_in_time = |call: &&Call| call.invoked.index < deadline;
+        if let Some(call) = self
+            .by_expected_value
+            .get(&value)
+            .filter(|call| is_in_time(call))
+        {
             return Some(call);
         }
-        self.writes.front().filter(|call| in_time(call))?;
+        self.writes.front().filter(|call| is_in_time(call))?;
         self.writes.pop_front()
     }
 }
 
-/// A refusal, and the place in the sequence before which it takes effect.
+/// A failed compare-and-set, with the position in the linearization before which it takes effect.
 struct RefusalSlot<'a> {
     at: usize,
     call: &'a Call,
-    /// Whether a spare mutator must replace the value first.
-    needs_spare: bool,
+    /// Whether an indeterminate operation must first overwrite the expected value to explain why
+    /// this call failed.
+    needs_overwrite: bool,
 }
 
-/// The place of each refusal and of each spare mutator, in order; `None` if one has no place.
-fn slots<'a>(
+/// Finds a position in `sequence` for each failed compare-and-set, and for each indeterminate write
+/// that is needed to explain such a failure. Returns these calls sorted by position, or `None` if
+/// one of them fits nowhere.
+fn place_refusals<'a>(
     sequence: &[&RegisterCallStep<'a>],
     refused: &[(ValueId, &'a Call)],
-    spares: SpareMutators<'a>,
+    unobserved: UnobservedMutators<'a>,
 ) -> Option<Vec<(usize, &'a Call)>> {
-    let ends = from_the_end(sequence, NEVER, |entry, ret, _| {
+    let earliest_returns = scan_backward(sequence, NEVER, |entry, ret, _| {
         entry.op.ret.unwrap_or(NEVER).min(ret)
     });
     let mut latest = 0;
-    let begins: Vec<u64> = sequence
+    let latest_calls: Vec<u64> = sequence
         .iter()
         .map(|entry| {
             latest = entry.op.call.max(latest);
             latest
         })
         .collect();
-    // For each place, the next one at which the register holds another value.
-    let gone = from_the_end(sequence, sequence.len() + 1, |entry, gone, at| {
-        if there(sequence, at) == entry.op.step.leaves() {
-            gone
+    // Maps each position to the next position at which the register holds a different value.
+    let next_change = scan_backward(sequence, sequence.len() + 1, |entry, next_change, at| {
+        if value_before(sequence, at) == entry.op.step.value_after() {
+            next_change
         } else {
             at + 1
         }
     });
-    let (mut found, mut open, mut floor) = (Vec::new(), BinaryHeap::new(), 0);
+    let (mut placed, mut pending, mut lower_bound) = (Vec::new(), BinaryHeap::new(), 0);
     for &(value, call) in refused {
         let (called, ret) = (call.invoked.index, call.returned()?);
-        while let Some(&Reverse((_, slot))) = open.peek().filter(|Reverse((end, _))| *end < called)
+        // Failed compare-and-sets must respect real time among themselves too: this one must follow
+        // those that returned before its call.
+        while let Some(&Reverse((_, slot))) =
+            pending.peek().filter(|Reverse((end, _))| *end < called)
         {
-            floor = floor.max(slot);
-            open.pop();
+            lower_bound = lower_bound.max(slot);
+            pending.pop();
         }
-        let mut at = ends.partition_point(|end| *end < called).max(floor);
-        if there(sequence, at) == value {
-            at = gone.get(at).copied().unwrap_or(sequence.len() + 1);
+        // The failed compare-and-set must follow every operation that returned before its call.
+        let mut at = earliest_returns
+            .partition_point(|end| *end < called)
+            .max(lower_bound);
+        if value_before(sequence, at) == value {
+            at = next_change.get(at).copied().unwrap_or(sequence.len() + 1);
         }
-        let last = begins.partition_point(|begin| *begin <= ret);
-        // Between this block and the next one, there may be time for a spare mutator.
-        let needs_spare = at > last;
-        if needs_spare {
+        // The failed compare-and-set must precede every operation that was called after its return.
+        let last = latest_calls.partition_point(|begin| *begin <= ret);
+        // If the register holds the expected value at every allowed position, the failure can only
+        // be explained by an indeterminate operation that overwrote the value after its last use.
+        let needs_overwrite = at > last;
+        if needs_overwrite {
             at -= 1;
-            let next = sequence.get(at).and_then(|entry| entry.op.step.needs());
+            let next = sequence
+                .get(at)
+                .and_then(|entry| entry.op.step.required_value());
+            // The overwrite cannot happen inside a block, where the next operation still needs the
+            // value.
             if at > last || next == Some(value) {
                 return None;
             }
         }
-        open.push(Reverse((ret, at)));
-        found.push(RefusalSlot {
+        pending.push(Reverse((ret, at)));
+        placed.push(RefusalSlot {
             at,
             call,
-            needs_spare,
+            needs_overwrite,
         });
     }
-    found.sort_by_key(|slot| slot.at);
-    with_spares(sequence, &ends, &found, spares)
+    placed.sort_by_key(|slot| slot.at);
+    insert_overwriters(sequence, &earliest_returns, &placed, unobserved)
 }
 
-/// Adds a spare mutator before the first refusal that needs one at each place, if it was called.
-fn with_spares<'a>(
+/// Inserts the indeterminate operations that overwrite expected values. At each position, one is
+/// inserted before the first failed compare-and-set that needs it. Returns `None` if no suitable
+/// operation was invoked early enough.
+fn insert_overwriters<'a>(
     sequence: &[&RegisterCallStep<'a>],
-    ends: &[u64],
-    found: &[RefusalSlot<'a>],
-    mut spares: SpareMutators<'a>,
+    earliest_returns: &[u64],
+    placed: &[RefusalSlot<'a>],
+    mut unobserved: UnobservedMutators<'a>,
 ) -> Option<Vec<(usize, &'a Call)>> {
-    // The deadline of each spare mutator, and the refusal that it precedes.
-    let mut due: Vec<(u64, usize)> = Vec::new();
+    // Each entry stands for one required overwrite. It holds the event before which the overwrite
+    // must be invoked, and the index in `placed` of the failed compare-and-set that needs it.
+    let mut deadlines: Vec<(u64, usize)> = Vec::new();
     let mut first = 0;
-    for group in found.chunk_by(|a, b| a.at == b.at) {
-        if let Some(at) = group.iter().position(|slot| slot.needs_spare) {
+    for group in placed.chunk_by(|a, b| a.at == b.at) {
+        if let Some(at) = group.iter().position(|slot| slot.needs_overwrite) {
             let after = group.iter().skip(at);
             let rets = after.filter_map(|slot| slot.call.returned());
-            let next = group.first().and_then(|slot| ends.get(slot.at)).copied();
-            due.push((rets.chain(next).min().unwrap_or(NEVER), first + at));
+            let next = group
+                .first()
+                .and_then(|slot| earliest_returns.get(slot.at))
+                .copied();
+            deadlines.push((rets.chain(next).min().unwrap_or(NEVER), first + at));
         }
         first += group.len();
     }
-    due.sort_unstable();
+    // Serve the earliest deadline first, since mutators are assigned in the order of their
+    // invocation.
+    deadlines.sort_unstable();
     let mut used: FxHashMap<usize, &Call> = FxHashMap::default();
-    for (end, at) in due {
-        let value = there(sequence, found.get(at)?.at);
-        used.insert(at, spares.take(value, end)?);
+    for (end, at) in deadlines {
+        let value = value_before(sequence, placed.get(at)?.at);
+        used.insert(at, unobserved.take_overwriter(value, end)?);
     }
-    let slots = found.iter().enumerate().flat_map(|(at, slot)| {
-        let spare = used.get(&at).copied();
-        let calls = spare.into_iter().chain([slot.call]);
+    let slots = placed.iter().enumerate().flat_map(|(at, slot)| {
+        let overwriter = used.get(&at).copied();
+        let calls = overwriter.into_iter().chain([slot.call]);
         calls.map(|call| (slot.at, call))
     });
     Some(slots.collect())
 }
 
-/// The value that the register holds before place `at`.
-fn there(sequence: &[&RegisterCallStep<'_>], at: usize) -> ValueId {
+/// The value that the register holds before position `at`.
+fn value_before(sequence: &[&RegisterCallStep<'_>], at: usize) -> ValueId {
     let before = at.checked_sub(1).and_then(|at| sequence.get(at));
-    before.map_or(ABSENT, |entry| entry.op.step.leaves())
+    before.map_or(ABSENT, |entry| entry.op.step.value_after())
 }
 
 /// Folds the sequence from its end, and returns the result at each position.
-fn from_the_end<T: Copy>(
+fn scan_backward<T: Copy>(
     sequence: &[&RegisterCallStep<'_>],
-    last: T,
-    next: impl Fn(&RegisterCallStep<'_>, T, usize) -> T,
+    initial: T,
+    combine: impl Fn(&RegisterCallStep<'_>, T, usize) -> T,
 ) -> Vec<T> {
-    let mut after = last;
-    let mut all: Vec<T> = (sequence.iter().enumerate().rev())
+    let mut after = initial;
+    let mut results: Vec<T> = (sequence.iter().enumerate().rev())
         .map(|(at, entry)| {
-            after = next(entry, after, at);
+            after = combine(entry, after, at);
             after
         })
         .collect();
-    all.reverse();
-    all
+    results.reverse();
+    results
 }

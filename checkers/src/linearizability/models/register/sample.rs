@@ -16,35 +16,39 @@ impl Lcg {
     }
 }
 
-/// A history with unique values, of whose answers about `wrong` percent are wrong.
-pub(crate) fn unique(
+/// Generates a history with unique values, in which about `wrong_percent` of the results are wrong.
+pub(crate) fn random_history(
     seed: u64,
-    operations: u64,
-    width: u64,
-    wrong: u64,
+    op_count: u64,
+    time_spread: u64,
+    wrong_percent: u64,
 ) -> Vec<TimedStep<RegisterStep>> {
     let mut lcg = Lcg(seed);
-    let (unknown, cas) = ([0, 10, 40][lcg.below(3) as usize], lcg.below(80));
+    let (indeterminate_percent, cas) = ([0, 10, 40][lcg.below(3) as usize], lcg.below(80));
     let mut drafts = Vec::new();
-    for id in 0..operations {
+    for id in 0..op_count {
         let instant = id * 4 + lcg.below(4);
-        let call = instant.saturating_sub(lcg.below(width));
-        let ret = instant + 1 + lcg.below(width);
-        let lost = lcg.below(100) < unknown;
-        drafts.push((instant, call, (!lost).then_some(ret)));
+        let call = instant.saturating_sub(lcg.below(time_spread));
+        let ret = instant + 1 + lcg.below(time_spread);
+        let is_indeterminate = lcg.below(100) < indeterminate_percent;
+        drafts.push((instant, call, (!is_indeterminate).then_some(ret)));
     }
     drafts.sort_unstable();
     let (mut state, mut values, mut ops) = (ABSENT, 0, Vec::new());
     for (id, (_, call, ret)) in drafts.into_iter().enumerate() {
         let any = lcg.below(values + 1) as ValueId;
-        let seen = if lcg.below(100) < wrong { any } else { state };
-        let (reads, takes) = (lcg.below(100) < 55, lcg.below(100) < cas);
-        let step = match (reads, takes && seen != ABSENT) {
+        let seen = if lcg.below(100) < wrong_percent {
+            any
+        } else {
+            state
+        };
+        let (is_read, is_cas) = (lcg.below(100) < 55, lcg.below(100) < cas);
+        let step = match (is_read, is_cas && seen != ABSENT) {
             (true, _) => RegisterStep::Read(seen),
-            (false, takes) => {
+            (false, is_cas) => {
                 values += 1;
                 let value = values as ValueId;
-                if takes {
+                if is_cas {
                     RegisterStep::Cas(seen, value)
                 } else {
                     RegisterStep::Write(value)
@@ -52,11 +56,11 @@ pub(crate) fn unique(
             }
         };
         if ret.is_some() || lcg.below(2) == 0 {
-            state = step.leaves();
+            state = step.value_after();
         }
         let stamp = |time: u64| time * 100 + id as u64;
         let ret = ret.map(|ret| stamp(ret) + 50);
-        if ret.is_some() || step.sets().is_some() {
+        if ret.is_some() || step.written_value().is_some() {
             let call = stamp(call);
             ops.push(TimedStep {
                 call,
@@ -70,16 +74,16 @@ pub(crate) fn unique(
     ops
 }
 
-/// The same history with only `values` different values.
-pub(crate) fn crowded(
+/// Maps the values of a history onto only `value_count` distinct ones.
+pub(crate) fn with_repeated_values(
     ops: Vec<TimedStep<RegisterStep>>,
-    values: ValueId,
+    value_count: ValueId,
 ) -> Vec<TimedStep<RegisterStep>> {
     let fold = |value: ValueId| {
         if value == ABSENT {
             ABSENT
         } else {
-            1 + value % values
+            1 + value % value_count
         }
     };
     ops.into_iter()

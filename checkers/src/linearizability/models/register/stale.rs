@@ -1,20 +1,22 @@
-//! Explains contradictions that two values of a register suffice for.
+//! Explains violations that involve only two values of a register.
 //!
-//! The rules look at the history up to the return of `last`, the first operation without a place in
-//! any linearization. It needs the value *old*. Each rule is sound by itself:
+//! The rules look at the history up to the return of `last`, the first operation without a
+//! linearization point. That operation requires the register to hold a value that we call *old*.
+//! Each rule is sound on its own:
 //!
-//! * **settled**: after some event, *old* cannot become current again. Either it is the initial
-//!   absence, or all its writes had returned, or it has one writer and an operation that had
-//!   returned found or wrote it (a value that is written once is current during one stretch of
-//!   time).
+//! * **retired**: after some event, *old* cannot become current again. That holds from the start
+//!   if *old* is the initial, absent value. Otherwise it holds once all writes of *old* have
+//!   returned. If *old* has only one writer, it holds once any operation that read or wrote it
+//!   has returned, because such a value is current during a single interval.
 //! * **superseded**: an operation between that event and the call of `last` had another value. So
-//!   *old* was gone for good when `last` began.
+//!   *old* had been replaced for good when `last` was called.
 //! * **inversion**: *old* and *new* have one writer each. An operation with *new* began after *old*
-//!   was settled, so *old* came first; but *new* was current before `last` was called.
+//!   was retired, so *old* came first; but *new* was current before `last` was called.
 //! * **fork**: two compare-and-sets succeeded on the same version.
 //!
-//! Superseded and inversion are the 2-cycles of zones in Gibbons & Korach, *Testing shared
-//! memories*, SIAM J. Comput. 26(4), 1997.
+//! The rules *superseded* and *inversion* detect two values that must each precede the other. These
+//! are the 2-cycles of zones in Gibbons & Korach, *Testing shared memories*, SIAM J. Comput. 26(4),
+//! 1997.
 
 use rustc_hash::FxHashMap;
 use tribunal_results::{Answer, Call, Operation, Outcome};
@@ -24,73 +26,76 @@ use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain;
 use crate::linearizability::exact::register::{ABSENT, RegisterCallStep, RegisterStep, ValueId};
 
-/// An explanation with more calls than this explains little.
+/// The maximum number of calls in an explanation. A longer one would not help the reader.
 const CALLS_MAX: usize = 8;
 
-/// Why `last` has no place after `prefix`, all calls before it returned; `None` without a rule.
-pub(super) fn explain<'a>(
+/// Explains why `last` contradicts `prefix`, the calls before its return. `None` if no rule applies.
+pub(super) fn explain_stale_value<'a>(
     name: &str,
     prefix: &[RegisterCallStep<'a>],
     last: &RegisterCallStep<'a>,
 ) -> Option<AnomalyFinding<'a>> {
-    let old = last.op.step.needs()?;
-    let scene = StaleValueCase {
+    let old = last.op.step.required_value()?;
+    let case = StaleValueCase {
         name,
         prefix,
         last,
         old,
         writers: prefix
             .iter()
-            .filter(|e| e.op.step.sets() == Some(old) && !e.is(last))
+            .filter(|e| e.op.step.written_value() == Some(old) && !e.is_same_call(last))
             .collect(),
     };
     let by_rule = || {
-        scene
-            .fork()
-            .or_else(|| scene.superseded())
-            .or_else(|| scene.inversion())
-            .filter(|found| found.calls.len() <= CALLS_MAX)
+        case.explain_fork()
+            .or_else(|| case.explain_superseded())
+            .or_else(|| case.explain_inversion())
+            .filter(|finding| finding.calls.len() <= CALLS_MAX)
     };
-    match scene.once() {
+    // Choose the shorter explanation. If the stale value was written several times, the rules in
+    // this module list all of those writes, so a counterexample made of the most recent calls is
+    // usually shorter.
+    match case.is_written_once() {
         true => by_rule(),
-        false => isolated(name, prefix, last).or_else(by_rule),
+        false => explain_by_window(name, prefix, last).or_else(by_rule),
     }
 }
 
-/// A few calls that no order explains, whatever others did meanwhile.
-pub(super) fn isolated<'a>(
+/// Explains a violation by a few recent calls that have no valid order, regardless of other calls.
+pub(super) fn explain_by_window<'a>(
     name: &str,
     prefix: &[RegisterCallStep<'a>],
     last: &RegisterCallStep<'a>,
 ) -> Option<AnomalyFinding<'a>> {
-    let calls = window::contradiction(prefix, last)?;
-    let sentence = match (calls.as_slice(), last.op.step.needs()) {
+    let calls = window::find_local_counterexample(prefix, last)?;
+    let sentence = match (calls.as_slice(), last.op.step.required_value()) {
         ([newer, _], Some(old)) if newer.op.ret < Some(last.op.call) => {
-            let scene = StaleValueCase {
+            let case = StaleValueCase {
                 name,
                 prefix,
                 last,
                 old,
                 writers: Vec::new(),
             };
-            let (after, old) = (scene.after(newer), found(last.call));
-            format!("{after}, and nobody was writing {old} in between")
+            let stale_read = case.describe_staleness(newer);
+            let old = format_observed_value(last.call);
+            format!("{stale_read}, and no client was writing {old} in between")
         }
         _ => format!(
-            "{}, {}, whatever others wrote",
-            explain::done(last.call),
-            explain::impossible_in_any_order(calls.len(), name),
+            "{call_and_result}, {which_is_impossible}, regardless of other writes",
+            call_and_result = explain::describe_result(last.call),
+            which_is_impossible = explain::no_valid_order_clause(calls.len(), name),
         ),
     };
     Some(AnomalyFinding {
-        name: anomaly(last),
+        name: anomaly_name(last),
         sentence,
         calls: calls.iter().map(|entry| entry.call).collect(),
         remarks: Vec::new(),
     })
 }
 
-const fn anomaly(last: &RegisterCallStep<'_>) -> &'static str {
+const fn anomaly_name(last: &RegisterCallStep<'_>) -> &'static str {
     match last.op.step {
         RegisterStep::Read(_) => "stale-read",
         _ => "not-linearizable",
@@ -105,35 +110,38 @@ struct StaleValueCase<'s, 'a> {
     writers: Vec<&'s RegisterCallStep<'a>>,
 }
 
-/// When a value was settled: from then on, it cannot become current again.
+/// The point after which a value cannot become current again.
 struct ValueRetirement<'s, 'a> {
-    /// Time of the event; `None` if it is before all others.
+    /// The time after which the value cannot become current again; `None` if that holds from the
+    /// start of the history.
     after: Option<u64>,
-    /// The operation that proves it.
-    shown_by: Option<&'s RegisterCallStep<'a>>,
+    /// The operation whose return proves that the value cannot become current again.
+    witness: Option<&'s RegisterCallStep<'a>>,
 }
 
 impl<'s, 'a> StaleValueCase<'s, 'a> {
-    /// Whether *old* was written at most once.
-    fn once(&self) -> bool {
+    /// Whether the stale value (`old`) was written at most once.
+    fn is_written_once(&self) -> bool {
         self.old == ABSENT || self.writers.len() == 1
     }
 
-    fn settled(&self) -> Option<ValueRetirement<'s, 'a>> {
+    fn find_retirement(&self) -> Option<ValueRetirement<'s, 'a>> {
         if self.old == ABSENT {
             return Some(ValueRetirement {
                 after: None,
-                shown_by: None,
+                witness: None,
             });
         }
-        let step_has =
-            |step: RegisterStep| step.needs() == Some(self.old) || step.sets() == Some(self.old);
-        let shown_by: &RegisterCallStep<'a> = if self.once() {
-            let has = self
+        let involves_old = |step: RegisterStep| {
+            step.required_value() == Some(self.old) || step.written_value() == Some(self.old)
+        };
+        let witness: &RegisterCallStep<'a> = if self.is_written_once() {
+            let involved = self
                 .prefix
                 .iter()
-                .filter(|e| step_has(e.op.step) && !e.is(self.last));
-            has.filter(|e| e.op.ret.is_some())
+                .filter(|e| involves_old(e.op.step) && !e.is_same_call(self.last));
+            involved
+                .filter(|e| e.op.ret.is_some())
                 .min_by_key(|e| e.op.ret)?
         } else if self.writers.iter().all(|e| e.op.ret.is_some()) {
             self.writers.iter().max_by_key(|e| e.op.ret)?
@@ -141,68 +149,84 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
             return None;
         };
         Some(ValueRetirement {
-            after: shown_by.op.ret,
-            shown_by: Some(shown_by),
+            after: witness.op.ret,
+            witness: Some(witness),
         })
     }
 
-    fn fork(&self) -> Option<AnomalyFinding<'a>> {
+    fn explain_fork(&self) -> Option<AnomalyFinding<'a>> {
         let RegisterStep::Cas(from, to) = self.last.op.step else {
             return None;
         };
-        if from == to || !self.once() {
+        // Two compare-and-sets cannot both replace one value, unless the value was written again in
+        // between, or the compare-and-set leaves it unchanged.
+        if from == to || !self.is_written_once() {
             return None;
         }
-        let same = |e: &&RegisterCallStep<'a>| {
+        let is_rival = |e: &&RegisterCallStep<'a>| {
             matches!(e.op.step, RegisterStep::Cas(f, _) if f == from) && e.op.ret.is_some()
         };
-        let other = self.prefix.iter().filter(same).find(|e| !e.is(self.last))?;
-        let old = found(self.last.call);
+        let other = self
+            .prefix
+            .iter()
+            .filter(is_rival)
+            .find(|e| !e.is_same_call(self.last))?;
+        let old = format_observed_value(self.last.call);
         let sentence = format!(
-            "{} although {} too: both found {old}, which was written only once",
-            explain::acknowledged(self.last.call),
-            explain::acknowledged(other.call),
+            "{one_cas_succeeded} although {another_succeeded} too: both replaced the value {old}, which was written only once",
+            one_cas_succeeded = explain::describe_ack(self.last.call),
+            another_succeeded = explain::describe_ack(other.call),
         );
-        Some(self.contradiction(sentence, &[other]))
+        Some(self.build_finding(sentence, &[other]))
     }
 
-    fn superseded(&self) -> Option<AnomalyFinding<'a>> {
-        let settled = self.settled()?;
-        let between = |e: &&RegisterCallStep<'a>| {
+    fn explain_superseded(&self) -> Option<AnomalyFinding<'a>> {
+        let settled = self.find_retirement()?;
+        let is_between = |e: &&RegisterCallStep<'a>| {
+            // Look for an operation that proves that the stale value was replaced. It must be
+            // called after that value can no longer be written, and must return before `last` is
+            // called.
             settled.after.is_none_or(|after| e.op.call > after)
                 && e.op.ret.is_some_and(|ret| ret < self.last.op.call)
-                && e.op.step.leaves() != self.old
+                && e.op.step.value_after() != self.old
         };
-        // An acknowledged write is the clearest evidence, then the latest operation.
-        let rank = |e: &&RegisterCallStep<'a>| (e.op.step.sets().is_some(), e.op.ret);
-        let newer = self.prefix.iter().filter(between).max_by_key(rank)?;
+        // Prefer an acknowledged write to a read, since it is clearer evidence. Among equals,
+        // prefer the latest.
+        let rank = |e: &&RegisterCallStep<'a>| (e.op.step.written_value().is_some(), e.op.ret);
+        let newer = self.prefix.iter().filter(is_between).max_by_key(rank)?;
         let mut calls: Vec<&RegisterCallStep<'a>> = vec![newer];
-        calls.extend(settled.shown_by);
-        if newer.op.step.sets().is_none() {
-            calls.extend(self.only_writer(newer.op.step.leaves()));
+        calls.extend(settled.witness);
+        if newer.op.step.written_value().is_none() {
+            calls.extend(self.only_writer(newer.op.step.value_after()));
         }
-        Some(self.contradiction(self.after(newer), &calls))
+        Some(self.build_finding(self.describe_staleness(newer), &calls))
     }
 
-    fn inversion(&self) -> Option<AnomalyFinding<'a>> {
-        let settled = self.settled().filter(|_| self.once())?;
-        let shown = settled.shown_by?;
+    fn explain_inversion(&self) -> Option<AnomalyFinding<'a>> {
+        let settled = self.find_retirement().filter(|_| self.is_written_once())?;
+        let shown = settled.witness?;
         let (after, called) = (settled.after?, self.last.op.call);
         let conflict = self
-            .zones()
+            .single_writer_zones()
             .into_iter()
             .filter(|zone| zone.first.op.ret.is_some_and(|ret| ret < called))
             .filter(|zone| zone.latest.op.call > after)
             .max_by_key(|zone| (zone.first.op.ret, zone.value))?;
         let calls = [shown, conflict.latest, conflict.first, conflict.writer];
-        Some(self.contradiction(self.after(conflict.first), &calls))
+        Some(self.build_finding(self.describe_staleness(conflict.first), &calls))
     }
 
-    /// The zones of all values except *old* that have one writer.
-    fn zones(&self) -> Vec<Zone<'s, 'a>> {
+    /// Returns the interval in which each value must have been current, for all values that were
+    /// written exactly once, except the stale value `old`.
+    fn single_writer_zones(&self) -> Vec<Zone<'s, 'a>> {
         let mut zones: FxHashMap<ValueId, Option<Zone<'s, 'a>>> = FxHashMap::default();
         for writer in self.prefix {
-            let Some(value) = writer.op.step.sets().filter(|value| *value != self.old) else {
+            let Some(value) = writer
+                .op
+                .step
+                .written_value()
+                .filter(|value| *value != self.old)
+            else {
                 continue;
             };
             let zone = Zone {
@@ -211,14 +235,20 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
                 first: writer,
                 latest: writer,
             };
-            // A value with a second writer has no zone.
+            // Discard the interval of a value that is written a second time, since such a value can
+            // be current more than once.
             zones
                 .entry(value)
                 .and_modify(|zone| *zone = None)
                 .or_insert(Some(zone));
         }
         for entry in self.prefix.iter().filter(|e| e.op.ret.is_some()) {
-            let Some(Some(zone)) = entry.op.step.needs().and_then(|v| zones.get_mut(&v)) else {
+            let Some(Some(zone)) = entry
+                .op
+                .step
+                .required_value()
+                .and_then(|v| zones.get_mut(&v))
+            else {
                 continue;
             };
             if zone.first.op.ret.is_none_or(|ret| entry.op.ret < Some(ret)) {
@@ -235,44 +265,47 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
         let mut writers = self
             .prefix
             .iter()
-            .filter(|e| e.op.step.sets() == Some(value));
+            .filter(|e| e.op.step.written_value() == Some(value));
         writers.next().filter(|_| writers.next().is_none())
     }
 
-    /// Says what `last` saw after `newer` had replaced it.
-    fn after(&self, newer: &RegisterCallStep<'a>) -> String {
-        let value = left(newer.call);
-        let evidence = if newer.op.step.sets().is_some() {
-            explain::acknowledged(newer.call)
+    /// Describes how `last` saw the old value after `newer` had replaced it.
+    fn describe_staleness(&self, newer: &RegisterCallStep<'a>) -> String {
+        let value = format_resulting_value(newer.call);
+        let evidence = if newer.op.step.written_value().is_some() {
+            explain::describe_ack(newer.call)
         } else {
             format!(
-                "p{} had read {value} at {}{}",
-                newer.call.process,
-                explain::seconds(explain::ended(newer.call)),
-                explain::place(newer.call)
+                "p{process} had read {value} at {time}{node}",
+                process = newer.call.process,
+                time = explain::format_seconds(explain::end_time(newer.call)),
+                node = explain::node_suffix(newer.call)
             )
         };
         match self.last.op.step {
             RegisterStep::Cas(..) => format!(
-                "{}, so it found {}, after {evidence}",
-                explain::acknowledged(self.last.call),
-                found(self.last.call)
+                "{cas_succeeded}, so it found {old}, after {evidence}",
+                cas_succeeded = explain::describe_ack(self.last.call),
+                old = format_observed_value(self.last.call)
             ),
             _ if self.old == ABSENT => {
-                format!("{}, after {evidence}", explain::done(self.last.call))
+                format!(
+                    "{read_and_result}, after {evidence}",
+                    read_and_result = explain::describe_result(self.last.call)
+                )
             }
             _ => format!(
-                "p{} read the old value {} → {} at {}{}, after {evidence}",
-                self.last.call.process,
-                self.name,
-                found(self.last.call),
-                explain::seconds(explain::ended(self.last.call)),
-                explain::place(self.last.call),
+                "p{process} read the old value {key} → {old} at {time}{node}, after {evidence}",
+                process = self.last.call.process,
+                key = self.name,
+                old = format_observed_value(self.last.call),
+                time = explain::format_seconds(explain::end_time(self.last.call)),
+                node = explain::node_suffix(self.last.call),
             ),
         }
     }
 
-    fn contradiction(
+    fn build_finding(
         &self,
         sentence: String,
         others: &[&RegisterCallStep<'a>],
@@ -282,7 +315,7 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
         calls.sort_by_key(|call| call.invoked.index);
         calls.dedup_by_key(|call| call.invoked.index);
         AnomalyFinding {
-            name: anomaly(self.last),
+            name: anomaly_name(self.last),
             sentence,
             calls,
             remarks: Vec::new(),
@@ -290,17 +323,17 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
     }
 }
 
-/// The time during which a value with one writer must have been current (Gibbons & Korach).
+/// The interval in which a value with one writer must have been current (Gibbons & Korach).
 struct Zone<'s, 'a> {
     value: ValueId,
     writer: &'s RegisterCallStep<'a>,
-    /// The first operation with this value to return: the value was current before.
+    /// The first operation with this value to return. The value had become current by that return.
     first: &'s RegisterCallStep<'a>,
-    /// The last operation with this value to be called: it was current at that time or later.
+    /// The last operation with this value to be called. The value was current at or after that call.
     latest: &'s RegisterCallStep<'a>,
 }
 
-fn found(call: &Call) -> String {
+fn format_observed_value(call: &Call) -> String {
     match (&call.operation, &call.outcome) {
         (Operation::Cas { from, .. }, _) => from.to_string(),
         (_, Outcome::Ok(Answer::Value(Some(value)))) => value.to_string(),
@@ -308,9 +341,9 @@ fn found(call: &Call) -> String {
     }
 }
 
-fn left(call: &Call) -> String {
+fn format_resulting_value(call: &Call) -> String {
     match &call.operation {
         Operation::Write { value, .. } | Operation::Cas { to: value, .. } => value.to_string(),
-        _ => found(call),
+        _ => format_observed_value(call),
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `operations` | an example of every operation, and the tests of each that the adapter supports |
-//! | `trial` | the adapter under test, servers that fail in known ways, and tests with nonsense |
+//! | `operations` | an example of every operation, and a check of each supported one |
+//! | `trial` | the adapter under test, the faulty servers, and the check of garbled reads |
 //!
 //! No real system is needed. What matters most is how an adapter reports errors: an operation that
 //! may have arrived must never be reported as failed.
@@ -18,25 +18,27 @@ use std::time::Duration;
 use tribunal_results::{Operation, OperationKind};
 
 use self::AdapterCheckOutcome::{Fault, Pass, Warn};
-use self::operations::changes;
-use self::trial::{AdapterUnderTest, FaultyServer, LATE, ServerBehaviour, fault};
+use self::operations::example_mutations;
+use self::trial::{AdapterUnderTest, FaultyServer, ServerBehaviour, TIMED_OUT, no_response_fault};
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdapterCheckOutcome {
-    /// The adapter is correct; with what was seen.
+    /// The adapter is correct. Holds what was observed.
     Pass(String),
-    /// Runs work, but could be better; with what was seen, and how to improve it.
+    /// Test runs will work with this adapter, but it could be improved. Holds the observation and
+    /// advice.
     Warn(String),
-    /// Verdicts could be wrong, or runs fail; with what was seen, and how to correct it.
+    /// The adapter has a defect that could cause wrong verdicts or failed runs. Holds the
+    /// observation and how to fix the defect.
     Fault(String),
 }
 
-/// One check.
+/// One conformance check and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdapterCheck {
-    /// What is required.
+    /// The requirement that was checked.
     pub name: &'static str,
     /// The result.
     pub mark: AdapterCheckOutcome,
@@ -47,145 +49,169 @@ pub struct AdapterCheck {
 pub struct AdapterTestOptions {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// The timeout of an operation.
+    /// The timeout of each operation that the adapter is asked to perform.
     pub patience: Duration,
-    /// A running server for the adapter alone, if it is to be tested with one, too.
+    /// The address of a real, running server that has no other clients. If set, the adapter is also
+    /// tested against that server.
     pub server: Option<SocketAddr>,
 }
 
 impl AdapterTestOptions {
-    /// Runs every check in order, and passes each result to `each`.
+    /// Runs every check in order, and passes each result to `on_check`.
     ///
     /// # Errors
     /// The adapter cannot be started, or no socket can be opened.
-    pub async fn hold(&self, each: impl FnMut(&AdapterCheck)) -> io::Result<Vec<AdapterCheck>> {
-        self.hold_marked(&[], each).await
+    pub async fn run(&self, on_check: impl FnMut(&AdapterCheck)) -> io::Result<Vec<AdapterCheck>> {
+        self.run_with_env(&[], on_check).await
     }
 
-    /// Like [`hold`](Self::hold), with these variables in the environment of every adapter.
+    /// Like [`run`](Self::run), but adds the variables in `env` to the environment of every adapter
+    /// process.
     ///
     /// # Errors
-    /// As for [`hold`](Self::hold).
-    pub async fn hold_marked(
+    /// As for [`run`](Self::run).
+    pub async fn run_with_env(
         &self,
-        mark: &[(String, String)],
-        each: impl FnMut(&AdapterCheck),
+        env: &[(String, String)],
+        on_check: impl FnMut(&AdapterCheck),
     ) -> io::Result<Vec<AdapterCheck>> {
-        self.hold_declared(mark, &[], each).await
+        self.run_with_operations(env, &[], on_check).await
     }
 
-    /// Like [`hold_marked`](Self::hold_marked), for an adapter that must support these operations.
+    /// Like [`run_with_env`](Self::run_with_env), but also requires the adapter to support every
+    /// kind of operation in `declared`.
     ///
     /// # Errors
-    /// As for [`hold`](Self::hold).
-    pub async fn hold_declared(
+    /// As for [`run`](Self::run).
+    pub async fn run_with_operations(
         &self,
-        mark: &[(String, String)],
+        env: &[(String, String)],
         declared: &[OperationKind],
-        each: impl FnMut(&AdapterCheck),
+        on_check: impl FnMut(&AdapterCheck),
     ) -> io::Result<Vec<AdapterCheck>> {
-        let exam = self;
+        let options = self;
         AdapterTest {
-            exam,
-            mark,
+            options,
+            env,
             declared,
         }
-        .hold(each)
+        .run_all_checks(on_check)
         .await
     }
 }
 
-/// The result of a check. With an error, the check ended early.
+/// The result of a check. `Err` means that the check ended early.
 type AdapterCheckResult = Result<AdapterCheckOutcome, AdapterCheckOutcome>;
 
 impl From<io::Error> for AdapterCheckOutcome {
     fn from(error: io::Error) -> Self {
-        Fault(format!("this could not be tried: {error}"))
+        Fault(format!("the check could not be run: {error}"))
     }
 }
 
 struct AdapterTest<'a> {
-    exam: &'a AdapterTestOptions,
+    options: &'a AdapterTestOptions,
     /// Variables for the environment of every adapter.
-    mark: &'a [(String, String)],
-    /// The operations that the adapter must support. If there are none, all are tried.
+    env: &'a [(String, String)],
+    /// The operations that the adapter must support. If the list is empty, every kind of operation
+    /// is tried.
     declared: &'a [OperationKind],
 }
 
 impl AdapterTest<'_> {
-    async fn hold(&self, mut each: impl FnMut(&AdapterCheck)) -> io::Result<Vec<AdapterCheck>> {
-        // If the adapter cannot be started at all, nothing is checked.
-        drop(self.start(trial::unused_address().await?)?);
+    async fn run_all_checks(
+        &self,
+        mut on_check: impl FnMut(&AdapterCheck),
+    ) -> io::Result<Vec<AdapterCheck>> {
+        // Start the adapter once before the checks: if it cannot be started, the whole test command
+        // returns an error, instead of reporting a failed check.
+        drop(self.start_adapter(trial::unused_address().await?)?);
         let mut checks = Vec::new();
-        let mut note = |name, result: AdapterCheckResult| {
+        let mut report = |name, result: AdapterCheckResult| {
             let mark = result.unwrap_or_else(|mark| mark);
             let check = AdapterCheck { name, mark };
-            each(&check);
+            on_check(&check);
             checks.push(check);
         };
-        note(
-            "answers open, and invoke of what it does not know",
-            self.unknown().await,
+        report(
+            "answers `open` and unknown operations",
+            self.check_unknown_operation().await,
         );
-        let (change, result) = self.silence().await;
-        note("calls an operation without answer `info`", result);
-        // Each check has its own adapter and server; slow starts must not delay others.
+        let (mutation, result) = self.check_silent_server().await;
+        report("reports `info` when the server never answers", result);
+        // Run these checks concurrently, each with its own adapter and server, so that an adapter
+        // that is slow to start does not delay the other checks.
         let (hung_up, nonsense, misread, refused) = tokio::join!(
-            self.broken(&change, ServerBehaviour::HangUp),
-            self.broken(&change, ServerBehaviour::Nonsense),
-            self.misread(),
-            self.refused(&change),
+            self.check_broken_server(&mutation, ServerBehaviour::HangUp),
+            self.check_broken_server(&mutation, ServerBehaviour::Nonsense),
+            self.check_garbled_reads(),
+            self.check_refused_connection(&mutation),
         );
-        note("calls it `info` when the connection breaks", hung_up);
-        note("calls it `info` when the answer is nonsense", nonsense);
-        note(
-            "does so for each of its operations",
-            self.each_operation().await,
+        report("reports `info` when the connection breaks", hung_up);
+        report("reports `info` when the answer is nonsense", nonsense);
+        report(
+            "reports `info` for each of its operations",
+            self.check_each_operation().await,
         );
-        note(
-            "never calls a read `ok` that was answered nonsense",
-            misread,
+        report("never reports `ok` for a garbled read", misread);
+        report("never reports `ok` when no server listens", refused);
+        let (reopened, order, end) = tokio::join!(
+            self.check_reopen(&mutation),
+            self.check_response_order(),
+            self.check_exit_on_eof()
         );
-        note("never says `ok` where nobody listens", refused);
-        let (reopened, order, end) = tokio::join!(self.reopened(&change), self.order(), self.end());
-        note("goes on after close and open", reopened);
-        note("answers in the order of the requests", order);
-        note("ends when its standard input does", end);
-        if let Some(server) = self.exam.server {
-            let served = self.served(server).await;
-            let served = served.map_err(|why| Fault(format!("at {server}, {why}")));
-            note("gets answers from its own server", served);
+        report("still works after `close` and `open`", reopened);
+        report("answers in the order of the requests", order);
+        report("exits when its standard input is closed", end);
+        if let Some(server) = self.options.server {
+            let served = self.check_real_server(server).await;
+            let served = served.map_err(|reason| Fault(format!("at {server}, {reason}")));
+            report("gets answers from its own server", served);
         }
         Ok(checks)
     }
 
-    fn start(&self, address: SocketAddr) -> io::Result<AdapterUnderTest> {
-        AdapterUnderTest::start(&self.exam.command, self.mark, address, self.exam.patience)
+    fn start_adapter(&self, address: SocketAddr) -> io::Result<AdapterUnderTest> {
+        AdapterUnderTest::start(
+            &self.options.command,
+            self.env,
+            address,
+            self.options.patience,
+        )
     }
 
-    /// An adapter that has answered `open`, and its server, which has this behaviour.
-    async fn opened(
+    /// Starts a server with this behaviour and an adapter, and sends `open`. Returns both, and the
+    /// outcome of `open`.
+    async fn connect_to_faulty_server(
         &self,
-        manner: ServerBehaviour,
+        behaviour: ServerBehaviour,
     ) -> Result<(AdapterUnderTest, FaultyServer, AdapterOutcome), AdapterCheckOutcome> {
-        let server = FaultyServer::start(manner).await?;
-        let mut trial = self.start(server.address)?;
-        let answer = trial.open().await.map_err(|why| fault("open", &why))?;
-        Ok((trial, server, answer.ending))
+        let server = FaultyServer::start(behaviour).await?;
+        let mut adapter = self.start_adapter(server.address)?;
+        let response = adapter
+            .open_connection()
+            .await
+            .map_err(|reason| no_response_fault("open", &reason))?;
+        Ok((adapter, server, response.ending))
     }
 
-    async fn unknown(&self) -> AdapterCheckResult {
-        let (mut trial, _server, _) = self.opened(ServerBehaviour::Silent).await?;
-        let answer = trial.ask(&strange("no-such-function")).await;
-        let answer = answer.map_err(|why| fault("invoke of `no-such-function`", &why))?;
-        Ok(match answer.ending {
+    async fn check_unknown_operation(&self) -> AdapterCheckResult {
+        let (mut adapter, _server, _) = self
+            .connect_to_faulty_server(ServerBehaviour::Silent)
+            .await?;
+        let response = adapter
+            .call(&invoke_request_named("no-such-function"))
+            .await;
+        let response = response
+            .map_err(|reason| no_response_fault("invoke of `no-such-function`", &reason))?;
+        Ok(match response.ending {
             AdapterOutcome::Ok => Fault(
-                "invoke of `no-such-function` is answered ok: answer fail with \
-                 \"error\":\"not-supported\" to what it does not know"
+                "the adapter returned ok for `no-such-function`: return fail with \
+                 \"error\":\"not-supported\" for unknown operations"
                     .into(),
             ),
             AdapterOutcome::Info => Warn(
-                "invoke of `no-such-function` is answered info: nothing was sent, so answer fail \
+                "the adapter returned info for `no-such-function`: nothing was sent, so return fail \
                  with \"error\":\"not-supported\""
                     .into(),
             ),
@@ -193,156 +219,177 @@ impl AdapterTest<'_> {
         })
     }
 
-    /// Tests the adapter with a silent server. Also returns an operation that it supports.
-    async fn silence(&self) -> (Operation, AdapterCheckResult) {
-        for change in changes().filter(|it| self.is_tried(it)) {
-            match self.asked(&change, ServerBehaviour::Silent).await {
-                Ok(answer) if is_unsupported(&answer) => {}
-                Ok(answer) => {
-                    let mark = unanswered(&change, &answer, ServerBehaviour::Silent);
-                    return (change, Ok(mark));
+    /// Tests the adapter against a server that never responds. Returns the operation that the later
+    /// checks should use, and this check's result. That operation is the first mutation that the
+    /// adapter supports, or a read if it supports no mutation.
+    async fn check_silent_server(&self) -> (Operation, AdapterCheckResult) {
+        for mutation in example_mutations().filter(|it| self.should_test(it)) {
+            // Use the first mutation that the adapter supports; the later checks reuse it.
+            match self
+                .invoke_on_faulty_server(&mutation, ServerBehaviour::Silent)
+                .await
+            {
+                Ok(response) if is_unsupported(&response) => {}
+                Ok(response) => {
+                    let outcome =
+                        judge_unacknowledged(&mutation, &response, ServerBehaviour::Silent);
+                    return (mutation, Ok(outcome));
                 }
-                Err(mark) => return (change, Err(mark)),
+                Err(outcome) => return (mutation, Err(outcome)),
             }
         }
-        let change = Operation::Read { key: "k1".into() };
-        let mark = "it supports no operation that changes anything: nothing was tried".into();
-        (change, Ok(Warn(mark)))
+        let mutation = Operation::Read { key: "k1".into() };
+        let outcome = "the adapter supports no mutating operation, so nothing was tested".into();
+        (mutation, Ok(Warn(outcome)))
     }
 
-    async fn broken(&self, change: &Operation, manner: ServerBehaviour) -> AdapterCheckResult {
-        let answer = self.asked(change, manner).await?;
-        Ok(unanswered(change, &answer, manner))
+    async fn check_broken_server(
+        &self,
+        mutation: &Operation,
+        behaviour: ServerBehaviour,
+    ) -> AdapterCheckResult {
+        let response = self.invoke_on_faulty_server(mutation, behaviour).await?;
+        Ok(judge_unacknowledged(mutation, &response, behaviour))
     }
 
-    /// The adapter's answer if a server behaves so. Fails if the answer proves nothing.
-    async fn asked(
+    /// Invokes an operation against a faulty server, and returns the adapter's response. Returns
+    /// `Err` with the check's result if there is no response that can be judged.
+    async fn invoke_on_faulty_server(
         &self,
         operation: &Operation,
-        manner: ServerBehaviour,
+        behaviour: ServerBehaviour,
     ) -> Result<AdapterResponse, AdapterCheckOutcome> {
-        let (mut trial, server, opened) = self.opened(manner).await?;
+        let (mut adapter, server, opened) = self.connect_to_faulty_server(behaviour).await?;
         if opened != AdapterOutcome::Ok {
-            return Err(greeting());
+            return Err(greeting_warning());
         }
         let kind = operation.kind();
-        match trial.ask(&AdapterRequest::invoke(operation)).await {
-            Ok(answer)
-                if manner != ServerBehaviour::Silent
-                    && server.heard() == 0
-                    && !is_unsupported(&answer) =>
+        match adapter.call(&AdapterRequest::invoke(operation)).await {
+            // If no byte reached the server, `fail` is correct, so there is nothing to judge.
+            Ok(response)
+                if behaviour != ServerBehaviour::Silent
+                    && server.bytes_received() == 0
+                    && !is_unsupported(&response) =>
             {
                 Err(Warn(
-                    "nothing was sent to the server, so this could not be tried".into(),
+                    "the adapter sent nothing to the server, so this check was skipped".into(),
                 ))
             }
-            Ok(answer) => Ok(answer),
-            Err(why) if why.code == LATE && manner == ServerBehaviour::Silent => {
+            Ok(response) => Ok(response),
+            Err(reason) if reason.code == TIMED_OUT && behaviour == ServerBehaviour::Silent => {
                 Err(Warn(format!(
-                    "{kind} is not answered within timeout_ms: the adapter is killed then, and \
-                     started anew for the next operation; give its requests that time limit"
+                    "no response to {kind} within timeout_ms, so a run would kill and restart the \
+                     adapter; make the adapter apply timeout_ms to its requests"
                 )))
             }
-            Err(why) => Err(fault(kind.name(), &why)),
+            Err(reason) => Err(no_response_fault(kind.name(), &reason)),
         }
     }
 
-    async fn refused(&self, change: &Operation) -> AdapterCheckResult {
-        let mut trial = self.start(trial::unused_address().await?)?;
-        let opened = trial.open().await;
-        let opened = opened.map_err(|why| fault("open where nobody listens", &why))?;
+    async fn check_refused_connection(&self, mutation: &Operation) -> AdapterCheckResult {
+        let mut adapter = self.start_adapter(trial::unused_address().await?)?;
+        let opened = adapter.open_connection().await;
+        let opened =
+            opened.map_err(|reason| no_response_fault("open without a server", &reason))?;
         if opened.ending != AdapterOutcome::Ok {
             return Ok(Pass("open fails".into()));
         }
-        let kind = change.kind();
-        let answer = trial.ask(&AdapterRequest::invoke(change)).await;
-        let answer = answer.map_err(|why| fault(kind.name(), &why))?;
-        Ok(match answer.ending {
+        let kind = mutation.kind();
+        let response = adapter.call(&AdapterRequest::invoke(mutation)).await;
+        let response = response.map_err(|reason| no_response_fault(kind.name(), &reason))?;
+        Ok(match response.ending {
             AdapterOutcome::Ok => Fault(format!(
-                "{kind} is answered ok although nobody listens: only the system's own answer is ok"
+                "{kind} returned ok although no server listens: return ok only after the server \
+                 has acknowledged the operation"
             )),
             ending => Pass(format!("{ending:?}").to_lowercase()),
         })
     }
 
-    async fn reopened(&self, change: &Operation) -> AdapterCheckResult {
+    async fn check_reopen(&self, mutation: &Operation) -> AdapterCheckResult {
         let server = FaultyServer::start(ServerBehaviour::HangUp).await?;
-        let mut trial = self.start(server.address)?;
-        for turn in ["the first turn", "the second turn"] {
-            let asked = async {
-                trial.open().await?;
-                trial.ask(&AdapterRequest::invoke(change)).await?;
-                trial.ask(&AdapterRequest::Close).await
+        let mut adapter = self.start_adapter(server.address)?;
+        for turn in ["the first connection", "the second connection"] {
+            let exchange = async {
+                adapter.open_connection().await?;
+                adapter.call(&AdapterRequest::invoke(mutation)).await?;
+                adapter.call(&AdapterRequest::Close).await
             };
-            let answer = asked.await.map_err(|why| fault(turn, &why))?;
-            if answer.ending != AdapterOutcome::Ok {
-                let ending = format!("{:?}", answer.ending).to_lowercase();
+            let response = exchange
+                .await
+                .map_err(|reason| no_response_fault(turn, &reason))?;
+            if response.ending != AdapterOutcome::Ok {
+                let ending = format!("{:?}", response.ending).to_lowercase();
                 return Err(Warn(format!(
-                    "close is answered {ending}, so a new process is started for the next client: \
-                     let close succeed whatever became of the connection"
+                    "`close` returned {ending}, so each new client needs a new adapter process: \
+                     make `close` return ok even if the connection is broken"
                 )));
             }
         }
-        Ok(Pass("twice".into()))
+        Ok(Pass("opened and closed twice".into()))
     }
 
-    async fn order(&self) -> AdapterCheckResult {
-        let (mut trial, _server, _) = self.opened(ServerBehaviour::HangUp).await?;
-        let requests = [1, 2, 3].map(|n| strange(&format!("no-such-function-{n}")));
-        let answered = trial.ask_all(&requests).await;
-        answered.map_err(|why| fault("three requests at once", &why))?;
-        Ok(Pass("three at once".into()))
+    async fn check_response_order(&self) -> AdapterCheckResult {
+        let (mut adapter, _server, _) = self
+            .connect_to_faulty_server(ServerBehaviour::HangUp)
+            .await?;
+        let requests = [1, 2, 3].map(|n| invoke_request_named(&format!("no-such-function-{n}")));
+        let answered = adapter.call_all(&requests).await;
+        answered.map_err(|reason| no_response_fault("three pipelined requests", &reason))?;
+        Ok(Pass("three pipelined requests".into()))
     }
 
-    async fn end(&self) -> AdapterCheckResult {
+    async fn check_exit_on_eof(&self) -> AdapterCheckResult {
         let server = FaultyServer::start(ServerBehaviour::Silent).await?;
-        Ok(match self.start(server.address)?.hang_up().await {
-            true => Pass("it ended".into()),
+        Ok(match self.start_adapter(server.address)?.exits_after_stdin_closes().await {
+            true => Pass("the adapter exited".into()),
             false => Warn(
-                "it still runs 2 s after its standard input was closed: end at the end of input, \
-                 so that nothing is left when the controller is killed"
+                "the adapter still runs 2 s after its standard input was closed: exit at the end of input, \
+                 so that no process is left when the controller is killed"
                     .into(),
             ),
         })
     }
 }
 
-fn strange(f: &str) -> AdapterRequest {
+fn invoke_request_named(function: &str) -> AdapterRequest {
     AdapterRequest::Invoke {
-        f: f.into(),
+        f: function.into(),
         key: Some("k1".into()),
         value: serde_json::Value::Null,
     }
 }
 
-/// The result if the adapter waits for a greeting when it opens, since these servers send none.
-fn greeting() -> AdapterCheckOutcome {
+/// The warning for an adapter whose `open` waits for a server greeting, which the test servers
+/// never send.
+fn greeting_warning() -> AdapterCheckOutcome {
     Warn(
-        "open waits for more than a connection, so this could not be tried; make sure by yourself \
+        "this check was skipped, because `open` waits for a server greeting; verify by hand \
          that an operation which may have arrived is never `fail`"
             .into(),
     )
 }
 
-fn is_unsupported(answer: &AdapterResponse) -> bool {
-    answer.ending == AdapterOutcome::Fail && answer.reason().code == "not-supported"
+fn is_unsupported(response: &AdapterResponse) -> bool {
+    response.ending == AdapterOutcome::Fail && response.reason().code == "not-supported"
 }
 
-/// The result for a change that the server received, but did not acknowledge.
-fn unanswered(
-    change: &Operation,
-    answer: &AdapterResponse,
-    manner: ServerBehaviour,
+/// Judges the response to a mutation that the server received but did not acknowledge.
+fn judge_unacknowledged(
+    mutation: &Operation,
+    response: &AdapterResponse,
+    behaviour: ServerBehaviour,
 ) -> AdapterCheckOutcome {
-    let (kind, what) = (change.kind(), manner.words());
-    match answer.ending {
+    let (kind, situation) = (mutation.kind(), behaviour.description());
+    match response.ending {
         AdapterOutcome::Info => Pass(format!("{kind}: info")),
         AdapterOutcome::Fail => Fault(format!(
-            "{kind} is answered fail although {what}: it may have arrived, and take effect later. \
-             Answer info to every error after sending; a false fail makes false violations"
+            "{kind} returned fail although {situation}: the request may have arrived, and may take effect later. \
+             Return info for every error after sending; wrongly returning fail makes checkers \
+             report false violations"
         )),
         AdapterOutcome::Ok => Fault(format!(
-            "{kind} is answered ok although {what}: answer ok only to what the system has \
+            "{kind} returned ok although {situation}: return ok only for operations that the system has \
              acknowledged"
         )),
     }

@@ -1,4 +1,4 @@
-//! An example of every operation, and the tests of each one that an adapter supports.
+//! An example of every operation, and a check of each one that the adapter supports.
 
 use std::net::SocketAddr;
 
@@ -6,17 +6,19 @@ use serde_json::{Value as Json, json};
 use tribunal_results::{Answer, LockGrant, MicroOp, Operation, Outcome, Scalar, TableStep};
 
 use super::AdapterCheckOutcome::{self, Fault, Pass, Warn};
-use super::trial::{AdapterUnderTest, FaultyServer, ServerBehaviour, fault};
-use super::{AdapterCheckResult, AdapterTest, greeting, is_unsupported, unanswered};
+use super::trial::{AdapterUnderTest, FaultyServer, ServerBehaviour, no_response_fault};
+use super::{
+    AdapterCheckResult, AdapterTest, greeting_warning, is_unsupported, judge_unacknowledged,
+};
 use crate::custom::adapter::message::{AdapterOutcome, AdapterRequest};
 
 const KEY: &str = "k1";
 const VALUE: Scalar = Scalar::Int(5);
 
-/// Sequences of operations that a server answers with `ok`, if it supports them and has no other
-/// clients. The first of each changes an object; the others depend on it.
+/// Returns sequences of operations that must all succeed on a server that supports them and has no
+/// other clients. The first operation of a sequence sets up the state that the others depend on.
 #[rustfmt::skip]
-fn sequences() -> Vec<Vec<Operation>> {
+fn example_sequences() -> Vec<Vec<Operation>> {
     use Operation as Op;
     let key = || Scalar::from(KEY);
     let custom = |name: &str, value: Json| Op::Custom { name: name.into(), value };
@@ -51,16 +53,16 @@ fn sequences() -> Vec<Vec<Operation>> {
     ]
 }
 
-/// The operations that change an object, and need no earlier one.
-pub(super) fn changes() -> impl Iterator<Item = Operation> {
-    let first = sequences()
+/// Returns the example operations that mutate state and need no earlier operation to set them up.
+pub(super) fn example_mutations() -> impl Iterator<Item = Operation> {
+    let first = example_sequences()
         .into_iter()
         .filter_map(|it| it.into_iter().next());
-    first.filter(has_effect)
+    first.filter(is_mutation)
 }
 
-/// Whether it would be wrong to answer `fail` when the request may have arrived.
-fn has_effect(operation: &Operation) -> bool {
+/// Whether the operation changes state, so that `fail` is wrong once the request may have arrived.
+fn is_mutation(operation: &Operation) -> bool {
     match operation {
         Operation::Custom { name, .. } => {
             ["send", "commit-offsets", "delete"].contains(&name.as_str())
@@ -71,106 +73,120 @@ fn has_effect(operation: &Operation) -> bool {
     }
 }
 
-fn name_of(operation: &Operation) -> &str {
+fn operation_name(operation: &Operation) -> &str {
     match operation {
         Operation::Custom { name, .. } => name,
         other => other.kind().name(),
     }
 }
 
-fn listed(operations: &[Operation]) -> String {
+fn join_names(operations: &[Operation]) -> String {
     let mut names: Vec<&str> = Vec::new();
-    for name in operations.iter().map(name_of) {
+    for name in operations.iter().map(operation_name) {
         names.extend((!names.contains(&name)).then_some(name));
     }
     names.join(", ")
 }
 
 impl AdapterTest<'_> {
-    pub(super) fn is_tried(&self, operation: &Operation) -> bool {
+    pub(super) fn should_test(&self, operation: &Operation) -> bool {
         self.declared.is_empty() || self.declared.contains(&operation.kind())
     }
 
-    /// Fails if a declared operation is not among those that the adapter took.
-    fn require_declared(&self, taken: &[Operation]) -> Result<(), String> {
+    /// Returns an error if the adapter was declared to support a kind of operation that is missing
+    /// from `supported`.
+    fn check_declared_supported(&self, supported: &[Operation]) -> Result<(), String> {
         let mut declared = self.declared.iter();
-        match declared.find(|kind| taken.iter().all(|it| it.kind() != **kind)) {
+        match declared.find(|kind| supported.iter().all(|it| it.kind() != **kind)) {
             Some(kind) => Err(format!(
-                "{kind} is declared, but answered with not-supported"
+                "{kind} is a declared operation, but the adapter returned not-supported"
             )),
             None => Ok(()),
         }
     }
 
-    /// Requests every operation from a server that hangs up. Each has error handling of its own.
-    pub(super) async fn each_operation(&self) -> AdapterCheckResult {
+    /// Invokes every kind of operation against a server that closes the connection without
+    /// responding, since an adapter may handle errors differently for each kind.
+    pub(super) async fn check_each_operation(&self) -> AdapterCheckResult {
         let server = FaultyServer::start(ServerBehaviour::HangUp).await?;
-        let mut adapter = self.start(server.address)?;
+        let mut adapter = self.start_adapter(server.address)?;
         let (mut supported, mut sent) = (Vec::new(), Vec::new());
-        for operation in sequences()
+        for operation in example_sequences()
             .concat()
             .into_iter()
-            .filter(|it| self.is_tried(it))
+            .filter(|it| self.should_test(it))
         {
-            let name = name_of(&operation);
-            let opened = adapter.open().await.map_err(|why| fault("open", &why))?;
+            let name = operation_name(&operation);
+            let opened = adapter
+                .open_connection()
+                .await
+                .map_err(|reason| no_response_fault("open", &reason))?;
             if opened.ending != AdapterOutcome::Ok {
-                return Err(greeting());
+                return Err(greeting_warning());
             }
-            let heard = server.heard();
-            let answer = adapter.ask(&AdapterRequest::invoke(&operation)).await;
-            let is_sent = server.heard() > heard;
+            // The server's byte count shows whether the adapter sent this operation.
+            let received_before = server.bytes_received();
+            let answer = adapter.call(&AdapterRequest::invoke(&operation)).await;
+            let is_sent = server.bytes_received() > received_before;
             let closed = match &answer {
-                Ok(_) => adapter.ask(&AdapterRequest::Close).await.is_ok(),
-                // Nobody said that the adapter knows this operation.
+                Ok(_) => adapter.call(&AdapterRequest::Close).await.is_ok(),
+                // The operation was not declared, so the adapter need not handle it.
                 Err(_) if self.declared.is_empty() => false,
-                Err(why) => return Err(fault(name, why)),
+                Err(reason) => return Err(no_response_fault(name, reason)),
             };
             if !closed {
-                adapter = self.start(server.address)?;
+                adapter = self.start_adapter(server.address)?;
             }
             let Some(answer) = answer.ok().filter(|it| !is_unsupported(it)) else {
                 continue;
             };
+            // Judge only mutations that reached the server. For reads, and for requests that were
+            // never sent, `fail` is a correct outcome.
             if is_sent
-                && has_effect(&operation)
-                && let wrong @ Fault(_) = unanswered(&operation, &answer, ServerBehaviour::HangUp)
+                && is_mutation(&operation)
+                && let wrong @ Fault(_) =
+                    judge_unacknowledged(&operation, &answer, ServerBehaviour::HangUp)
             {
                 return Err(wrong);
             }
             sent.extend(is_sent.then(|| operation.clone()));
             supported.push(operation);
         }
-        self.require_declared(&supported).map_err(Fault)?;
+        self.check_declared_supported(&supported).map_err(Fault)?;
         Ok(match sent.as_slice() {
-            [] => Warn("nothing was sent to the server, so this could not be tried".into()),
-            sent => Pass(listed(sent)),
+            [] => Warn("the adapter sent nothing to the server, so this check was skipped".into()),
+            sent => Pass(join_names(sent)),
         })
     }
 
-    /// Requests all that the adapter supports from a running server without other clients.
-    pub(super) async fn served(&self, server: SocketAddr) -> Result<AdapterCheckOutcome, String> {
-        let mut adapter = self.start(server).map_err(|e| e.to_string())?;
-        ask(&mut adapter, None).await?;
+    /// Invokes every supported operation against a running server without other clients.
+    pub(super) async fn check_real_server(
+        &self,
+        server: SocketAddr,
+    ) -> Result<AdapterCheckOutcome, String> {
+        let mut adapter = self.start_adapter(server).map_err(|e| e.to_string())?;
+        call_expecting_ok(&mut adapter, None).await?;
         let mut answered = Vec::new();
-        for sequence in sequences() {
+        for sequence in example_sequences() {
             let mut last = Answer::Done;
-            for (at, mut operation) in sequence.iter().cloned().enumerate() {
-                let has_token = continue_from(&last, &mut operation);
-                let answer = if has_token && self.is_tried(&operation) {
-                    ask(&mut adapter, Some(&operation)).await?
+            for (index, mut operation) in sequence.iter().cloned().enumerate() {
+                let has_token = apply_earlier_grant(&last, &mut operation);
+                let answer = if has_token && self.should_test(&operation) {
+                    call_expecting_ok(&mut adapter, Some(&operation)).await?
                 } else {
                     None
                 };
                 let answer = match answer {
                     Some(answer) => answer,
-                    None if at == 0 => break,
+                    // The first operation is unsupported. Skip the whole sequence, since its other
+                    // operations depend on the first.
+                    None if index == 0 => break,
                     None => continue,
                 };
-                if !shows_value(&operation, &answer) {
+                if !sees_written_value(&operation, &answer) {
                     return Err(format!(
-                        "after {} was answered ok, {operation} says {answer}: nobody else should \
-                         have changed it",
+                        "{} succeeded, but then {operation} returned {answer}; check the adapter, and \
+                         that no other client uses the server",
                         sequence[0]
                     ));
                 }
@@ -181,15 +197,15 @@ impl AdapterTest<'_> {
             }
         }
         Ok(match answered.as_slice() {
-            [] => Warn("the adapter supports nothing that was tried".into()),
-            answered => Pass(format!("{}: ok", listed(answered))),
+            [] => Warn("the adapter supports none of the tested operations".into()),
+            answered => Pass(format!("{}: ok", join_names(answered))),
         })
     }
 }
 
-/// Puts the ticket or the token of an earlier answer into an operation. Returns false if it needs a
-/// token and there is none.
-fn continue_from(earlier: &Answer, operation: &mut Operation) -> bool {
+/// Copies the lock ticket or lock token from `earlier`, the result of an earlier operation, into
+/// `operation`. Returns false if `operation` needs a fencing token that `earlier` does not contain.
+fn apply_earlier_grant(earlier: &Answer, operation: &mut Operation) -> bool {
     match (earlier, operation) {
         (Answer::Ticket(given), Operation::Acquire { ticket, .. }) => *ticket = Some(*given),
         (
@@ -210,8 +226,9 @@ fn continue_from(earlier: &Answer, operation: &mut Operation) -> bool {
     true
 }
 
-/// Whether a read of a register or a set shows what its sequence has just written.
-fn shows_value(operation: &Operation, answer: &Answer) -> bool {
+/// Whether a read of a register or set returned the value that was written earlier in the same
+/// example sequence. Returns true if `operation` is not such a read.
+fn sees_written_value(operation: &Operation, answer: &Answer) -> bool {
     match (operation, answer) {
         (Operation::Read { .. }, Answer::Value(value)) => *value == Some(VALUE),
         (Operation::Members { .. }, Answer::Values(values)) => values.contains(&VALUE),
@@ -219,24 +236,24 @@ fn shows_value(operation: &Operation, answer: &Answer) -> bool {
     }
 }
 
-/// Requests an operation, or opens a connection if there is none. Returns `None` if the adapter
-/// does not support the operation. Any answer but `ok` is an error.
-async fn ask(
-    trial: &mut AdapterUnderTest,
+/// Invokes `operation` and returns its result, or sends `open` if `operation` is `None`. Returns
+/// `None` for `open` and for unsupported operations. Any other response than `ok` is an error.
+async fn call_expecting_ok(
+    adapter: &mut AdapterUnderTest,
     operation: Option<&Operation>,
 ) -> Result<Option<Answer>, String> {
-    let what = operation.map_or("open", name_of);
+    let name = operation.map_or("open", operation_name);
     let answered = match operation {
-        Some(operation) => trial.ask(&AdapterRequest::invoke(operation)).await,
-        None => trial.open().await,
+        Some(operation) => adapter.call(&AdapterRequest::invoke(operation)).await,
+        None => adapter.open_connection().await,
     };
-    let answer = answered.map_err(|why| match fault(what, &why) {
+    let answer = answered.map_err(|error| match no_response_fault(name, &error) {
         Fault(text) | Pass(text) | Warn(text) => text,
     })?;
     let Some(operation) = operation else {
         return match answer.ending {
             AdapterOutcome::Ok => Ok(None),
-            _ => Err(format!("open is answered {}", answer.reason())),
+            _ => Err(format!("open failed: {}", answer.reason())),
         };
     };
     if is_unsupported(&answer) {
@@ -244,7 +261,7 @@ async fn ask(
     }
     match answer.outcome(operation) {
         Outcome::Ok(answer) => Ok(Some(answer)),
-        Outcome::Fail(reason) => Err(format!("{what} is answered fail: {reason}")),
-        Outcome::Info(reason) => Err(format!("{what} is answered info: {reason}")),
+        Outcome::Fail(reason) => Err(format!("{name} returned fail: {reason}")),
+        Outcome::Info(reason) => Err(format!("{name} returned info: {reason}")),
     }
 }

@@ -1,5 +1,4 @@
-//! The adapter under test, with a timeout for every request, and servers that fail in known ways;
-//! and the test of reads that are answered with nonsense.
+//! The adapter under test, servers that fail in known ways, and the check of garbled reads.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,27 +19,28 @@ use crate::custom::adapter::message::{AdapterOutcome, AdapterRequest, AdapterRes
 use crate::custom::adapter::process::Adapter;
 use crate::target::ClientSpec;
 
-/// How long an adapter may take to start, beyond the timeout: a JVM needs a while.
+/// The extra time that an adapter gets for its first request, in addition to the operation timeout.
+/// Some runtimes, such as a JVM, take seconds to start.
 const START_WITHIN: Duration = Duration::from_secs(10);
-/// How long after the timeout an answer is still accepted.
-const SLACK: Duration = Duration::from_millis(1500);
-/// How often, and at which interval, to check whether the adapter has ended.
-const LOOKS: usize = 200;
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// How long after the operation timeout has expired the adapter's response is still accepted.
+const RESPONSE_GRACE: Duration = Duration::from_millis(1500);
+/// How many times to check whether the adapter has exited, at intervals of [`EXIT_POLL_INTERVAL`].
+const EXIT_POLLS: usize = 200;
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The code of the reason if an answer does not come in time.
-pub(super) const LATE: &str = "late";
+/// The reason code for a response that does not arrive in time.
+pub(super) const TIMED_OUT: &str = "late";
 
-/// The result if there is no valid answer, with how to correct the adapter.
-pub(super) fn fault(what: &str, why: &Reason) -> AdapterCheckOutcome {
-    let Reason { code, text } = why;
+/// The result of a check that got no valid response, with advice on how to fix the adapter.
+pub(super) fn no_response_fault(step: &str, reason: &Reason) -> AdapterCheckOutcome {
+    let Reason { code, text } = reason;
     Fault(match code.as_str() {
-        LATE => format!(
-            "{what}: no answer in time; answer every request with a line, and flush it (print(…, \
+        TIMED_OUT => format!(
+            "{step}: no response in time; print one line for every request, and flush it (print(…, \
              flush=True) in Python)"
         ),
-        "adapter-ended" => format!("{what}: {text}; catch every error, and answer info or fail"),
-        _ => format!("{what}: {text}; answer each request once, in order, with its own id"),
+        "adapter-ended" => format!("{step}: {text}; catch every error, and return info or fail"),
+        _ => format!("{step}: {text}; answer each request once, in order, with its own id"),
     })
 }
 
@@ -52,68 +52,70 @@ pub(super) struct AdapterUnderTest {
 impl AdapterUnderTest {
     pub(super) fn start(
         command: &[String],
-        mark: &[(String, String)],
+        env: &[(String, String)],
         address: SocketAddr,
-        patience: Duration,
+        operation_timeout: Duration,
     ) -> io::Result<Self> {
         Ok(Self {
-            adapter: Adapter::start(command, mark)?,
+            adapter: Adapter::start(command, env)?,
             spec: ClientSpec {
                 process: 1,
                 node: "n1".into(),
                 address,
                 nodes: [].into(),
-                timeout: patience,
+                timeout: operation_timeout,
             },
         })
     }
 
-    pub(super) async fn open(&mut self) -> Result<AdapterResponse, Reason> {
+    pub(super) async fn open_connection(&mut self) -> Result<AdapterResponse, Reason> {
         let request = AdapterRequest::open(&self.spec);
-        self.within(START_WITHIN + self.spec.timeout, &request)
+        self.call_with_timeout(START_WITHIN + self.spec.timeout, &request)
             .await
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn call(
         &mut self,
         request: &AdapterRequest,
     ) -> Result<AdapterResponse, Reason> {
-        self.within(self.spec.timeout + SLACK, request).await
+        self.call_with_timeout(self.spec.timeout + RESPONSE_GRACE, request)
+            .await
     }
 
-    async fn within(
+    async fn call_with_timeout(
         &mut self,
-        time: Duration,
+        limit: Duration,
         request: &AdapterRequest,
     ) -> Result<AdapterResponse, Reason> {
-        let answer = timeout(time, self.adapter.ask(request)).await;
-        answer.unwrap_or_else(|_| Err(Reason::new(LATE, "")))
+        let answer = timeout(limit, self.adapter.call(request)).await;
+        answer.unwrap_or_else(|_| Err(Reason::new(TIMED_OUT, "")))
     }
 
-    /// Sends all requests at once, and reads the answers in order.
-    pub(super) async fn ask_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
-        let time = self.spec.timeout + SLACK;
-        let answered = timeout(time, self.adapter.ask_all(requests)).await;
-        answered.unwrap_or_else(|_| Err(Reason::new(LATE, "")))
+    /// Pipelines the requests, and reads the responses in order.
+    pub(super) async fn call_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
+        let limit = self.spec.timeout + RESPONSE_GRACE;
+        let answered = timeout(limit, self.adapter.call_all(requests)).await;
+        answered.unwrap_or_else(|_| Err(Reason::new(TIMED_OUT, "")))
     }
 
-    /// Closes the adapter's standard input, and returns whether the adapter then ends.
-    pub(super) async fn hang_up(mut self) -> bool {
+    /// Closes the adapter's standard input, and returns whether the adapter then exits.
+    pub(super) async fn exits_after_stdin_closes(mut self) -> bool {
         self.adapter.hang_up();
-        for _ in 0..LOOKS {
+        for _ in 0..EXIT_POLLS {
             if self.adapter.life().has_ended() {
                 return true;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
         false
     }
 }
 
-/// This is not an answer in any protocol.
+/// Bytes that are not a valid response in any protocol.
 const NONSENSE: &[u8] = b"\x00\xff?? this is no answer ??\r\n\r\n";
-/// An HTTP response with an unexpected text, as proxies send.
-const STRANGE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 24\r\n\
+/// A valid HTTP response whose body is not the expected data, like an error page from a proxy.
+const UNEXPECTED_TEXT: &[u8] =
+    b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 24\r\n\
     Connection: close\r\n\r\n?? this is no answer ??\n";
 /// An HTTP response without a body.
 const EMPTY: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
@@ -125,61 +127,60 @@ pub(super) enum ServerBehaviour {
     /// Answers nonsense, and closes the connection.
     Nonsense,
     /// Answers with the HTTP status 200 and a meaningless text, and closes the connection.
-    Strange,
+    UnexpectedText,
     /// Answers with the HTTP status 200 and no text, and closes the connection.
     Empty,
 }
 
 impl ServerBehaviour {
-    pub(super) const fn words(self) -> &'static str {
+    pub(super) const fn description(self) -> &'static str {
         match self {
             Self::Silent => "the server never answers",
             Self::HangUp => "the server hangs up after the request has arrived",
-            Self::Nonsense => "the server's answer is nonsense",
-            Self::Strange => "the server's answer, with status 200, is a text that means nothing",
-            Self::Empty => "the server's answer, with status 200, is empty",
+            Self::Nonsense => "the server's response is garbage",
+            Self::UnexpectedText => "the server responds with status 200 and meaningless text",
+            Self::Empty => "the server responds with status 200 and an empty body",
         }
     }
 
-    const fn answer(self) -> Option<&'static [u8]> {
+    const fn response_bytes(self) -> Option<&'static [u8]> {
         match self {
             Self::Silent | Self::HangUp => None,
             Self::Nonsense => Some(NONSENSE),
-            Self::Strange => Some(STRANGE),
+            Self::UnexpectedText => Some(UNEXPECTED_TEXT),
             Self::Empty => Some(EMPTY),
         }
     }
 }
 
-/// A server, which ends when this is dropped.
+/// A server that fails in a known way. It stops when dropped.
 pub(super) struct FaultyServer {
     pub(super) address: SocketAddr,
-    heard: Arc<AtomicU64>,
+    bytes_received: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
 
 impl FaultyServer {
-    pub(super) async fn start(manner: ServerBehaviour) -> io::Result<Self> {
+    pub(super) async fn start(behaviour: ServerBehaviour) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
-        let heard = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&heard);
+        let bytes_received = Arc::new(AtomicU64::new(0));
+        let counted = Arc::clone(&bytes_received);
         let task = tokio::spawn(async move {
-            let mut open = tokio::task::JoinSet::new();
+            let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                open.spawn(serve(stream, manner, Arc::clone(&counted)));
+                connections.spawn(serve_connection(stream, behaviour, Arc::clone(&counted)));
             }
         });
         Ok(Self {
             address,
-            heard,
+            bytes_received,
             task,
         })
     }
 
-    /// How many bytes were received.
-    pub(super) fn heard(&self) -> u64 {
-        self.heard.load(Ordering::Relaxed)
+    pub(super) fn bytes_received(&self) -> u64 {
+        self.bytes_received.load(Ordering::Relaxed)
     }
 }
 
@@ -189,15 +190,19 @@ impl Drop for FaultyServer {
     }
 }
 
-async fn serve(mut stream: TcpStream, manner: ServerBehaviour, heard: Arc<AtomicU64>) {
+async fn serve_connection(
+    mut stream: TcpStream,
+    behaviour: ServerBehaviour,
+    bytes_received: Arc<AtomicU64>,
+) {
     let mut chunk = [0; 4096];
     while let Ok(count @ 1..) = stream.read(&mut chunk).await {
-        heard.fetch_add(count as u64, Ordering::Relaxed);
-        if manner == ServerBehaviour::Silent {
+        bytes_received.fetch_add(count as u64, Ordering::Relaxed);
+        if behaviour == ServerBehaviour::Silent {
             continue;
         }
-        if let Some(answer) = manner.answer() {
-            // The client may have gone.
+        if let Some(answer) = behaviour.response_bytes() {
+            // Ignore write errors: the client may already have disconnected.
             let _ = stream.write_all(answer).await;
         }
         return;
@@ -208,8 +213,9 @@ pub(super) async fn unused_address() -> io::Result<SocketAddr> {
     TcpListener::bind("127.0.0.1:0").await?.local_addr()
 }
 
-/// One read for each kind of adapter. The first one that the adapter supports is used.
-fn reads() -> Vec<Operation> {
+/// Returns an example read for each data type. The check of garbled reads uses the first one that
+/// the adapter supports.
+fn example_reads() -> Vec<Operation> {
     let key = || "k1".into();
     vec![
         Operation::Read { key: key() },
@@ -221,47 +227,49 @@ fn reads() -> Vec<Operation> {
 }
 
 impl AdapterTest<'_> {
-    /// Requests a read from servers that answer nonsense. The adapter must not turn the answer into
-    /// a value: a read of a value that was never written would accuse a correct system.
-    pub(super) async fn misread(&self) -> AdapterCheckResult {
-        for read in reads() {
-            let mut endings = Vec::new();
-            for manner in [
+    /// Reads from servers that answer nonsense. The adapter must not turn the answer into a value:
+    /// a read of a value that was never written would be a false violation.
+    pub(super) async fn check_garbled_reads(&self) -> AdapterCheckResult {
+        for read in example_reads() {
+            let mut outcomes = Vec::new();
+            for behaviour in [
                 ServerBehaviour::Nonsense,
-                ServerBehaviour::Strange,
+                ServerBehaviour::UnexpectedText,
                 ServerBehaviour::Empty,
             ] {
-                let answer = self.asked(&read, manner).await?;
+                let answer = self.invoke_on_faulty_server(&read, behaviour).await?;
                 if is_unsupported(&answer) {
                     break;
                 }
-                if let Some(made) = made_up(&answer, manner) {
-                    let (kind, what) = (read.kind(), manner.words());
+                if let Some(value) = invented_value(&answer, behaviour) {
+                    let (kind, situation) = (read.kind(), behaviour.description());
                     return Ok(Fault(format!(
-                        "{kind} is answered ok with {made} although {what}: answer info to what \
-                         cannot be read as a value; one that nobody wrote makes false violations"
+                        "{kind} returned ok with {value} although {situation}: return info if the \
+                         response cannot be parsed; a value that was never written causes false violations"
                     )));
                 }
-                endings.push(format!("{:?}", answer.ending).to_lowercase());
+                outcomes.push(format!("{:?}", answer.ending).to_lowercase());
             }
-            if !endings.is_empty() {
-                return Ok(Pass(format!("{}: {}", read.kind(), endings.join(", "))));
+            if !outcomes.is_empty() {
+                return Ok(Pass(format!("{}: {}", read.kind(), outcomes.join(", "))));
             }
         }
-        Ok(Pass("it knows no reads".into()))
+        Ok(Pass("the adapter supports no reads".into()))
     }
 }
 
-/// The value that the adapter made of nonsense, if it did, and not an empty answer.
-fn made_up(answer: &AdapterResponse, manner: ServerBehaviour) -> Option<Json> {
+/// Returns the value that the adapter made up from a garbled server response, or `None` if the
+/// adapter behaved correctly. Returning an empty value for an empty response body counts as
+/// correct.
+fn invented_value(answer: &AdapterResponse, behaviour: ServerBehaviour) -> Option<Json> {
     let value = answer.value.clone().unwrap_or_default();
-    let is_nothing = match &value {
+    let is_empty = match &value {
         Json::Null => true,
         Json::String(text) => text.is_empty(),
         Json::Array(list) => list.is_empty(),
         _ => false,
     };
-    let is_right =
-        answer.ending != AdapterOutcome::Ok || (manner == ServerBehaviour::Empty && is_nothing);
-    (!is_right).then_some(value)
+    let is_correct =
+        answer.ending != AdapterOutcome::Ok || (behaviour == ServerBehaviour::Empty && is_empty);
+    (!is_correct).then_some(value)
 }

@@ -1,0 +1,92 @@
+//! Decides strict serializability of registers if the inferred dependencies show no anomaly.
+//!
+//! Blind writes leave the version order open. The exact checkers decide whether some order explains
+//! all reads, as far as their budget allows.
+
+use tribunal_results::{RunRecord, Validity, Verdict};
+
+use super::{NAME, STRICTEST};
+use crate::checker::{Budget, Checker};
+use crate::transactions::isolation;
+
+/// The checkers of the weak isolation levels, strongest first. They decide quickly for any history
+/// in which no value is written twice.
+static WEAK_LEVELS: [&dyn Checker; 4] = [
+    &isolation::TRANSACTIONAL_CAUSAL,
+    &isolation::READ_ATOMIC,
+    &isolation::MONOTONIC_ATOMIC_VIEW,
+    &isolation::READ_COMMITTED,
+];
+
+/// Runs the exact checkers if dependency inference found no anomaly, but could not prove the
+/// history valid either. Returns `verdict` combined with their result.
+pub(super) fn refine_verdict(record: &RunRecord, verdict: Verdict, budget: Budget) -> Verdict {
+    let code = verdict.unknown.as_ref().map(|reason| reason.code.as_str());
+    match (verdict.validity, code) {
+        (Validity::Valid, _) if !verdict.figures.contains_key("models-satisfied") => {
+            check_exactly(record, verdict, budget)
+        }
+        // A value was written twice, which defeats the inference of dependencies. The exact checker
+        // can still decide, since it need not know which write a read saw.
+        (Validity::Unknown, Some("not-unique")) => {
+            let exact = isolation::STRICT_SERIALIZABLE.check(record, budget);
+            match exact.validity {
+                Validity::Unknown => verdict,
+                _ => adopt_verdict(verdict, exact),
+            }
+        }
+        _ => verdict,
+    }
+}
+
+fn check_exactly(record: &RunRecord, verdict: Verdict, budget: Budget) -> Verdict {
+    let exact = isolation::STRICT_SERIALIZABLE.check(record, budget);
+    match exact.validity {
+        Validity::Valid => {
+            adopt_verdict(verdict, exact).figure("models-satisfied", vec![STRICTEST])
+        }
+        Validity::Invalid => adopt_verdict(verdict, exact),
+        Validity::Unknown => check_weak_levels(record, verdict, &exact, budget),
+    }
+}
+
+/// The fallback if strict serializability is undecided: checks the weak isolation levels, strongest
+/// first, until one can be decided.
+fn check_weak_levels(
+    record: &RunRecord,
+    mut verdict: Verdict,
+    exact: &Verdict,
+    budget: Budget,
+) -> Verdict {
+    for checker in WEAK_LEVELS {
+        let weaker = checker.check(record, budget);
+        match weaker.validity {
+            Validity::Valid => {
+                let (weaker_result, reason) = (&weaker.summary, &exact.summary);
+                verdict.summary = format!("{weaker_result}; {STRICTEST} is undecided: {reason}");
+                return verdict
+                    .figure("models-satisfied", vec![checker.name()])
+                    .figure("undecided", STRICTEST);
+            }
+            // A violation of a weaker level also violates strict serializability.
+            Validity::Invalid => return adopt_verdict(verdict, weaker),
+            Validity::Unknown => {}
+        }
+    }
+    let (inferred_result, reason) = (&verdict.summary, &exact.summary);
+    verdict.summary =
+        format!("{inferred_result}; whether {STRICTEST} holds is undecided: {reason}");
+    verdict.figure("undecided", STRICTEST)
+}
+
+/// Returns the verdict `other`, but with the checker name of `verdict`, and with the statistics
+/// (`figures`) of both verdicts.
+fn adopt_verdict(verdict: Verdict, other: Verdict) -> Verdict {
+    let mut figures = verdict.figures;
+    figures.extend(other.figures);
+    Verdict {
+        checker: NAME.to_owned(),
+        figures,
+        ..other
+    }
+}

@@ -1,0 +1,336 @@
+//! The guard: a small process that kills every node when the controller ends, even by SIGKILL.
+//!
+//! The controller holds the write end of a pipe that is the guard's stdin. If the pipe closes
+//! without the line `done`, the guard kills every process group that it watches, and every process
+//! with the run's marker in its environment, until none is left. Its stdout is the socket that
+//! reserves the run's [`AddressBlock`](super::AddressBlock), so no other run can take the block
+//! until then. The guard leads its own session and ignores terminal signals.
+//!
+//! Commands that start processes outside of a run have a [`CleanupGuard`]: the same guard, without
+//! a block.
+//!
+//! The first line on the pipe is `run MARKER`. `+GROUP` and `-GROUP` watch and forget a process
+//! group, `~PATH` names a directory to remove when all processes are gone.
+//!
+//! A process escapes if it leaves its group *and* clears its environment, as PostgreSQL's do when
+//! they overwrite it with their titles. While paused, such processes cannot notice that their node
+//! has died, so the guard then watches their groups, too.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, PipeWriter, Write};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::process::{ExitCode, Stdio};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use nix::sys::signal::{SigHandler, Signal, signal};
+use nix::unistd::setsid;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use super::error::ClusterError;
+use super::ownership::RUN_VARIABLE;
+use super::procfs::{self, kill_group, kill_process};
+use crate::program::{lock, terminal};
+
+/// The guard prints this line on stderr when it is ready.
+const READY_LINE: &str = "watching";
+/// The timeout for the guard to start, and to exit.
+const GUARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of rounds in which the guard kills remaining processes. With the pause
+/// between rounds, they take three seconds in all.
+const ROUNDS: usize = 150;
+const PAUSE_MS: u16 = 20;
+
+#[derive(Debug)]
+pub(super) struct GuardProcess {
+    pipe: Mutex<Option<PipeWriter>>,
+    process: Mutex<Option<Child>>,
+}
+
+impl GuardProcess {
+    /// Runs `program` with the subcommand `guard`, and waits until the guard is ready. The guard
+    /// keeps `lock`, the socket that reserves the run's addresses, open until it exits.
+    pub(super) async fn spawn(
+        program: &Path,
+        marker: &str,
+        lock: OwnedFd,
+    ) -> Result<Self, ClusterError> {
+        let failed = |reason: String| ClusterError::Guard {
+            program: program.to_owned(),
+            reason,
+        };
+        let (mut process, mut pipe) =
+            spawn_guard(program, lock).map_err(|error| failed(error.to_string()))?;
+        let greeting = match timeout(GUARD_TIMEOUT, read_first_line(&mut process)).await {
+            Ok(greeting) => greeting,
+            Err(_) => format!("it did not answer within {GUARD_TIMEOUT:?}"),
+        };
+        if greeting != READY_LINE {
+            let _ = process.start_kill();
+            return Err(failed(greeting));
+        }
+        writeln!(pipe, "run {marker}").map_err(|error| failed(error.to_string()))?;
+        Ok(Self {
+            pipe: Mutex::new(Some(pipe)),
+            process: Mutex::new(Some(process)),
+        })
+    }
+
+    /// Tells the guard to kill this process group if the controller dies.
+    pub(super) fn watch_group(&self, group: u32) {
+        self.send_line(&format!("+{group}\n"));
+    }
+
+    /// Stops watching a process group. Must be called once the group is gone, since its id may be
+    /// reused.
+    pub(super) fn unwatch_group(&self, group: u32) {
+        self.send_line(&format!("-{group}\n"));
+    }
+
+    /// Closes the pipe, which makes the guard kill all remaining processes.
+    pub(super) fn close_pipe(&self) {
+        drop(lock(&self.pipe).take());
+    }
+
+    /// Tells the guard that all nodes have stopped, and waits for it to exit. Returns an error
+    /// message if the guard failed.
+    pub(super) async fn dismiss(&self) -> Option<String> {
+        self.send_line("done\n");
+        self.clean_up_and_wait().await
+    }
+
+    /// Makes the guard kill all remaining processes, and waits for it to exit. Returns its error,
+    /// if any.
+    async fn clean_up_and_wait(&self) -> Option<String> {
+        self.close_pipe();
+        let mut process = lock(&self.process).take()?;
+        match timeout(GUARD_TIMEOUT, process.wait()).await {
+            Ok(Ok(status)) if status.success() => None,
+            Ok(Ok(status)) => Some(format!("the guard process exited early: {status}")),
+            Ok(Err(error)) => Some(format!("cannot wait for the guard process: {error}")),
+            Err(_) => {
+                let _ = process.kill().await;
+                Some(format!(
+                    "the guard process did not exit within {GUARD_TIMEOUT:?} and was killed"
+                ))
+            }
+        }
+    }
+
+    /// Writes a line to the guard's pipe. A failure is only logged, since waiting for the guard
+    /// reports it later.
+    fn send_line(&self, line: &str) {
+        let mut pipe = lock(&self.pipe);
+        if let Some(Err(error)) = pipe.as_mut().map(|pipe| pipe.write_all(line.as_bytes())) {
+            tracing::warn!("cannot send {line:?} to the guard process: {error}");
+        }
+    }
+}
+
+/// Kills the processes and removes the directories that a Tribunal subcommand creates outside of a
+/// run. The clean-up happens when this guard is ended or dropped, and also when Tribunal is killed.
+#[derive(Debug)]
+pub struct CleanupGuard {
+    guard: GuardProcess,
+    id: String,
+}
+
+impl CleanupGuard {
+    /// Starts the guard.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub async fn start() -> Result<Self, ClusterError> {
+        let id = format!("command-{}-0", std::process::id());
+        let failed = |cause| ClusterError::Prepare {
+            path: "/dev/null".into(),
+            cause,
+        };
+        let program = std::env::current_exe().map_err(failed)?;
+        let null = File::open("/dev/null").map_err(failed)?;
+        let marker = format!("{RUN_VARIABLE}={id}");
+        let guard = GuardProcess::spawn(&program, &marker, null.into()).await?;
+        Ok(Self { guard, id })
+    }
+
+    /// The environment variable and value that each guarded process must have.
+    pub fn mark(&self) -> (String, String) {
+        (RUN_VARIABLE.into(), self.id.clone())
+    }
+
+    /// Registers a directory to be removed at the end, with its contents.
+    pub fn remove(&self, directory: &Path) {
+        let path = std::path::absolute(directory).unwrap_or_default();
+        // The pipe protocol is line-based text, so a path must be UTF-8 and have no newline.
+        if let Some(path) = path.to_str().filter(|path| !path.contains('\n')) {
+            self.guard.send_line(&format!("~{path}\n"));
+        }
+    }
+
+    /// Kills the guarded processes and removes the registered directories now. Returns an error
+    /// message if the guard failed.
+    pub async fn end(self) -> Option<String> {
+        self.guard.clean_up_and_wait().await
+    }
+}
+
+#[expect(
+    unsafe_code,
+    reason = "`pre_exec` is needed to start a session and ignore signals in the child"
+)]
+fn spawn_guard(program: &Path, lock: OwnedFd) -> io::Result<(Child, PipeWriter)> {
+    let (stdin, pipe) = io::pipe()?;
+    let mut command = Command::new(program);
+    command
+        .arg("guard")
+        .current_dir("/")
+        .env_remove(RUN_VARIABLE);
+    command
+        .stdin(stdin)
+        .stdout(Stdio::from(lock))
+        .stderr(Stdio::piped());
+    // SAFETY: only async-signal-safe calls (setsid, sigaction) on constants, and no allocation.
+    unsafe {
+        command.pre_exec(|| {
+            setsid()?;
+            for ignored in [
+                Signal::SIGINT,
+                Signal::SIGTERM,
+                Signal::SIGHUP,
+                Signal::SIGQUIT,
+            ] {
+                signal(ignored, SigHandler::SigIgn)?;
+            }
+            Ok(())
+        });
+    }
+    Ok((command.spawn()?, pipe))
+}
+
+async fn read_first_line(process: &mut Child) -> String {
+    let Some(stderr) = process.stderr.take() else {
+        return String::new();
+    };
+    let mut line = String::new();
+    let mut stderr = BufReader::new(stderr.take(4096));
+    match stderr.read_line(&mut line).await {
+        Ok(0) => "it exited without output".into(),
+        Ok(_) => line.trim_end().into(),
+        Err(error) => error.to_string(),
+    }
+}
+
+/// Runs the guard: `tribunal guard`. To be called before any thread is started.
+pub fn guard_main() -> ExitCode {
+    terminal::print_diagnostic(format_args!("{READY_LINE}"));
+    let mut watched = CleanupTargets::default();
+    for line in io::stdin().lock().lines().map_while(Result::ok) {
+        if line == "done" {
+            return ExitCode::SUCCESS;
+        }
+        watched.apply_command(&line);
+    }
+    watched.clean_up()
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct CleanupTargets {
+    marker: Option<String>,
+    groups: BTreeSet<u32>,
+    directories: BTreeSet<PathBuf>,
+}
+
+impl CleanupTargets {
+    /// Applies one line of the pipe protocol. Ignores the groups 0 and 1, which `killpg` takes for
+    /// the caller's group and for all processes.
+    fn apply_command(&mut self, line: &str) {
+        let group = |text: &str| text.parse().ok().filter(|&group| group > 1);
+        if let Some(marker) = line.strip_prefix("run ") {
+            self.marker = Some(marker.to_owned());
+        } else if let Some(group) = line.strip_prefix('+').and_then(group) {
+            self.groups.insert(group);
+        } else if let Some(group) = line.strip_prefix('-').and_then(group) {
+            self.groups.remove(&group);
+        } else if let Some(path) = line.strip_prefix('~').map(Path::new)
+            && path.is_absolute()
+        {
+            self.directories.insert(path.to_owned());
+        }
+    }
+
+    /// Kills the watched processes repeatedly, until two consecutive rounds find none. A single
+    /// round can miss a process that is forking.
+    fn clean_up(self) -> ExitCode {
+        let mut clean_rounds = 0;
+        for _ in 0..ROUNDS {
+            clean_rounds = if self.run_cleanup_round() {
+                clean_rounds + 1
+            } else {
+                0
+            };
+            if clean_rounds == 2 {
+                return ExitCode::SUCCESS;
+            }
+            let _ = nix::poll::poll(&mut [], PAUSE_MS);
+        }
+        ExitCode::FAILURE
+    }
+
+    /// Kills all remaining processes. Returns true if no process was left and all registered
+    /// directories have been removed.
+    fn run_cleanup_round(&self) -> bool {
+        for &group in &self.groups {
+            kill_group(group);
+        }
+        let marked = self
+            .marker
+            .as_deref()
+            .map(procfs::processes_with_env)
+            .unwrap_or_default();
+        for &pid in &marked {
+            kill_process(pid);
+        }
+        let mut groups = self.groups.iter();
+        let is_clean =
+            marked.is_empty() && groups.all(|&group| procfs::group_members(group).is_empty());
+        is_clean && self.remove_directories()
+    }
+
+    /// Removes the registered directories, and returns whether all of them are gone. Removal can
+    /// fail while a process still writes to a directory.
+    fn remove_directories(&self) -> bool {
+        let remove = |path: &PathBuf| match std::fs::remove_dir_all(path) {
+            Ok(()) => true,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        self.directories.iter().filter(|path| !remove(path)).count() == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_watched_until_they_are_gone() {
+        let mut watched = CleanupTargets::default();
+        for line in ["run X=1", "+20", "+30", "-20"] {
+            watched.apply_command(line);
+        }
+        assert_eq!(watched.marker.as_deref(), Some("X=1"));
+        assert_eq!(watched.groups, BTreeSet::from([30]));
+    }
+
+    #[test]
+    fn lines_that_would_hit_others_are_ignored() {
+        let mut watched = CleanupTargets::default();
+        for line in ["+0", "+1", "+-1", "+", "", "7", "~", "~here"] {
+            watched.apply_command(line);
+        }
+        assert_eq!(watched, CleanupTargets::default());
+    }
+}

@@ -1,0 +1,161 @@
+//! The output of a node: two files, kept across its restarts.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::record::read_tail;
+
+/// The maximum number of log lines that an error message quotes.
+const LINES_MAX: usize = 12;
+/// How many bytes at the end of a log are read to find its last lines.
+const TAIL_BYTES_MAX: u64 = 4096;
+/// How many bytes at the end of a log are searched for "address in use". This is enough to find the
+/// message even if a long stack trace follows it.
+const SEARCHED_BYTES_MAX: u64 = 256 * 1024;
+/// The maximum number of characters of a log line that an error message quotes.
+const QUOTED_CHARS_MAX: usize = 160;
+
+#[derive(Clone, Debug)]
+pub(super) struct NodeLogFiles {
+    stdout: PathBuf,
+    stderr: PathBuf,
+}
+
+/// Positions in the log files where the output of the current process begins.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LogStart {
+    stdout: u64,
+    stderr: u64,
+}
+
+impl NodeLogFiles {
+    pub(super) fn in_directory(dir: &Path) -> Self {
+        Self {
+            stdout: dir.join("stdout"),
+            stderr: dir.join("stderr"),
+        }
+    }
+
+    /// The log file that the user should read first: stderr, or stdout if only stdout has grown
+    /// after `since`.
+    pub(super) fn most_relevant_file(&self, since: LogStart) -> &Path {
+        let has_lines =
+            |path, since| read_last_lines(path, since).is_ok_and(|lines| !lines.is_empty());
+        match !has_lines(&self.stderr, since.stderr) && has_lines(&self.stdout, since.stdout) {
+            true => &self.stdout,
+            false => &self.stderr,
+        }
+    }
+
+    /// Opens stdout and stderr for appending, and also returns their current lengths.
+    pub(super) fn open_for_append(&self) -> io::Result<(File, File, LogStart)> {
+        let append = |path| OpenOptions::new().create(true).append(true).open(path);
+        let (stdout, stderr) = (append(&self.stdout)?, append(&self.stderr)?);
+        let start = LogStart {
+            stdout: stdout.metadata()?.len(),
+            stderr: stderr.metadata()?.len(),
+        };
+        Ok((stdout, stderr, start))
+    }
+
+    /// The last lines of stderr after `since`, or those of stdout if stderr has none.
+    pub(super) fn last_lines(&self, since: LogStart) -> String {
+        let last = read_last_lines(&self.stderr, since.stderr).unwrap_or_default();
+        if last.is_empty() {
+            return read_last_lines(&self.stdout, since.stdout).unwrap_or_default();
+        }
+        last
+    }
+
+    /// The first line after `since` that reports that the node's address is in use.
+    pub(super) fn find_address_in_use(&self, since: LogStart) -> Option<String> {
+        let logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
+        logs.iter().find_map(|(path, since)| {
+            let text = read_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
+            let line = text.lines().find(|line| reports_address_in_use(line))?;
+            Some(line.trim().chars().take(QUOTED_CHARS_MAX).collect())
+        })
+    }
+}
+
+/// Whether a line reports an address in use, in the wording of common runtimes and servers.
+fn reports_address_in_use(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let error_names = [
+        "eaddrinuse",
+        "addrinuse",
+        "address already in use",
+        "address in use",
+    ];
+    let in_use = [
+        "already in use",
+        "is in use",
+        "already allocated",
+        "already bound",
+    ];
+    error_names.iter().any(|name| line.contains(name))
+        || (line.contains("port") && in_use.iter().any(|words| line.contains(words)))
+}
+
+fn read_last_lines(path: &Path, start_offset: u64) -> io::Result<String> {
+    let text = read_tail(path, start_offset, TAIL_BYTES_MAX)?;
+    let lines: Vec<_> = text.trim_end().lines().collect();
+    Ok(lines[lines.len().saturating_sub(LINES_MAX)..].join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn address_in_use_is_recognized_for_each_runtime() {
+        for line in [
+            "Error: listen EADDRINUSE: address already in use :::8080",
+            "OSError: [Errno 98] Address already in use",
+            "ERROR:    [Errno 98] error while attempting to bind on address ('0.0.0.0', 8000): address already in use",
+            "2025/01/01 00:00:00 listen tcp :8080: bind: address already in use",
+            "Error: Os { code: 98, kind: AddrInUse, message: \"Address already in use\" }",
+            "java.net.BindException: Address already in use",
+            "Web server failed to start. Port 8080 was already in use.",
+            "nginx: [emerg] bind() to 0.0.0.0:80 failed (98: Address already in use)",
+            "bind: Address already in use - bind(2) for \"0.0.0.0\" port 4567 (Errno::EADDRINUSE)",
+            "Failed to listen on 0.0.0.0:8000 (reason: Address already in use)",
+            "Unhandled exception. System.IO.IOException: Failed to bind to address http://[::]:5000: address already in use.",
+            "** (Mix) Could not start application: {:listen_error, :eaddrinuse}",
+            "Error: Something is already running: port 3000 is in use",
+        ] {
+            assert!(reports_address_in_use(line), "{line}");
+        }
+        for line in [
+            "listening on port 8080",
+            "the name alice is already in use",
+            "connection refused",
+        ] {
+            assert!(!reports_address_in_use(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn last_lines_are_those_of_this_start_and_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let logs = NodeLogFiles::in_directory(dir.path());
+        let (_, mut stderr, _) = logs.open_for_append().unwrap();
+        writeln!(stderr, "of an earlier start").unwrap();
+        let (mut stdout, mut stderr, start) = logs.open_for_append().unwrap();
+        assert_eq!(logs.last_lines(start), "");
+        assert_eq!(logs.most_relevant_file(start), logs.stderr);
+        writeln!(stdout, "to stdout").unwrap();
+        assert_eq!(logs.last_lines(start), "to stdout");
+        assert_eq!(logs.most_relevant_file(start), logs.stdout);
+        for n in 0..2000 {
+            writeln!(stderr, "line {n}").unwrap();
+        }
+        let last = logs.last_lines(start);
+        assert_eq!(last.lines().count(), LINES_MAX);
+        assert_eq!(logs.most_relevant_file(start), logs.stderr);
+        assert!(last.ends_with("line 1999"), "{last}");
+    }
+}

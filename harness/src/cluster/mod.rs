@@ -1,0 +1,60 @@
+//! Node processes: addresses, spawning, guarding, readiness.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `processes` | starts and stops all nodes of a run, and exposes them to faults |
+//! | `node`, `process_status` | one node and the state of its process |
+//! | `signals` | terminates, pauses and resumes a node |
+//! | `ready` | decides when a node is ready |
+//! | `spawn` | starts processes, from threads that live as long as the cluster |
+//! | [`guard`] | kills every node if the controller ends |
+//! | [`addresses`] | reserves loopback addresses |
+//! | `ownership` | which run and node a process belongs to; processes of killed runs |
+//! | `bypass` | finds connections that bypass the fabric |
+//! | `pending_heals` | records the heal commands that a killed run would leave undone |
+//! | `starvation` | measures how long nodes waited for a CPU |
+//! | `mount` | mounts a FUSE layer for disk faults over a node's files |
+//! | `container` | runs a node in a container |
+//! | `vdso` | skews the clocks of a single process |
+//! | `logs`, `procfs`, `error` | the output of nodes, processes and sockets in `/proc`, and errors |
+//!
+//! No node outlives its run. [`Cluster::stop`] stops all nodes and kills stragglers, and dropping
+//! the cluster kills the nodes. If the controller is killed, the kernel kills each node, and the
+//! guard kills their descendants.
+
+// Internal to the command line. Tests in Rust use `tribunal::Test`.
+#![doc(hidden)]
+
+pub mod addresses;
+mod bypass;
+#[cfg(target_os = "linux")]
+mod container;
+mod error;
+pub mod guard;
+mod logs;
+#[cfg(target_os = "linux")]
+mod mount;
+mod node;
+mod ownership;
+pub(crate) mod pending_heals;
+mod process_status;
+mod processes;
+mod procfs;
+mod ready;
+mod signals;
+mod spawn;
+mod starvation;
+mod vdso;
+
+pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
+pub use self::bypass::BypassMonitor;
+#[cfg(target_os = "linux")]
+pub use self::container::unpack_images;
+pub use self::error::{ClusterError, UnreadyNode};
+pub use self::guard::{CleanupGuard, guard_main};
+pub use self::ownership::{
+    OrphanProcess, ProcfsSocketOwners, hold, is_held, is_running, orphans, started,
+};
+pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
+pub(crate) use self::procfs::{ProcessStat, numeric_entries};
+pub use self::starvation::StarvationTracker;

@@ -1,0 +1,424 @@
+//! One node: starts its process and waits for the process to exit. The `signals` module terminates,
+//! pauses and resumes the process.
+//!
+//! The node's [`ProcessStatus`] lives in a watch channel. Each state change is reported while the
+//! channel is locked, so events are in the order of the changes. One task per process waits for its
+//! exit. Code that starts, stops or pauses the process holds the `lifecycle` lock.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::process::{Child, Command};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tribunal_nemesis::context::clocks::{ClockReading, Skew};
+use tribunal_nemesis::context::disk::{Disk, DiskCounters};
+use tribunal_nemesis::{FaultRequirement, Pending};
+use tribunal_results::assertion::OUTPUT_VARIABLE;
+use tribunal_results::{NodeEvent, NodeId, NodeState};
+use tribunal_targets::custom::command::PID_FILE;
+use tribunal_targets::target::assertion_files;
+use tribunal_targets::{Container, ContainerMount, Launch, NodeSpec, StopMethod, System};
+
+#[cfg(target_os = "linux")]
+use super::container::ContainerEntry;
+use super::error::ClusterError;
+use super::guard::GuardProcess;
+use super::logs::{LogStart, NodeLogFiles};
+use super::ownership::{RUN_VARIABLE, node_mark};
+use super::process_status::{ProcessStatus, describe_exit, state_after_exit};
+use super::spawn::{self, ClockSetup, NodeLocation, SpawnedProcess, Spawner};
+use super::vdso::ClockControl;
+use crate::program::lock;
+
+/// How long the address and files of a node may stay in use after it has exited.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often `/proc` is checked for the effect of a signal.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+pub(super) struct ClusterContext {
+    pub(super) target: System,
+    pub(super) stamps: bool,
+    pub(super) asserts: bool,
+    pub(super) needs: Vec<FaultRequirement>,
+    pub(super) versions: Option<[(String, String); 2]>,
+    pub(super) program: PathBuf,
+    pub(super) run: String,
+    /// The address that reserves the run's address block.
+    pub(super) block: std::net::SocketAddr,
+    pub(super) guard: GuardProcess,
+    pub(super) events: mpsc::UnboundedSender<NodeEvent>,
+}
+
+pub(super) struct ClusterNode {
+    pub(super) spec: NodeSpec,
+    pub(super) location: NodeLocation,
+    pub(super) logs: NodeLogFiles,
+    pub(super) context: Arc<ClusterContext>,
+    /// Locked while the process is being started, stopped or paused. The value is false if the node
+    /// must not be started again.
+    pub(super) lifecycle: Mutex<bool>,
+    pub(super) status: watch::Sender<ProcessStatus>,
+    /// Whether the node's launch command differs between versions.
+    has_versions: bool,
+    /// Whether the node's next process uses the new version, if there are two.
+    pub(super) uses_new_version: AtomicBool,
+    clocks: std::sync::Mutex<NodeClocks>,
+    /// The process groups of the node's descendants that are paused together with the node's own
+    /// group. The guard process watches these groups.
+    pub(super) paused_groups: std::sync::Mutex<BTreeSet<u32>>,
+    /// The layer that injects disk faults into the node's files, or the reason why the node has no
+    /// such layer.
+    pub(super) disk: Result<Arc<Disk>, String>,
+    /// The thread that started its container, if it has one. The container dies with the thread.
+    pub(super) container: std::sync::Mutex<Option<Spawner>>,
+}
+
+struct NodeClocks {
+    /// The clock skew of the node's current process and all later ones.
+    skew: Option<Skew>,
+    /// Controls the clocks of the latest process, or says why that is impossible.
+    control: Result<Arc<ClockControl>, String>,
+}
+
+impl ClusterNode {
+    pub(super) fn new(
+        spec: NodeSpec,
+        location: NodeLocation,
+        disk: Result<Arc<Disk>, String>,
+        logs: NodeLogFiles,
+        context: Arc<ClusterContext>,
+    ) -> Self {
+        let has_versions = context.versions.as_ref().is_some_and(|[(old, _), _]| {
+            // Detect a dependency on the version by comparing the launches of two different versions.
+            let start = |version: &str| context.target.launch_as(&spec, version);
+            start(old) != start(&format!("{old}-other"))
+        });
+        Self {
+            spec,
+            has_versions,
+            location,
+            logs,
+            disk,
+            context,
+            lifecycle: Mutex::new(true),
+            status: watch::Sender::new(ProcessStatus::new(NodeState::Stopped, None)),
+            uses_new_version: AtomicBool::new(false),
+            clocks: std::sync::Mutex::new(NodeClocks {
+                skew: None,
+                control: Err("the node was never started".into()),
+            }),
+            paused_groups: std::sync::Mutex::default(),
+            container: std::sync::Mutex::default(),
+        }
+    }
+
+    pub(super) fn id(&self) -> &NodeId {
+        &self.spec.id
+    }
+
+    /// The version with which the node's next process starts: the value that is passed to its
+    /// launch command, and the version name that the system reports. `None` if the node has only
+    /// one version.
+    pub(super) fn version(&self) -> Option<&(String, String)> {
+        let versions = self.context.versions.as_ref();
+        let versions = versions.filter(|_| self.has_versions)?;
+        versions.get(usize::from(self.uses_new_version.load(Ordering::Relaxed)))
+    }
+
+    /// The node's process id, or an error if it is not running.
+    pub(super) fn pid(&self) -> Result<u32, String> {
+        let status = self.status.borrow();
+        status
+            .pid
+            .ok_or_else(|| format!("{} is not running ({:?})", self.id(), status.state))
+    }
+
+    /// Updates the status, and reports a change of state. Does nothing if process `pid` has exited.
+    pub(super) fn update_status(&self, pid: u32, update: impl FnOnce(&mut ProcessStatus)) {
+        self.status.send_if_modified(|status| {
+            if status.pid != Some(pid) {
+                return false;
+            }
+            let before = status.state;
+            update(status);
+            if status.state != before {
+                self.report_state(status, pid);
+            }
+            true
+        });
+    }
+
+    /// Sends the node's state as an event. The event is dropped if recording has already finished.
+    fn report_state(&self, status: &ProcessStatus, pid: u32) {
+        let _ = self.context.events.send(NodeEvent {
+            node: self.id().clone(),
+            state: status.state,
+            pid: Some(pid),
+            detail: status.describe_state(),
+            had: status
+                .time_allowed
+                .filter(|_| status.state == NodeState::Unresponsive),
+        });
+    }
+
+    /// Starts the node unless it is running, and returns its process id.
+    pub(super) async fn start(self: &Arc<Self>) -> Result<u32, ClusterError> {
+        let may_start = self.lifecycle.lock().await;
+        if !*may_start {
+            return Err(ClusterError::ShuttingDown(self.id().clone()));
+        }
+        if let Ok(pid) = self.pid() {
+            return Ok(pid);
+        }
+        self.await_free_address().await?;
+        let disk_before = self.disk_counters();
+        let ((child, clocks), log_start, stop) = self.spawn_process().await?;
+        lock(&self.clocks).control = clocks.map(Arc::new);
+        let Some(pid) = child.id() else {
+            return Err(ClusterError::NotRunning {
+                node: self.id().clone(),
+                state: NodeState::Died,
+            });
+        };
+        self.context.guard.watch_group(pid);
+        self.status.send_modify(|status| {
+            *status = ProcessStatus::new(NodeState::Starting, Some(pid));
+            status.stop = stop;
+            status.log_start = log_start;
+            status.version = self.version().map(|(_, reported)| reported.clone());
+            self.report_state(status, pid);
+        });
+        tokio::spawn(Arc::clone(self).reap_process(child, pid, disk_before));
+        tokio::spawn(Arc::clone(self).watch_readiness(pid));
+        Ok(pid)
+    }
+
+    async fn spawn_process(&self) -> Result<(SpawnedProcess, LogStart, StopMethod), ClusterError> {
+        let target = &self.context.target;
+        let mut launch = match self.version() {
+            Some((version, _)) => target.launch_as(&self.spec, version),
+            None => target.launch(&self.spec),
+        };
+        if self.context.stamps && launch.program.is_none() {
+            launch.args.push("--stamp".into());
+        }
+        let sets_output = |(name, _): &(String, String)| name == OUTPUT_VARIABLE;
+        if self.context.asserts && launch.program.is_some() && !launch.env.iter().any(sets_output) {
+            self.prepare_assertions(&mut launch)
+                .map_err(|cause| ClusterError::Prepare {
+                    path: self.dir(),
+                    cause,
+                })?;
+        }
+        let (name, mark) = node_mark(self.context.block, self.id());
+        let marks = [
+            (RUN_VARIABLE, self.context.run.as_str()),
+            (name, mark.as_str()),
+        ];
+        let prepare = |cause| ClusterError::Prepare {
+            path: self.spec.data.clone(),
+            cause,
+        };
+        let program = spawn::resolve_program(&launch, &self.context.program).map_err(prepare)?;
+        let (mut command, log_start) =
+            spawn::build_command(&launch, &program, &self.spec, &self.logs, marks)
+                .map_err(prepare)?;
+        #[cfg(target_os = "linux")]
+        if let Ok(disk) = &self.disk {
+            // The node's previous process may still have files open on this disk.
+            disk.idle(RELEASE_TIMEOUT).await;
+            super::mount::mount_disk_layer(&mut command, disk).map_err(prepare)?;
+        }
+        let node = self.id().clone();
+        let clocks = match self.context.needs.contains(&FaultRequirement::Clocks) {
+            true => ClockSetup::Movable(lock(&self.clocks).skew.clone()),
+            false => ClockSetup::System,
+        };
+        let spawner = match &launch.container {
+            Some(container) => self
+                .prepare_container(&mut command, container)
+                .await
+                .map_err(prepare)?,
+            None => self.location.spawner.clone(),
+        };
+        match spawner.spawn(command, clocks).await {
+            Ok(started) => {
+                if let (Some(_), Some(pid)) = (&launch.container, started.0.id()) {
+                    let file = self.spec.data.with_file_name(PID_FILE);
+                    std::fs::write(file, pid.to_string()).map_err(prepare)?;
+                }
+                Ok((started, log_start, launch.stop))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(ClusterError::file_not_found(node, program))
+            }
+            Err(cause) => Err(ClusterError::Spawn {
+                node,
+                program,
+                cause,
+            }),
+        }
+    }
+
+    /// Makes a command run in a container, and returns the thread that must start it.
+    #[cfg(target_os = "linux")]
+    async fn prepare_container(
+        &self,
+        command: &mut Command,
+        container: &Container,
+    ) -> io::Result<Spawner> {
+        let (container, dir) = (container.clone(), self.dir());
+        // An image may have to be unpacked first.
+        let prepared =
+            tokio::task::spawn_blocking(move || ContainerEntry::prepare(&container, &dir));
+        let entry = prepared
+            .await?
+            .map_err(|e| io::Error::other(format!("{e:#}")))?;
+        entry.apply_to(command);
+        let spawner = self.location.start_container_spawner()?;
+        *lock(&self.container) = Some(spawner.clone());
+        Ok(spawner)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    async fn prepare_container(&self, _: &mut Command, _: &Container) -> io::Result<Spawner> {
+        Err(io::Error::other("only Linux has containers"))
+    }
+
+    /// Chooses the file to which the new process writes its assertion records, and passes the path
+    /// in the environment of `launch`.
+    fn prepare_assertions(&self, launch: &mut Launch) -> io::Result<()> {
+        let mut file = assertion_files::next(&self.dir())?;
+        if let Some(container) = &mut launch.container {
+            container.mounts.push(ContainerMount {
+                source: self.dir().join(assertion_files::FOLDER),
+                path: assertion_files::IN_CONTAINER.into(),
+                ..ContainerMount::default()
+            });
+            file = assertion_files::in_container(&file);
+        }
+        let file = file.display().to_string();
+        launch.env.push((OUTPUT_VARIABLE.into(), file));
+        Ok(())
+    }
+
+    /// The node's directory, which holds its logs and data.
+    pub(super) fn dir(&self) -> PathBuf {
+        self.spec
+            .data
+            .parent()
+            .map(Path::to_owned)
+            .unwrap_or_default()
+    }
+
+    pub(super) fn read_clock(&self) -> Result<ClockReading, String> {
+        let control = lock(&self.clocks).control.clone();
+        control?.read()
+    }
+
+    /// Sets the clock skew of the node's current and future processes. `None` removes the skew.
+    pub(super) async fn set_clock_skew(&self, skew: Option<&Skew>) -> Result<ClockReading, String> {
+        let _guard = self.lifecycle.lock().await;
+        let control = {
+            let mut clocks = lock(&self.clocks);
+            clocks.skew = skew.cloned();
+            clocks.control.clone()
+        };
+        self.pid()?;
+        control?.set(skew)
+    }
+
+    /// Waits until nothing listens at the node's address. Reads `/proc` instead of trying to bind
+    /// the address, because a test socket could itself keep the node from binding.
+    async fn await_free_address(&self) -> Result<(), ClusterError> {
+        let free = async {
+            while self.location.listener_inode().is_some() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(RELEASE_TIMEOUT, free).await.is_ok() {
+            return Ok(());
+        }
+        Err(ClusterError::AddressTaken {
+            node: self.id().clone(),
+            address: self.spec.listen,
+            by: self.location.describe_listener(),
+        })
+    }
+
+    /// Waits for the process to exit, kills the rest of its group, and records its exit status.
+    async fn reap_process(self: Arc<Self>, mut child: Child, pid: u32, disk_before: DiskCounters) {
+        let exit_status = child.wait().await;
+        self.kill_remaining_group(pid).await;
+        self.context.guard.unwatch_group(pid);
+        // Paused descendants cannot notice that their parent has exited.
+        let paused = std::mem::take(&mut *lock(&self.paused_groups));
+        for group in paused {
+            self.kill_remaining_group(group).await;
+            self.context.guard.unwatch_group(group);
+        }
+        self.update_status(pid, |status| {
+            status.pid = None;
+            status.ready = false;
+            match exit_status {
+                Ok(exit_status) => {
+                    status.state = state_after_exit(status.termination, &status.stop, exit_status);
+                    // A node may legitimately exit on an injected disk error, so that exit does not
+                    // count as a crash. Normally, healing the fault restarts the node. If the fault
+                    // was healed before the exit, this task must restart the node instead.
+                    if status.state == NodeState::Died && self.disk_failed_since(disk_before) {
+                        status.state = NodeState::Killed;
+                        status.will_restart =
+                            status.termination.is_none() && self.is_disk_healthy();
+                    }
+                    status.exit = describe_exit(exit_status);
+                }
+                Err(error) => {
+                    status.state = NodeState::Died;
+                    status.exit = format!("its exit status is unknown: {error}");
+                }
+            }
+            status.detail = match status.state {
+                NodeState::Died => self.logs.last_lines(status.log_start),
+                _ => String::new(),
+            };
+        });
+        if self.status.borrow().will_restart {
+            self.restart_after_disk_fault().await;
+        }
+    }
+
+    /// Restarts a node that exited because of a disk fault that has already been healed.
+    fn restart_after_disk_fault(self: Arc<Self>) -> Pending<'static, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.start().await {
+                tracing::warn!("cannot restart {} after a disk fault: {error}", self.id());
+                self.status
+                    .send_modify(|status| status.will_restart = false);
+            }
+        })
+    }
+
+    fn disk_counters(&self) -> DiskCounters {
+        self.disk
+            .as_ref()
+            .map_or_else(|_| DiskCounters::default(), |disk| disk.tally())
+    }
+
+    /// Whether a disk fault has made any I/O of the node fail since the counters were `before`.
+    /// Such a failure is a legitimate reason for the node to exit.
+    fn disk_failed_since(&self, before: DiskCounters) -> bool {
+        let current = self.disk_counters();
+        current.refused > before.refused || current.failed > before.failed
+    }
+
+    fn is_disk_healthy(&self) -> bool {
+        let rules = self.disk.as_ref().map(|disk| disk.rules());
+        rules.is_ok_and(|rules| !rules.full && rules.failing.is_empty())
+    }
+}

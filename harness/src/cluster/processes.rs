@@ -1,0 +1,519 @@
+//! Starts and stops all nodes of a run, and exposes them to faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tribunal_nemesis::context::HealDebt;
+use tribunal_nemesis::context::clocks::{ClockReading, Skew};
+use tribunal_nemesis::context::disk::Disk;
+use tribunal_nemesis::fabric::switch::NodeNetwork;
+use tribunal_nemesis::{FaultRequirement, Pending, Processes};
+use tribunal_results::run::RunDir;
+use tribunal_results::{NodeEvent, NodeId, NodeState};
+use tribunal_targets::custom::command::short_command;
+use tribunal_targets::custom::command::template::TemplateVariables;
+use tribunal_targets::{MemberChange, NodeSpec, Status, System};
+
+use super::addresses::AddressBlock;
+use super::error::ClusterError;
+use super::guard::GuardProcess;
+use super::logs::NodeLogFiles;
+use super::node::{ClusterContext, ClusterNode};
+use super::ownership::{RUN_VARIABLE, new_run_id};
+use super::pending_heals;
+use super::process_status::TerminationCause;
+use super::procfs;
+use super::spawn::{ClockSetup, NodeLocation, Spawner};
+use crate::program::clock::nanos;
+use crate::record;
+
+/// How long a target may take to reset a node, which removes the data of earlier runs.
+const RESET_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of a suite's command that injects or heals a fault.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub struct ClusterSetup<'a> {
+    pub target: System,
+    pub specs: Vec<NodeSpec>,
+    /// The run directory, for logs and data.
+    pub dir: &'a RunDir,
+    /// The addresses of the run, reserved until the cluster is dropped.
+    pub block: Arc<AddressBlock>,
+    /// The network namespace of each node that runs in its own namespace.
+    pub homes: BTreeMap<NodeId, NodeNetwork>,
+    /// The path of the `tribunal` binary. It runs the guard process, and the nodes of built-in
+    /// targets.
+    pub program: PathBuf,
+    /// Whether reference nodes stamp their messages with logical clocks.
+    pub stamps: bool,
+    /// How long to wait for a node to become ready when other nodes depend on it to start.
+    pub ready: Duration,
+    /// The features that the run's faults need, which are set up when nodes start.
+    pub needs: Vec<FaultRequirement>,
+    /// Whether nodes write assertion records.
+    pub asserts: bool,
+    /// Two versions of the system, the old one first. Each is a pair of the value that is passed to
+    /// the launch command and the version name that the system reports.
+    pub versions: Option<[(String, String); 2]>,
+    /// Receives every change of a node's state. The channel is unbounded, since sending must
+    /// neither block nor drop an event.
+    pub events: mpsc::UnboundedSender<NodeEvent>,
+}
+
+pub struct Cluster {
+    pub(super) nodes: Vec<Arc<ClusterNode>>,
+    ids: Vec<NodeId>,
+    context: Arc<ClusterContext>,
+    pub(super) marker: String,
+    _block: Arc<AddressBlock>,
+}
+
+impl Cluster {
+    /// Starts the guard and then every node. They need not be ready yet.
+    ///
+    /// # Errors
+    /// If the guard or any node cannot be started. Nodes that were started are stopped again.
+    pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
+        let run = new_run_id(&setup.block, setup.dir.path());
+        let marker = format!("{RUN_VARIABLE}={run}");
+        let prepare = |cause| ClusterError::Prepare {
+            path: setup.dir.path().to_owned(),
+            cause,
+        };
+        let spawner = Spawner::start().map_err(prepare)?;
+        let lock = setup.block.duplicate_lock().map_err(prepare)?;
+        setup.target.mark(RUN_VARIABLE, &run);
+        let clients = std::path::absolute(record::clients_dir(setup.dir)).map_err(prepare)?;
+        setup.target.keep_client_files(&clients, setup.asserts);
+        let context = Arc::new(ClusterContext {
+            target: setup.target,
+            stamps: setup.stamps,
+            asserts: setup.asserts,
+            needs: setup.needs,
+            versions: setup.versions,
+            guard: GuardProcess::spawn(&setup.program, &marker, lock).await?,
+            program: setup.program,
+            run,
+            block: setup.block.lock(),
+            events: setup.events,
+        });
+        let disks = match context.needs.contains(&FaultRequirement::Disk) {
+            true => can_break_disks(&context.program).await,
+            false => Err("the node was started without support for disk faults".into()),
+        };
+        let mut nodes = Vec::new();
+        for mut spec in setup.specs {
+            spec.data = std::path::absolute(&spec.data).map_err(prepare)?;
+            let dir = std::path::absolute(setup.dir.node(&spec.id)).map_err(prepare)?;
+            std::fs::create_dir_all(&dir).map_err(prepare)?;
+            let disk = disks
+                .clone()
+                .map(|()| Arc::new(Disk::new(spec.data.clone())));
+            let location = match setup.homes.get(&spec.id) {
+                Some(home) => NodeLocation::in_own_network(home).map_err(prepare)?,
+                None => NodeLocation::on_loopback(&spawner, spec.listen),
+            };
+            let node = ClusterNode::new(
+                spec,
+                location,
+                disk,
+                NodeLogFiles::in_directory(&dir),
+                Arc::clone(&context),
+            );
+            nodes.push(Arc::new(node));
+        }
+        let cluster = Self {
+            ids: nodes.iter().map(|node| node.id().clone()).collect(),
+            nodes,
+            context,
+            marker,
+            _block: setup.block,
+        };
+        if let Err(error) = cluster.start_nodes(setup.ready).await {
+            cluster.stop().await;
+            return Err(error);
+        }
+        Ok(Arc::new(cluster))
+    }
+
+    /// Removes the data of earlier runs, and starts each node once its dependencies are ready.
+    async fn start_nodes(&self, ready_timeout: Duration) -> Result<(), ClusterError> {
+        for node in &self.nodes {
+            let reset = timeout(RESET_TIMEOUT, self.context.target.reset(&node.spec)).await;
+            let reset = reset.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            reset.map_err(|cause| ClusterError::Reset {
+                node: node.id().clone(),
+                cause,
+            })?;
+        }
+        let mut confirmed: Vec<&NodeId> = Vec::new();
+        for (index, node) in self.nodes.iter().enumerate() {
+            let target = &self.context.target;
+            let before = self
+                .ids
+                .iter()
+                .take(index)
+                .filter(|id| !confirmed.contains(id));
+            let needed = before.filter(|other| target.starts_after(node.id(), other));
+            let needed: Vec<&NodeId> = needed.collect();
+            let dependencies: Vec<NodeId> = needed.iter().copied().cloned().collect();
+            self.wait_ready(&dependencies, ready_timeout).await?;
+            confirmed.extend(needed);
+            node.start().await?;
+        }
+        Ok(())
+    }
+
+    pub fn ids(&self) -> &[NodeId] {
+        &self.ids
+    }
+
+    /// The address at which the controller probes a node's status. Network faults do not affect
+    /// this address.
+    pub fn address(&self, node: &str) -> Option<SocketAddr> {
+        self.find_node(node).ok().map(|node| node.location.probe)
+    }
+
+    /// Waits until each of `nodes` answers a fresh probe as ready. An answer from another process
+    /// at the node's address does not count. Fails if a node dies.
+    ///
+    /// # Errors
+    /// The first node that died or cannot become ready, or all nodes that are not ready in time.
+    pub async fn wait_ready(&self, nodes: &[NodeId], within: Duration) -> Result<(), ClusterError> {
+        let mut waiting = BTreeSet::new();
+        let mut tasks = JoinSet::new();
+        for id in nodes {
+            let node = Arc::clone(self.find_node(id).map_err(ClusterError::UnknownNode)?);
+            waiting.insert(id.clone());
+            tasks.spawn(async move { node.confirm_ready().await.map(|()| node.id().clone()) });
+        }
+        let all_ready = async {
+            while let Some(done) = tasks.join_next().await {
+                let id = done.map_err(|panic| ClusterError::Probe(panic.to_string()))??;
+                waiting.remove(&id);
+            }
+            Ok(())
+        };
+        match timeout(within, all_ready).await {
+            Ok(result) => result,
+            Err(_) => Err(ClusterError::NotReady {
+                within,
+                nodes: self
+                    .nodes
+                    .iter()
+                    .filter(|node| waiting.contains(node.id()))
+                    .map(|node| node.describe_unready())
+                    .collect(),
+            }),
+        }
+    }
+
+    /// Records that a running node was not ready in time, although all faults were healed.
+    pub fn mark_unresponsive(&self, node: &str, time_allowed: Duration) {
+        let Ok(node) = self.find_node(node) else {
+            return;
+        };
+        let pid = node.status.borrow().pid;
+        if let Some(pid) = pid {
+            node.update_status(pid, |status| {
+                status.state = NodeState::Unresponsive;
+                status.time_allowed = Some(nanos(time_allowed));
+            });
+        }
+    }
+
+    /// Stops every node (SIGTERM, then SIGKILL), kills stragglers, and dismisses the guard. No node
+    /// can be started afterwards. Returns the errors; a second call returns none.
+    pub async fn stop(&self) -> Vec<String> {
+        let mut tasks = JoinSet::new();
+        for node in &self.nodes {
+            let node = Arc::clone(node);
+            tasks.spawn(async move { node.shut_down().await });
+        }
+        let mut problems = Vec::new();
+        for closed in tasks.join_all().await {
+            problems.extend(closed.err());
+        }
+        self.context.target.close().await;
+        problems.extend(self.kill_stragglers().await);
+        for node in &self.nodes {
+            if node.location.listener_inode().is_some() {
+                let (id, address, holder) = (
+                    node.id(),
+                    node.location.listen,
+                    node.location.describe_listener(),
+                );
+                problems.push(format!(
+                    "{id} has exited, but its address {address} is held by {holder}"
+                ));
+            }
+        }
+        problems.extend(self.context.guard.dismiss().await);
+        problems
+    }
+
+    /// Kills the processes that still have the run's marker in their environment. Returns an error
+    /// message for each such process.
+    async fn kill_stragglers(&self) -> Vec<String> {
+        let mut stragglers = BTreeSet::new();
+        let none_left = async {
+            loop {
+                let remaining = procfs::processes_with_env(&self.marker);
+                if remaining.is_empty() {
+                    return;
+                }
+                for pid in remaining {
+                    stragglers.insert((pid, procfs::process_name(pid)));
+                    procfs::kill_process(pid);
+                }
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let in_time = timeout(STRAGGLER_TIMEOUT, none_left).await.is_ok();
+        let outcome = if in_time {
+            "it was killed"
+        } else {
+            "it survived SIGKILL"
+        };
+        let describe =
+            |(pid, name)| format!("a node left process {pid} ({name}) behind: {outcome}");
+        stragglers.into_iter().map(describe).collect()
+    }
+
+    /// Expands the variables in a command for a node. For an external node, `{{node.host}}` is the
+    /// host that the suite names.
+    fn expand_command(&self, node: &str, arguments: &[String]) -> Result<Vec<String>, String> {
+        let spec = &self.require_node(node)?.spec;
+        let address = self.context.target.runs_at(&spec.id);
+        let fill = |word: &String| {
+            let mut word = word.clone();
+            if let Some((host, port)) = address
+                .as_deref()
+                .and_then(|address| address.rsplit_once(':'))
+            {
+                word = word.replace("{{node.addr}}", &format!("{host}:{port}"));
+                word = word
+                    .replace("{{node.host}}", host)
+                    .replace("{{node.port}}", port);
+            }
+            TemplateVariables::of(spec).fill(&word)
+        };
+        arguments.iter().map(fill).collect()
+    }
+
+    /// Looks up a node by name. The error is the unknown name.
+    fn find_node(&self, node: &str) -> Result<&Arc<ClusterNode>, String> {
+        let found = self
+            .nodes
+            .iter()
+            .find(|candidate| &**candidate.id() == node);
+        found.ok_or_else(|| node.to_owned())
+    }
+
+    /// Looks up a node by name, with an error message that a fault can report.
+    fn require_node(&self, node: &str) -> Result<&Arc<ClusterNode>, String> {
+        self.find_node(node)
+            .map_err(|name| ClusterError::UnknownNode(name).to_string())
+    }
+}
+
+/// Kills all nodes, in case the cluster was not stopped.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for node in &self.nodes {
+            if let Some(group) = node.status.borrow().pid {
+                procfs::kill_group(group);
+            }
+        }
+        self.context.guard.close_pipe();
+    }
+}
+
+impl Processes for Cluster {
+    fn state(&self, node: &str) -> NodeState {
+        self.find_node(node)
+            .map_or(NodeState::Stopped, |node| node.status.borrow().state)
+    }
+
+    fn pid(&self, node: &str) -> Option<u32> {
+        self.find_node(node)
+            .ok()
+            .and_then(|node| node.status.borrow().pid)
+    }
+
+    fn kill<'a>(&'a self, node: &'a str) -> Pending<'a, Result<String, String>> {
+        Box::pin(async move {
+            self.require_node(node)?
+                .terminate(TerminationCause::Kill)
+                .await
+        })
+    }
+
+    fn terminate<'a>(&'a self, node: &'a str) -> Pending<'a, Result<String, String>> {
+        Box::pin(async move {
+            self.require_node(node)?
+                .terminate(TerminationCause::Terminate)
+                .await
+        })
+    }
+
+    fn pause<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {
+        Box::pin(async move { self.require_node(node)?.pause().await })
+    }
+
+    fn resume<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {
+        Box::pin(async move { self.require_node(node)?.resume().await })
+    }
+
+    fn start<'a>(&'a self, node: &'a str) -> Pending<'a, Result<u32, String>> {
+        Box::pin(async move {
+            let node = self.require_node(node)?;
+            node.start().await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn ready<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {
+        Box::pin(async move {
+            let ready = self.require_node(node)?.confirm_ready();
+            ready.await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn status<'a>(&'a self, node: &'a str) -> Pending<'a, Option<Status>> {
+        Box::pin(async move { self.find_node(node).ok()?.query_status().await.ok() })
+    }
+
+    fn change_members<'a>(
+        &'a self,
+        via: &'a NodeId,
+        change: &'a MemberChange,
+    ) -> Pending<'a, Result<(), String>> {
+        Box::pin(async move {
+            let address = self.require_node(via)?.location.probe;
+            let request = self.context.target.change_members((via, address), change);
+            let unsupported = || "the target cannot change its members while it runs".to_owned();
+            request
+                .ok_or_else(unsupported)?
+                .await
+                .map_err(|e| e.to_string())
+        })
+    }
+
+    fn clock(&self, node: &str) -> Result<ClockReading, String> {
+        self.require_node(node)?.read_clock()
+    }
+
+    fn skew<'a>(
+        &'a self,
+        node: &'a str,
+        skew: Option<&'a Skew>,
+    ) -> Pending<'a, Result<ClockReading, String>> {
+        Box::pin(async move { self.require_node(node)?.set_clock_skew(skew).await })
+    }
+
+    fn told_version<'a>(&'a self, node: &'a str) -> Pending<'a, Option<String>> {
+        Box::pin(async move {
+            let node = self.find_node(node).ok()?;
+            let target = &self.context.target;
+            target.told_version(node.id(), node.location.probe).await
+        })
+    }
+
+    fn has_new_version(&self, node: &str) -> Option<bool> {
+        let node = self.find_node(node).ok()?;
+        node.version()?;
+        Some(node.uses_new_version.load(Ordering::Relaxed))
+    }
+
+    fn choose_version(&self, node: &str, is_new: bool) -> Result<String, String> {
+        let node = self.require_node(node)?;
+        node.uses_new_version.store(is_new, Ordering::Relaxed);
+        let version = node.version().map(|(_, reported)| reported.clone());
+        version.ok_or_else(|| format!("{} has only one version", node.id()))
+    }
+
+    fn run_command<'a>(
+        &'a self,
+        node: &'a str,
+        arguments: &'a [String],
+    ) -> Pending<'a, Result<String, String>> {
+        Box::pin(async move {
+            let arguments = self.expand_command(node, arguments)?;
+            // The command does not get the run's marker, so processes that it starts may outlive
+            // the run.
+            let result = timeout(COMMAND_TIMEOUT, short_command::run(&arguments, &[])).await;
+            let timed_out = |_| {
+                format!(
+                    "`{}` timed out after {COMMAND_TIMEOUT:?}",
+                    arguments.join(" ")
+                )
+            };
+            result.map_err(timed_out)?.map_err(|e| e.to_string())
+        })
+    }
+
+    fn note_debt(&self, debt: &HealDebt, is_pending: bool) -> Result<(), String> {
+        pending_heals::update_record(
+            debt,
+            self.expand_command(&debt.node, &debt.words)?,
+            is_pending,
+        )
+    }
+
+    fn data(&self, node: &str) -> Result<PathBuf, String> {
+        Ok(self.require_node(node)?.spec.data.clone())
+    }
+
+    fn disk(&self, node: &str) -> Result<Arc<Disk>, String> {
+        self.require_node(node)?.disk.clone()
+    }
+}
+
+/// Tests whether disk faults work on this machine, by running `program` once.
+///
+/// # Errors
+/// The reason why they do not work.
+#[cfg(target_os = "linux")]
+pub async fn can_break_disks(program: &Path) -> Result<(), String> {
+    super::mount::check_fuse_support(program).await
+}
+
+/// Disk faults work on Linux only.
+///
+/// # Errors
+/// Always.
+#[cfg(not(target_os = "linux"))]
+pub async fn can_break_disks(_: &Path) -> Result<(), String> {
+    Err("disk faults require Linux".into())
+}
+
+/// Tests whether clock faults work on this machine, by running `program` once.
+///
+/// # Errors
+/// The reason why they do not work.
+pub async fn can_move_clocks(program: &Path) -> Result<(), String> {
+    let spawner = Spawner::start().map_err(|e| e.to_string())?;
+    let mut command = tokio::process::Command::new(program);
+    command.arg("--version").stdout(std::process::Stdio::null());
+    let clocks = ClockSetup::Movable(Some(Skew::default()));
+    let (mut child, control) = spawner
+        .spawn(command, clocks)
+        .await
+        .map_err(|e| e.to_string())?;
+    let exit_status = child.wait().await.map_err(|e| e.to_string())?;
+    control?;
+    match exit_status.success() {
+        true => Ok(()),
+        false => Err(format!(
+            "the test process for clock faults exited with {exit_status}"
+        )),
+    }
+}

@@ -1,0 +1,302 @@
+//! Starts node processes, in the controller's network namespace or in their own.
+//!
+//! A node dies with the thread that forked it (`PR_SET_PDEATHSIG` follows the thread, not the
+//! process), so nodes are never started from a pool that retires idle threads. A dedicated thread
+//! starts them instead. That thread lives as long as any clone of its [`Spawner`], hence as long as
+//! the cluster.
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+
+use nix::unistd::Pid;
+use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+use tribunal_nemesis::context::clocks::Skew;
+use tribunal_nemesis::fabric::switch::NodeNetwork;
+use tribunal_targets::{Launch, NodeSpec};
+
+use super::logs::{LogStart, NodeLogFiles};
+use super::procfs::{self, kill_group};
+use super::vdso::{self, ClockControl};
+use crate::program::child::die_with_parent;
+
+const QUEUE_MAX: usize = 16;
+/// The kernel's tables of sockets in this process's network.
+const PROC_NET_DIR: &str = "/proc/net";
+
+#[derive(Debug)]
+pub(super) enum ClockSetup {
+    /// The clocks of the machine.
+    System,
+    /// Clocks that can be skewed, with this skew from the first instruction on.
+    Movable(Option<Skew>),
+}
+
+pub(super) type SpawnedProcess = (Child, Result<ClockControl, String>);
+
+struct SpawnRequest {
+    command: Command,
+    clocks: ClockSetup,
+    reply: oneshot::Sender<io::Result<SpawnedProcess>>,
+}
+
+/// Sends commands to the thread that starts nodes.
+#[derive(Clone, Debug)]
+pub(super) struct Spawner(mpsc::Sender<SpawnRequest>);
+
+impl Spawner {
+    /// Starts the thread. The current tokio runtime reaps its children.
+    pub(super) fn start() -> io::Result<Self> {
+        let (sender, queue) = mpsc::channel(QUEUE_MAX);
+        let runtime = Handle::current();
+        std::thread::Builder::new()
+            .name("spawner".into())
+            .spawn(move || serve_spawn_requests(queue, &runtime))?;
+        Ok(Self(sender))
+    }
+
+    /// Starts a thread in a node's network namespace, and also returns its thread id. For a
+    /// container, the one process that the thread starts becomes PID 1 of a new PID namespace.
+    fn start_in_namespace(
+        network: &NodeNetwork,
+        is_for_container: bool,
+    ) -> io::Result<(Self, Pid)> {
+        let (sender, queue) = mpsc::channel(QUEUE_MAX);
+        let (runtime, namespace) = (Handle::current(), Arc::clone(&network.namespace));
+        let (report, entered) = std::sync::mpsc::sync_channel(1);
+        std::thread::Builder::new()
+            .name("spawner".into())
+            .spawn(move || {
+                let entered = namespace.enter().and_then(|()| match is_for_container {
+                    true => unshare_pid_namespace(),
+                    false => Ok(()),
+                });
+                let thread = entered.map(|()| gettid());
+                let has_entered = thread.is_ok();
+                let _ = report.send(thread);
+                if has_entered {
+                    serve_spawn_requests(queue, &runtime);
+                }
+            })?;
+        let thread_exited = |_| io::Error::other("the thread that starts nodes has exited");
+        let thread = entered.recv().map_err(thread_exited)??;
+        Ok((Self(sender), thread))
+    }
+
+    /// Starts a process. If the caller stops waiting, the process is killed.
+    pub(super) async fn spawn(
+        &self,
+        command: Command,
+        clocks: ClockSetup,
+    ) -> io::Result<SpawnedProcess> {
+        let (reply, answer) = oneshot::channel();
+        let thread_exited = |_| io::Error::other("the thread that starts nodes has exited");
+        let request = SpawnRequest {
+            command,
+            clocks,
+            reply,
+        };
+        self.0.send(request).await.map_err(|_| thread_exited(()))?;
+        answer.await.map_err(|_| thread_exited(()))?
+    }
+}
+
+fn serve_spawn_requests(mut queue: mpsc::Receiver<SpawnRequest>, runtime: &Handle) {
+    while let Some(mut request) = queue.blocking_recv() {
+        if let ClockSetup::Movable(_) = request.clocks {
+            trace_at_exec(&mut request.command);
+        }
+        let child = {
+            let _entered = runtime.enter();
+            request.command.spawn()
+        };
+        let started = child.map(|child| {
+            let clocks = take_clock_control(&child, &request.clocks);
+            (child, clocks)
+        });
+        if let Err(Ok((abandoned, _))) = request.reply.send(started)
+            && let Some(group) = abandoned.id()
+        {
+            kill_group(group);
+        }
+    }
+}
+
+/// Takes control of the clocks of a process that was just started.
+fn take_clock_control(child: &Child, clocks: &ClockSetup) -> Result<ClockControl, String> {
+    match (clocks, child.id()) {
+        (ClockSetup::System, _) => {
+            Err("the node was started without support for clock faults".into())
+        }
+        (_, None) => Err("the process has exited".into()),
+        (ClockSetup::Movable(skew), Some(pid)) => vdso::patch_clocks(pid, skew.as_ref()),
+    }
+}
+
+/// Makes the process stop at its exec, so that the spawning thread can patch its clocks.
+#[expect(
+    unsafe_code,
+    reason = "`pre_exec` is needed: the child must request tracing itself"
+)]
+fn trace_at_exec(command: &mut Command) {
+    // SAFETY: only one system call (ptrace), and no allocation.
+    unsafe {
+        command.pre_exec(|| {
+            vdso::request_tracing();
+            Ok(())
+        });
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn unshare_pid_namespace() -> io::Result<()> {
+    Ok(nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWPID)?)
+}
+
+/// Only Linux has containers.
+#[cfg(not(target_os = "linux"))]
+fn unshare_pid_namespace() -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(target_os = "linux")]
+fn gettid() -> Pid {
+    nix::unistd::gettid()
+}
+
+/// Unused: without `/proc`, thread ids mean nothing.
+#[cfg(not(target_os = "linux"))]
+fn gettid() -> Pid {
+    nix::unistd::getpid()
+}
+
+/// The path of the program to launch. A relative path is resolved against the controller's working
+/// directory; a bare name is left for the `PATH` search.
+pub(super) fn resolve_program(launch: &Launch, own_program: &Path) -> io::Result<PathBuf> {
+    match &launch.program {
+        None => std::path::absolute(own_program),
+        // The path is inside the container image, so it is not resolved on the host.
+        Some(path) if launch.container.is_some() => Ok(path.clone()),
+        Some(path) if path.components().count() == 1 => Ok(path.clone()),
+        Some(path) => std::path::absolute(path),
+    }
+}
+
+/// Builds a node's command, with its own process group and directory. `marks` are the environment
+/// variables that identify the run and the node.
+pub(super) fn build_command(
+    launch: &Launch,
+    program: &Path,
+    spec: &NodeSpec,
+    logs: &NodeLogFiles,
+    marks: [(&str, &str); 2],
+) -> io::Result<(Command, LogStart)> {
+    std::fs::create_dir_all(&spec.data)?;
+    for (path, content) in &launch.files {
+        if let Some(folder) = path.parent() {
+            std::fs::create_dir_all(folder)?;
+        }
+        // Before this restart, the node may have replaced the file with a symbolic link to a path
+        // outside the run directory.
+        if path.is_symlink() {
+            std::fs::remove_file(path)?;
+        }
+        std::fs::write(path, content)?;
+    }
+    let (stdout, stderr, log_start) = logs.open_for_append()?;
+    let with_path =
+        |path: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
+    let stdin = match &launch.stdin {
+        Some(path) => File::open(path).map_err(|e| with_path(path, e))?.into(),
+        None => Stdio::null(),
+    };
+    let stdout = match &launch.stdout {
+        Some(path) => File::options()
+            .write(true)
+            .open(path)
+            .map_err(|e| with_path(path, e))?,
+        None => stdout,
+    };
+    let mut command = Command::new(program);
+    if launch.container.is_some() {
+        command.env_clear();
+    }
+    command
+        .args(&launch.args)
+        .envs(launch.env.iter().map(|(name, value)| (name, value)))
+        .envs(marks)
+        .current_dir(launch.cwd.as_ref().unwrap_or(&spec.data))
+        .stdin(stdin)
+        .stdout(stdout)
+        .stderr(stderr)
+        .process_group(0)
+        .kill_on_drop(true);
+    die_with_parent(&mut command);
+    Ok((command, log_start))
+}
+
+/// Where a node runs: on a loopback address, or in its own network namespace.
+#[derive(Clone, Debug)]
+pub(super) struct NodeLocation {
+    pub(super) spawner: Spawner,
+    pub(super) listen: SocketAddr,
+    /// The address at which the controller probes the node's status. Network faults do not affect
+    /// this address.
+    pub(super) probe: SocketAddr,
+    /// The directory in `/proc` with the socket tables of the node's network namespace.
+    network: PathBuf,
+    namespace: Option<NodeNetwork>,
+}
+
+impl NodeLocation {
+    pub(super) fn on_loopback(spawner: &Spawner, listen: SocketAddr) -> Self {
+        Self {
+            spawner: spawner.clone(),
+            listen,
+            probe: listen,
+            network: PROC_NET_DIR.into(),
+            namespace: None,
+        }
+    }
+
+    /// Starts a thread in the node's own network, which starts its processes.
+    pub(super) fn in_own_network(namespace: &NodeNetwork) -> io::Result<Self> {
+        let (spawner, thread) = Spawner::start_in_namespace(namespace, false)?;
+        Ok(Self {
+            spawner,
+            listen: namespace.listen,
+            probe: namespace.probe,
+            network: format!("/proc/self/task/{thread}/net").into(),
+            namespace: Some(namespace.clone()),
+        })
+    }
+
+    /// Starts a thread for one container. The container dies with that thread.
+    pub(super) fn start_container_spawner(&self) -> io::Result<Spawner> {
+        let namespace = self.namespace.as_ref();
+        let namespace =
+            namespace.ok_or_else(|| io::Error::other("a container needs `fabric: switch`"))?;
+        Ok(Spawner::start_in_namespace(namespace, true)?.0)
+    }
+
+    /// Whether the node is reachable only through the fabric.
+    pub(super) fn has_own_network(&self) -> bool {
+        self.network != Path::new(PROC_NET_DIR)
+    }
+
+    pub(super) fn listener_inode(&self) -> Option<u64> {
+        procfs::find_listener_inode(&self.network, self.listen)
+    }
+
+    pub(super) fn describe_listener(&self) -> String {
+        match self.listener_inode().and_then(procfs::find_socket_owner) {
+            Some(pid) => format!("process {pid} ({})", procfs::process_name(pid)),
+            None => "a process of another user".into(),
+        }
+    }
+}

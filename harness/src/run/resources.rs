@@ -1,0 +1,284 @@
+//! The resources of a run: record, network and nodes. After a failure, only those that were set up
+//! are released.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tribunal_nemesis::FaultContext;
+use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
+use tribunal_nemesis::fabric::Fabric;
+use tribunal_results::history::journal::JournalHeader;
+use tribunal_results::run::RunDir;
+use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
+use tribunal_targets::System;
+
+use super::assertions::AssertionCollector;
+use super::context::{ActiveRun, PhaseTimer};
+use super::critical_sections::CriticalSections;
+use super::network::RunNetwork;
+use super::node_names;
+use super::recorder::Recorder;
+use super::stalls::StallMonitor;
+use crate::cluster::{BypassMonitor, Cluster, ClusterError};
+use crate::program::clock::RunClock;
+use crate::suite::plan::Plan;
+use crate::suite::seed;
+
+const FAULT_QUEUE_MAX: usize = 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The minimum timeout of one round of readiness probes. It is long enough for any ready node to
+/// respond.
+const ROUND_MIN: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct RunResources {
+    recording: Option<Recording>,
+    stalls: Option<StallMonitor>,
+    network: Option<RunNetwork>,
+    assertions: Option<AssertionCollector>,
+    nodes: Option<(Arc<Cluster>, BypassMonitor)>,
+}
+
+/// A system whose nodes are ready.
+pub(super) struct RunningSystem<'a> {
+    pub(super) target: System,
+    pub(super) recorder: &'a Arc<Recorder>,
+    pub(super) stalls: &'a StallMonitor,
+    pub(super) fabric: &'a Arc<Fabric>,
+    pub(super) cluster: &'a Arc<Cluster>,
+    /// Where the nemesis reports faults. The record cannot end before all clones are dropped.
+    pub(super) fault_reports: mpsc::Sender<FaultEvent>,
+}
+
+impl RunResources {
+    /// Opens the record and the network, and starts the nodes. Returns `None` if the user stops the
+    /// run.
+    pub(super) async fn start(
+        &mut self,
+        run: ActiveRun<'_>,
+        phases: &mut PhaseTimer,
+    ) -> anyhow::Result<Option<RunningSystem<'_>>> {
+        let ActiveRun {
+            plan, dir, status, ..
+        } = run;
+        let target = plan.configured_system()?;
+        let ids: Vec<NodeId> = node_names(plan).into_iter().map(Into::into).collect();
+        let (recording, reports) = Recording::create(plan, dir)?;
+        let recorder = &self.recording.insert(recording).recorder;
+        let stalls =
+            StallMonitor::watch(recorder, dir).context("cannot monitor this machine for stalls")?;
+        let stalls = self.stalls.insert(stalls);
+        status.watch(recorder, plan);
+        status.phase("starting nodes");
+        let network = RunNetwork::open(run, &ids, *recorder.clock()).await?;
+        let network = &*self.network.insert(network);
+        target.attach(
+            Arc::clone(&network.fabric) as _,
+            seed::stream(plan.seed, "target"),
+        );
+        if plan.assertions {
+            let collector = AssertionCollector::start(dir, &ids, *recorder.clock());
+            self.assertions = Some(collector);
+        }
+        let setup = network.cluster_setup(target.clone(), plan, dir, &ids, reports.nodes)?;
+        let nodes = &mut self.nodes;
+        let started = async {
+            let cluster = Cluster::start(setup).await?;
+            let bypass = BypassMonitor::start(&cluster);
+            let (cluster, _) = &*nodes.insert((cluster, bypass));
+            let watched = stalls.watch_nodes(cluster);
+            watched.context("cannot monitor the CPU")?;
+            let ready = wait_ready(cluster, stalls, plan.ready.0);
+            let ready = unless_stopped(&mut run.context.stop.clone(), ready).await;
+            anyhow::Ok(ready.transpose()?.map(|()| cluster))
+        };
+        let started = phases.measure("startup", started).await?;
+        Ok(started.map(|cluster| RunningSystem {
+            target,
+            recorder,
+            stalls,
+            fabric: &network.fabric,
+            cluster,
+            fault_reports: reports.faults,
+        }))
+    }
+
+    /// Releases everything in reverse order, and returns the errors.
+    pub(super) async fn release(self, dir: &RunDir) -> Vec<String> {
+        let mut problems = Vec::new();
+        drop(self.stalls);
+        if let Some((cluster, bypass)) = self.nodes {
+            problems.extend(bypass.end().await);
+            problems.extend(cluster.stop().await);
+        }
+        if let Some(assertions) = self.assertions {
+            problems.extend(assertions.finish());
+        }
+        if let Some(network) = self.network {
+            problems.extend(network.close(dir).await);
+        }
+        if let Some(recording) = self.recording {
+            problems.extend(recording.finish().await);
+        }
+        problems
+    }
+}
+
+impl RunningSystem<'_> {
+    /// Builds the context for faults, with the cluster's current members.
+    pub(super) async fn fault_context(
+        &self,
+        plan: &Plan,
+        sections: &Arc<CriticalSections>,
+    ) -> FaultContext {
+        let context = FaultContext {
+            nodes: self.cluster.ids().to_vec(),
+            processes: Arc::<Cluster>::clone(self.cluster),
+            fabric: Arc::clone(self.fabric),
+            clients: Arc::<CriticalSections>::clone(sections),
+            tasks: FaultTasks::default(),
+            roles: ClusterRoles::default(),
+            members: None,
+            recovery: plan.recovery.0,
+        };
+        let observed = context.with_current_roles().await;
+        FaultContext {
+            members: observed.roles.members.clone(),
+            ..observed
+        }
+    }
+
+    /// The address at which the controller asks each node for its status.
+    pub(super) fn status_addresses(&self) -> Vec<(NodeId, SocketAddr)> {
+        let address = |node: &NodeId| Some((node.clone(), self.cluster.address(node)?));
+        self.cluster.ids().iter().filter_map(address).collect()
+    }
+}
+
+/// Runs `work`, or returns `None` if the user stops the run first.
+pub(super) async fn unless_stopped<T>(
+    stop: &mut watch::Receiver<bool>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        // If the sender is gone, this branch is disabled.
+        Ok(_) = stop.wait_for(|stopped| *stopped) => None,
+        output = work => Some(output),
+    }
+}
+
+/// The history, and the task that records the events of nodes and faults.
+pub(super) struct Recording {
+    recorder: Arc<Recorder>,
+    reports: JoinHandle<()>,
+}
+
+/// Where nodes and faults report events. The record cannot end before these are dropped.
+pub(super) struct EventSenders {
+    nodes: mpsc::UnboundedSender<NodeEvent>,
+    faults: mpsc::Sender<FaultEvent>,
+}
+
+impl Recording {
+    pub(super) fn create(plan: &Plan, dir: &RunDir) -> anyhow::Result<(Self, EventSenders)> {
+        let origin = jiff::Timestamp::now()
+            .strftime("%Y-%m-%dT%H:%M:%S%.6fZ")
+            .to_string();
+        let mut header = JournalHeader::new(Some(origin), node_names(plan));
+        header.assume = plan.assume();
+        let recorder = Recorder::create(&dir.history(), &header, RunClock::start())
+            .map_err(|e| anyhow::anyhow!("cannot create the history: {e}"))?;
+        let recorder = Arc::new(recorder);
+        let (nodes, mut node_events) = mpsc::unbounded_channel();
+        let (faults, mut fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
+        let task_recorder = Arc::clone(&recorder);
+        let reports = tokio::spawn(async move {
+            loop {
+                let body = tokio::select! {
+                    Some(event) = node_events.recv() => EventBody::Node(event),
+                    Some(event) = fault_events.recv() => EventBody::Fault(event),
+                    else => return,
+                };
+                task_recorder.record(Process::Nemesis, None, body);
+            }
+        });
+        Ok((Self { recorder, reports }, EventSenders { nodes, faults }))
+    }
+
+    pub(super) async fn finish(self) -> Vec<String> {
+        let mut problems = Vec::new();
+        match tokio::time::timeout(DRAIN_TIMEOUT, self.reports).await {
+            Ok(Ok(())) => {}
+            Ok(Err(e)) => problems.push(format!("cannot record events: {e}")),
+            Err(_) => {
+                problems.push("timed out waiting for the last events of nodes and faults".into())
+            }
+        }
+        problems.extend(self.recorder.close().err());
+        problems
+    }
+}
+
+/// Waits until all nodes are ready. Time in which this machine stalled does not count.
+pub(super) async fn wait_ready(
+    cluster: &Cluster,
+    stalls: &StallMonitor,
+    within: Duration,
+) -> Result<(), ClusterError> {
+    let since = stalls.now();
+    let left = || stalls.left(since, within);
+    let wait = |within| cluster.wait_ready(cluster.ids(), within);
+    wait_in_rounds(within, left, wait).await
+}
+
+/// Repeats `wait` until it succeeds or `time_left` returns zero. Stalls of this machine extend the
+/// time that is left. A timeout error reports `allowed`, the limit from the suite.
+async fn wait_in_rounds<W: Future<Output = Result<(), ClusterError>>>(
+    allowed: Duration,
+    time_left: impl Fn() -> Duration,
+    wait: impl Fn(Duration) -> W,
+) -> Result<(), ClusterError> {
+    let mut within = allowed;
+    loop {
+        let nodes = match wait(within).await {
+            Err(ClusterError::NotReady { nodes, .. }) => nodes,
+            result => return result,
+        };
+        let time_left = time_left();
+        if time_left.is_zero() {
+            return Err(ClusterError::NotReady {
+                within: allowed,
+                nodes,
+            });
+        }
+        within = time_left.max(ROUND_MIN);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_round_is_long_enough_for_an_answer() {
+        let left = RefCell::new(vec![Duration::ZERO, Duration::from_millis(7)]);
+        let rounds = RefCell::new(Vec::new());
+        let wait = |within| {
+            rounds.borrow_mut().push(within);
+            let nodes = Vec::new();
+            async move { Err(ClusterError::NotReady { within, nodes }) }
+        };
+        let next = || left.borrow_mut().pop().unwrap_or_default();
+        let result = wait_in_rounds(Duration::from_secs(60), next, wait).await;
+        let allowed = Duration::from_secs(60);
+        assert!(matches!(result, Err(ClusterError::NotReady { within, .. }) if within == allowed));
+        assert_eq!(*rounds.borrow(), [Duration::from_secs(60), ROUND_MIN]);
+    }
+}

@@ -1,0 +1,52 @@
+//! Options of the command line that replace those of the suite.
+
+use serde_json::{Value as Json, json};
+use tribunal_results::options::{self, HumanDuration};
+
+use super::error::SuiteProblem;
+use super::plan::Plan;
+
+/// Options of the command line that replace those of the suite.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Overrides {
+    /// The seed of every run.
+    pub seed: Option<u64>,
+    /// How long operations are invoked in every run.
+    pub time: Option<HumanDuration>,
+    /// The number of nodes in every run.
+    pub nodes: Option<usize>,
+    /// The number of clients in every run.
+    pub clients: Option<usize>,
+    /// The rate of every run.
+    pub rate: Option<f64>,
+    /// Selects the runs whose name contains this, or matches it with `*` and `?`. Several
+    /// patterns are separated by commas or new lines.
+    pub only: Option<String>,
+}
+
+impl Overrides {
+    /// Validates the values against the same limits as in a suite.
+    pub(super) fn check_limits(&self) -> Result<(), SuiteProblem> {
+        let given = json!({
+            "nodes": self.nodes, "clients": self.clients, "rate": self.rate, "time": self.time,
+        });
+        let given = given.as_object().into_iter().flatten();
+        let given = given.filter(|(_, value)| !value.is_null());
+        let given = given.map(|(key, value)| (key.clone(), value.clone()));
+        let read = options::decode::<Plan>(&Json::Object(given.collect()));
+        read.map(drop).map_err(|error| {
+            let mut problem = SuiteProblem::from(error);
+            // Name the option of the command line: `nodes` becomes `--nodes`.
+            problem.title = problem.title.replacen('`', "`--", 1);
+            problem
+        })
+    }
+
+    pub(super) fn apply_to(&self, plan: &mut Plan) {
+        plan.seed = self.seed.unwrap_or(plan.seed);
+        plan.time = self.time.unwrap_or(plan.time);
+        plan.nodes = self.nodes.unwrap_or(plan.nodes);
+        plan.clients = self.clients.unwrap_or(plan.clients);
+        plan.rate = self.rate.unwrap_or(plan.rate);
+    }
+}

@@ -1,0 +1,206 @@
+//! The disk of one node: a fault-injecting layer between its process and its data directory.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`unsynced`] | tracks unsynced writes, so that they can be undone |
+//! | `tree` | maps inode numbers to file names |
+//! | `session` | tracks the kernel's open file handles while a process runs |
+//! | `names`, `attributes`, `files` | perform each call on the real files, or inject an error |
+//! | `passthrough` | the FUSE file system, which replies to the kernel's calls |
+//!
+//! Writes reach the real directory at once, so they are visible outside the layer. A power failure
+//! is simulated after the process has exited, by undoing every change to a file's content since its
+//! last fsync. Directory operations (create, rename, remove) are durable at once, as in a
+//! journalling file system that commits them in order.
+
+#[cfg(target_os = "linux")]
+mod attributes;
+#[cfg(target_os = "linux")]
+mod files;
+#[cfg(target_os = "linux")]
+mod names;
+#[cfg(target_os = "linux")]
+mod passthrough;
+#[cfg(target_os = "linux")]
+mod session;
+#[cfg(target_os = "linux")]
+mod tree;
+pub mod unsynced;
+
+#[cfg(target_os = "linux")]
+pub use session::PassThrough;
+pub use unsynced::LostWrites;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tribunal_results::options::DurationRange;
+
+use crate::lock_mutex;
+
+/// How long the kernel may take to release the files of an exited process.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A kind of call that a rule can make fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DiskCall {
+    /// Reading from a file.
+    Read,
+    /// Creating a file, or writing to it.
+    Write,
+    /// Making written data durable.
+    Fsync,
+}
+
+/// The faults that are active on a disk. The default value has no faults.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct DiskRules {
+    /// Whether the disk acts as full, so that calls that need space fail with `ENOSPC`.
+    pub full: bool,
+    /// Calls that fail with `EIO`.
+    pub failing: Vec<DiskCall>,
+    /// Time added to each fsync.
+    pub fsync_takes: Option<DurationRange>,
+}
+
+/// Counts of the calls that a disk has handled since it was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct DiskCounters {
+    /// Completed writes.
+    pub writes: u64,
+    /// Completed fsync calls.
+    pub fsyncs: u64,
+    /// Calls that failed with `ENOSPC`.
+    pub refused: u64,
+    /// Calls that failed with `EIO`.
+    pub failed: u64,
+    /// Delayed fsync calls.
+    pub slowed: u64,
+}
+
+/// The disk of one node. It outlives the node's processes.
+#[derive(Debug)]
+pub struct Disk {
+    root: PathBuf,
+    pub(super) rules: Mutex<DiskRules>,
+    pub(super) tally: Mutex<DiskCounters>,
+    /// The counters when each fault began, by the fault's name.
+    counters_at_start: Mutex<BTreeMap<String, DiskCounters>>,
+    #[cfg(target_os = "linux")]
+    content: Mutex<files::DiskContent>,
+    users: watch::Sender<usize>,
+}
+
+impl Disk {
+    /// A disk without faults, whose files are in `root`.
+    pub fn new(root: PathBuf) -> Self {
+        Self {
+            #[cfg(target_os = "linux")]
+            content: Mutex::new(files::DiskContent::default()),
+            root,
+            rules: Mutex::default(),
+            tally: Mutex::default(),
+            counters_at_start: Mutex::default(),
+            users: watch::Sender::new(0),
+        }
+    }
+
+    /// The real directory that holds the disk's files, beneath the FUSE layer.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Returns the fault rules that currently apply to the disk.
+    pub fn rules(&self) -> DiskRules {
+        lock_mutex(&self.rules).clone()
+    }
+
+    /// Updates the disk's fault rules by applying `change` to them.
+    pub fn change(&self, change: impl FnOnce(&mut DiskRules)) {
+        change(&mut lock_mutex(&self.rules));
+    }
+
+    /// Changes the rules at the start of a fault, and snapshots the counters for [`Self::since`].
+    pub fn begin(&self, fault: &str, change: impl FnOnce(&mut DiskRules)) {
+        let tally = self.tally();
+        lock_mutex(&self.counters_at_start).insert(fault.to_owned(), tally);
+        self.change(change);
+    }
+
+    /// Returns how much a counter has increased since [`Self::begin`] was called for the fault.
+    pub fn since(&self, fault: &str, counter: fn(&DiskCounters) -> u64) -> u64 {
+        let before = lock_mutex(&self.counters_at_start)
+            .get(fault)
+            .map_or(0, counter);
+        counter(&self.tally()).saturating_sub(before)
+    }
+
+    /// Returns a snapshot of the disk's counters.
+    pub fn tally(&self) -> DiskCounters {
+        *lock_mutex(&self.tally)
+    }
+
+    /// Marks the disk as in use until the returned guard is dropped.
+    pub fn in_use(self: &Arc<Self>) -> DiskUseGuard {
+        self.users.send_modify(|users| *users += 1);
+        DiskUseGuard(Arc::clone(self))
+    }
+
+    /// Waits until no process uses the disk. Returns `false` if `limit` expires first.
+    pub async fn idle(&self, limit: Duration) -> bool {
+        let mut users = self.users.subscribe();
+        let idle = users.wait_for(|users| *users == 0);
+        tokio::time::timeout(limit, idle).await.is_ok()
+    }
+
+    /// Waits until the kernel has released the files of an exited process.
+    ///
+    /// # Errors
+    /// Fails if the files are still in use after five seconds.
+    pub async fn released(&self) -> Result<(), String> {
+        if self.idle(RELEASE_TIMEOUT).await {
+            return Ok(());
+        }
+        Err(format!(
+            "the node's files are still in use {RELEASE_TIMEOUT:?} after the node exited"
+        ))
+    }
+
+    /// Marks all files as synced. Call it before changing files outside of the FUSE layer.
+    pub fn settle(&self) {
+        #[cfg(target_os = "linux")]
+        lock_mutex(&self.content).unsynced.clear();
+    }
+
+    /// Restores every file to its last synced content. No process may be using the disk.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be restored.
+    pub fn lose_unsynced(&self) -> io::Result<BTreeMap<PathBuf, LostWrites>> {
+        #[cfg(target_os = "linux")]
+        return lock_mutex(&self.content).discard_unsynced(&self.root);
+        #[cfg(not(target_os = "linux"))]
+        Ok(BTreeMap::new())
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(super) fn update_counters(&self, update: impl FnOnce(&mut DiskCounters)) {
+        update(&mut lock_mutex(&self.tally));
+    }
+}
+
+/// A guard that marks a disk as in use until the guard is dropped.
+#[derive(Debug)]
+pub struct DiskUseGuard(Arc<Disk>);
+
+impl Drop for DiskUseGuard {
+    fn drop(&mut self) {
+        self.0.users.send_modify(|users| *users -= 1);
+    }
+}

@@ -1,0 +1,441 @@
+//! The FUSE file system, with one method for each kernel request.
+//!
+//! Requests are handled one at a time. The page cache stays enabled so that files can be
+//! memory-mapped, but the kernel still passes each write to this layer immediately. Unimplemented
+//! requests return `ENOSYS`, after which the kernel handles them itself.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use fuser::{
+    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
+    InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+};
+use rustix::fs::{CWD, FileType, Mode};
+
+use super::DiskCall;
+use super::attributes::{AttributeChanges, file_attributes};
+use super::session::PassThrough;
+use crate::lock_mutex;
+
+/// How long the kernel may cache file attributes. Caching is safe because every change to a file
+/// passes through the kernel.
+const TTL: Duration = Duration::from_secs(1);
+const GENERATION: Generation = Generation(0);
+
+fn reply_entry(result: io::Result<FileAttr>, reply: ReplyEntry) {
+    match result {
+        Ok(attributes) => reply.entry(&TTL, &attributes, GENERATION),
+        Err(e) => reply.error(Errno::from(e)),
+    }
+}
+
+fn reply_attr(result: io::Result<FileAttr>, reply: ReplyAttr) {
+    match result {
+        Ok(attributes) => reply.attr(&TTL, &attributes),
+        Err(e) => reply.error(Errno::from(e)),
+    }
+}
+
+fn reply_created(result: io::Result<(FileAttr, FileHandle)>, reply: ReplyCreate) {
+    match result {
+        Ok((attributes, handle)) => {
+            reply.created(&TTL, &attributes, GENERATION, handle, FopenFlags::empty());
+        }
+        Err(e) => reply.error(Errno::from(e)),
+    }
+}
+
+fn reply_empty(result: io::Result<()>, reply: ReplyEmpty) {
+    match result {
+        Ok(()) => reply.ok(),
+        Err(e) => reply.error(Errno::from(e)),
+    }
+}
+
+fn reply_xattr(value: io::Result<(usize, Vec<u8>)>, size: u32, reply: ReplyXattr) {
+    match value {
+        Ok((length, _)) if size == 0 => reply.size(length as u32),
+        Ok((_, value)) => reply.data(&value),
+        Err(e) => reply.error(Errno::from(e)),
+    }
+}
+
+impl Filesystem for PassThrough {
+    /// Tells the kernel that this file system clears the set-user-ID bit itself. That saves one
+    /// request before each write.
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // Older kernels lack this capability, and keep sending the extra request.
+        let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
+        Ok(())
+    }
+
+    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        reply_entry(self.lookup_name(parent, name), reply);
+    }
+
+    fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
+        self.release_lookups(ino.0, nlookup);
+    }
+
+    fn getattr(&self, _: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
+        let metadata = self.read_metadata(ino, fh);
+        reply_attr(
+            metadata.map(|metadata| file_attributes(ino.0, &metadata)),
+            reply,
+        );
+    }
+
+    fn setattr(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
+        _ctime: Option<SystemTime>,
+        fh: Option<FileHandle>,
+        _crtime: Option<SystemTime>,
+        _chgtime: Option<SystemTime>,
+        _bkuptime: Option<SystemTime>,
+        _flags: Option<BsdFileFlags>,
+        kill_suid_gid: bool,
+        reply: ReplyAttr,
+    ) {
+        let changes = AttributeChanges {
+            mode,
+            uid,
+            gid,
+            length: size,
+            accessed: atime,
+            modified: mtime,
+            clears_set_id: kill_suid_gid,
+        };
+        reply_attr(self.set_attributes(ino, fh, &changes), reply);
+    }
+
+    fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
+        let target = self
+            .open_path_handle(ino)
+            .and_then(|link| Ok(rustix::fs::readlinkat(link, "", Vec::new())?));
+        match target {
+            Ok(target) => reply.data(target.as_bytes()),
+            Err(e) => reply.error(Errno::from(e)),
+        }
+    }
+
+    fn mknod(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _umask: u32,
+        rdev: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let kind = FileType::from_raw_mode(mode);
+        let make = |path: &Path| {
+            let mode = Mode::from_raw_mode(mode);
+            Ok(rustix::fs::mknodat(CWD, path, kind, mode, rdev.into())?)
+        };
+        reply_entry(
+            self.create_entry((parent, name), (owner, mode), make),
+            reply,
+        );
+    }
+
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _umask: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let make = |path: &Path| std::fs::DirBuilder::new().mode(mode).create(path);
+        reply_entry(
+            self.create_entry((parent, name), (owner, mode), make),
+            reply,
+        );
+    }
+
+    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        reply_empty(
+            self.remove_entry(parent, name, |path| std::fs::remove_file(path)),
+            reply,
+        );
+    }
+
+    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        reply_empty(
+            self.remove_entry(parent, name, |path| std::fs::remove_dir(path)),
+            reply,
+        );
+    }
+
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let make = |path: &Path| std::os::unix::fs::symlink(target, path);
+        reply_entry(self.create_entry((parent, name), (owner, 0), make), reply);
+    }
+
+    fn rename(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        newparent: INodeNo,
+        newname: &OsStr,
+        flags: RenameFlags,
+        _owner: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        if flags.contains(RenameFlags::RENAME_WHITEOUT) {
+            return reply.error(Errno::EINVAL);
+        }
+        let flags = rustix::fs::RenameFlags::from_bits_retain(flags.bits());
+        let renamed = match (
+            self.resolve_entry(parent, name),
+            self.resolve_entry(newparent, newname),
+        ) {
+            (Ok(from), Ok(to)) => self.rename_entry(from, to, flags),
+            (Err(e), _) | (_, Err(e)) => Err(e),
+        };
+        reply_empty(renamed, reply);
+    }
+
+    fn link(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        newparent: INodeNo,
+        newname: &OsStr,
+        reply: ReplyEntry,
+    ) {
+        reply_entry(self.create_hard_link(ino, newparent, newname), reply);
+    }
+
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        match self.open_inode(ino, flags) {
+            Ok((handle, true)) => reply.opened(handle, FopenFlags::FOPEN_KEEP_CACHE),
+            Ok((handle, false)) => reply.opened(handle, FopenFlags::empty()),
+            Err(e) => reply.error(Errno::from(e)),
+        }
+    }
+
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _umask: u32,
+        _flags: i32,
+        _kill_suid_gid: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        reply_created(self.create_and_open((parent, name), (owner, mode)), reply);
+    }
+
+    fn tmpfile(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        mode: u32,
+        _umask: u32,
+        _flags: i32,
+        _kill_suid_gid: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        reply_created(self.create_tmpfile(parent, (owner, mode)), reply);
+    }
+
+    fn read(
+        &self,
+        _: &Request,
+        _ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        size: u32,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        match self.read_range(fh, offset, size) {
+            Ok(bytes) => reply.data(&bytes),
+            Err(e) => reply.error(Errno::from(e)),
+        }
+    }
+
+    fn write(
+        &self,
+        _: &Request,
+        _ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        data: &[u8],
+        write_flags: WriteFlags,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let clears_set_id = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        match self.write_range(fh, offset, data, clears_set_id) {
+            Ok(()) => reply.written(data.len() as u32),
+            Err(e) => reply.error(Errno::from(e)),
+        }
+    }
+
+    fn release(
+        &self,
+        _: &Request,
+        _ino: INodeNo,
+        fh: FileHandle,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        _flush: bool,
+        reply: ReplyEmpty,
+    ) {
+        lock_mutex(&self.session).open.remove(&fh.0);
+        reply.ok();
+    }
+
+    fn fsync(&self, _: &Request, _: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+        match self.fsync_file(fh) {
+            Ok(None) => reply.ok(),
+            // Reply from a task, so that a slow fsync does not block other requests.
+            Ok(Some(delay)) => drop(self.runtime.spawn(async move {
+                tokio::time::sleep(delay).await;
+                reply.ok();
+            })),
+            Err(e) => reply.error(Errno::from(e)),
+        }
+    }
+
+    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        reply.opened(lock_mutex(&self.session).next_handle(), FopenFlags::empty());
+    }
+
+    fn readdir(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        let entries = match self.directory_snapshot(ino, fh, offset == 0) {
+            Ok(entries) => entries,
+            Err(e) => return reply.error(Errno::from(e)),
+        };
+        // Each entry carries the offset of its successor. `add` returns true when the reply is
+        // full.
+        for ((number, kind, name), next) in entries.iter().zip(1..).skip(offset as usize) {
+            if reply.add(*number, next, *kind, name) {
+                break;
+            }
+        }
+        reply.ok();
+    }
+
+    fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        lock_mutex(&self.session).lists.remove(&fh.0);
+        reply.ok();
+    }
+
+    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        reply_empty(self.disk.fail_if_injected(DiskCall::Fsync, false), reply);
+    }
+
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+        // A full disk must also look full to programs that check the free space.
+        let full = self.disk.rules().full;
+        match rustix::fs::statvfs(self.disk.root()) {
+            Ok(stats) => reply.statfs(
+                stats.f_blocks,
+                if full { 0 } else { stats.f_bfree },
+                if full { 0 } else { stats.f_bavail },
+                stats.f_files,
+                stats.f_ffree,
+                u32::try_from(stats.f_bsize).unwrap_or(4096),
+                u32::try_from(stats.f_namemax).unwrap_or(255),
+                u32::try_from(stats.f_frsize).unwrap_or(4096),
+            ),
+            Err(e) => reply.error(Errno::from(io::Error::from(e))),
+        }
+    }
+
+    fn setxattr(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _position: u32,
+        reply: ReplyEmpty,
+    ) {
+        reply_empty(self.set_xattr(ino, name, value, flags), reply);
+    }
+
+    fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        reply_xattr(self.get_or_list_xattr(ino, Some(name), size), size, reply);
+    }
+
+    fn listxattr(&self, _: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
+        reply_xattr(self.get_or_list_xattr(ino, None, size), size, reply);
+    }
+
+    fn removexattr(&self, _: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        reply_empty(self.remove_xattr(ino, name), reply);
+    }
+
+    fn fallocate(
+        &self,
+        _: &Request,
+        _ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        reply_empty(self.allocate_range(fh, offset, length, mode), reply);
+    }
+
+    fn lseek(
+        &self,
+        _: &Request,
+        _ino: INodeNo,
+        fh: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        match self.seek_data_or_hole(fh, offset, whence) {
+            Ok(position) => reply.offset(position.cast_signed()),
+            Err(e) => reply.error(Errno::from(e)),
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Run-time control of a schedule: fires triggers, suspends faults, and changes the plan.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use super::plan::NemesisPlan;
+use super::step::{StepStart, StepTrigger, TriggerEvent};
+
+/// The run-time state of the triggers of a plan's steps. The harness reports events to it with
+/// [`observe`](Self::observe).
+///
+/// Each trigger only counts down the number of matching events that it still needs. Events are
+/// therefore never queued or lost.
+#[derive(Debug, Default)]
+pub struct StepTriggers {
+    armed: Vec<Option<ArmedTrigger>>,
+    change: watch::Sender<Option<NemesisChange>>,
+    quiet: watch::Sender<QuietPeriod>,
+}
+
+/// A fault-free period that a test command requested.
+#[derive(Debug, Default)]
+struct QuietPeriod {
+    until: Option<Instant>,
+    /// Faults that have begun and are not healed yet.
+    active_faults: usize,
+}
+
+impl QuietPeriod {
+    fn is_active(&self) -> bool {
+        self.until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
+/// Counts a fault as active until this guard is dropped.
+pub(super) struct FaultPermit<'a>(&'a watch::Sender<QuietPeriod>);
+
+impl Drop for FaultPermit<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|quiet| quiet.active_faults -= 1);
+    }
+}
+
+/// A change of the nemesis during a run. Active faults are not affected.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NemesisChange {
+    /// The seed for all later random choices.
+    pub seed: u64,
+    /// A replacement plan. If it is given, future random faults come from this plan, and scheduled
+    /// steps that have not started are cancelled.
+    pub nemesis: Option<NemesisPlan>,
+}
+
+#[derive(Debug)]
+struct ArmedTrigger {
+    trigger: StepTrigger,
+    remaining: AtomicU64,
+    fired: watch::Sender<bool>,
+}
+
+impl StepTriggers {
+    /// Arms the triggers of a plan's steps.
+    pub fn of(plan: &NemesisPlan) -> Self {
+        let arm = |start: &StepStart| match start {
+            StepStart::At(_) => None,
+            StepStart::When(trigger) => Some(ArmedTrigger {
+                remaining: AtomicU64::new(trigger.required_count()),
+                trigger: trigger.clone(),
+                fired: watch::Sender::new(false),
+            }),
+        };
+        Self {
+            armed: plan.schedule.iter().map(|step| arm(&step.start)).collect(),
+            change: watch::Sender::default(),
+            quiet: watch::Sender::default(),
+        }
+    }
+
+    /// Applies a new seed, and optionally a new plan, to all future faults.
+    pub fn change(&self, change: NemesisChange) {
+        self.change.send_replace(Some(change));
+    }
+
+    /// Heals all active faults, and returns once they are healed. No fault starts for `duration`
+    /// after that.
+    pub async fn suspend_faults(&self, duration: Duration) {
+        let extend = || {
+            let until = Instant::now().checked_add(duration);
+            self.quiet
+                .send_modify(|quiet| quiet.until = quiet.until.max(until));
+        };
+        extend();
+        let is_healed = |quiet: &QuietPeriod| quiet.active_faults == 0 || !quiet.is_active();
+        // Cannot fail: `self` owns the sender.
+        let _ = self.quiet.subscribe().wait_for(is_healed).await;
+        // Restart the fault-free period, so that the time spent on healing does not count towards
+        // `duration`.
+        extend();
+    }
+
+    /// Returns a permit to start a fault, or `None` if faults are suspended.
+    pub(super) fn try_acquire_permit(&self) -> Option<FaultPermit<'_>> {
+        // Check for a suspension and count the fault under the same lock, so that no fault can
+        // start just as a suspension begins.
+        let is_permitted = self.quiet.send_if_modified(|quiet| {
+            let is_permitted = !quiet.is_active();
+            quiet.active_faults += usize::from(is_permitted);
+            is_permitted
+        });
+        is_permitted.then(|| FaultPermit(&self.quiet))
+    }
+
+    /// Waits until faults are suspended.
+    pub(super) async fn wait_for_suspension(&self) {
+        let _ = self
+            .quiet
+            .subscribe()
+            .wait_for(QuietPeriod::is_active)
+            .await;
+    }
+
+    /// Sleeps until the current suspension is due to end. The caller must recheck, since it may
+    /// have been extended.
+    pub(super) async fn wait_for_resumption(&self) {
+        let until = self.quiet.borrow().until;
+        if let Some(until) = until {
+            sleep_until(until).await;
+        }
+    }
+
+    pub(super) fn subscribe_changes(&self) -> watch::Receiver<Option<NemesisChange>> {
+        self.change.subscribe()
+    }
+
+    /// Whether a step waits for acknowledged operations.
+    pub fn want_operations(&self) -> bool {
+        self.has_matching_trigger(|trigger| matches!(trigger, StepTrigger::Ok { .. }))
+    }
+
+    /// Whether a step waits for the status of nodes.
+    pub fn want_status(&self) -> bool {
+        self.has_matching_trigger(|trigger| {
+            matches!(
+                trigger,
+                StepTrigger::Leader { .. } | StepTrigger::Status { .. }
+            )
+        })
+    }
+
+    /// Whether a step waits for log lines.
+    pub fn want_lines(&self) -> bool {
+        self.has_matching_trigger(|trigger| matches!(trigger, StepTrigger::Log { .. }))
+    }
+
+    fn has_matching_trigger(&self, predicate: impl Fn(&StepTrigger) -> bool) -> bool {
+        self.armed
+            .iter()
+            .flatten()
+            .any(|armed| predicate(&armed.trigger))
+    }
+
+    /// Reports an event. Never blocks.
+    pub fn observe(&self, event: &TriggerEvent<'_>) {
+        for armed in self.armed.iter().flatten() {
+            if !armed.trigger.is_met_by(event) {
+                continue;
+            }
+            let decrement = |remaining: u64| remaining.checked_sub(1);
+            let before =
+                (armed.remaining).fetch_update(Ordering::AcqRel, Ordering::Acquire, decrement);
+            // Exactly one caller sees the count drop from 1 to 0.
+            if before == Ok(1) {
+                armed.fired.send_replace(true);
+            }
+        }
+    }
+
+    /// Waits until the step's trigger has fired. Returns at once if the step has none.
+    pub(super) async fn wait_for_trigger(&self, step: usize) {
+        if let Some(Some(armed)) = self.armed.get(step) {
+            // Cannot fail: `self` owns the sender.
+            let _ = armed.fired.subscribe().wait_for(|fired| *fired).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tokio::time::timeout;
+    use tribunal_results::OperationKind;
+
+    use super::*;
+
+    fn triggers(when: serde_json::Value) -> StepTriggers {
+        let step = json!({"when": when, "hold": "1s", "type": "kill"});
+        let plan = NemesisPlan {
+            schedule: vec![serde_json::from_value(step).unwrap()],
+            ..NemesisPlan::default()
+        };
+        StepTriggers::of(&plan)
+    }
+
+    async fn has_fired(triggers: &StepTriggers) -> bool {
+        timeout(Duration::from_millis(1), triggers.wait_for_trigger(0))
+            .await
+            .is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_count_trigger_fires_after_exactly_that_many_operations() {
+        let triggers = triggers(json!({"ok": "write", "count": 412}));
+        assert!(triggers.want_operations() && !triggers.want_status() && !triggers.want_lines());
+        for _ in 0..411 {
+            triggers.observe(&TriggerEvent::Ok(OperationKind::Write));
+            triggers.observe(&TriggerEvent::Ok(OperationKind::Read));
+        }
+        assert!(!has_fired(&triggers).await);
+        triggers.observe(&TriggerEvent::Ok(OperationKind::Write));
+        assert!(has_fired(&triggers).await);
+        triggers.observe(&TriggerEvent::Ok(OperationKind::Write));
+        assert!(has_fired(&triggers).await, "what was seen stays seen");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn leader_and_log_triggers_match_by_node() {
+        let leads = triggers(json!({"leader": "n2"}));
+        leads.observe(&TriggerEvent::Leader("n1"));
+        assert!(!has_fired(&leads).await);
+        leads.observe(&TriggerEvent::Leader("n2"));
+        assert!(has_fired(&leads).await);
+        let prints = triggers(json!({"log": "prepared*7", "node": "n1"}));
+        for (node, line) in [("n2", "prepared 7"), ("n1", "7 prepared"), ("n1", "ready")] {
+            prints.observe(&TriggerEvent::Line(node, line));
+        }
+        assert!(!has_fired(&prints).await);
+        prints.observe(&TriggerEvent::Line(
+            "n1",
+            "12: prepared transaction 7 of p4",
+        ));
+        assert!(has_fired(&prints).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn status_triggers_match_by_node_and_log_triggers_count_lines() {
+        let status = triggers(json!({"status": "leader*ballot 3", "node": "n2"}));
+        assert!(status.want_status() && !status.want_operations() && !status.want_lines());
+        for (node, text) in [("n1", "leader: ballot 3"), ("n2", "leader: ballot 2")] {
+            status.observe(&TriggerEvent::Status(node, text));
+            status.observe(&TriggerEvent::Line("n2", "leader: ballot 3"));
+        }
+        assert!(!has_fired(&status).await);
+        status.observe(&TriggerEvent::Status("n2", "leader: ballot 3"));
+        assert!(has_fired(&status).await);
+        let third = triggers(json!({"log": "elected", "count": 3}));
+        assert!(third.want_lines() && !third.want_operations() && !third.want_status());
+        for node in ["n1", "n2"] {
+            third.observe(&TriggerEvent::Line(node, "n2 is elected"));
+            third.observe(&TriggerEvent::Line(node, "n2 is not"));
+            assert!(!has_fired(&third).await);
+        }
+        third.observe(&TriggerEvent::Line("n3", "n3 is elected"));
+        assert!(has_fired(&third).await);
+    }
+}

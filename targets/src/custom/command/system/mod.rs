@@ -1,0 +1,703 @@
+//! The target `command` at run time: launches the configured nodes, and opens adapter or HTTP
+//! clients.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `container` | launches nodes in containers |
+//! | `probe` | checks whether a node is ready |
+//! | `status` | parses the output of status commands |
+//! | `test_template` | clients that run the commands of a project's own tests |
+
+mod container;
+mod probe;
+mod status;
+mod test_template;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use serde_json::Value as Json;
+use tribunal_results::options::OptionError;
+use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
+
+use self::container::containerize;
+use self::probe::LogSearch;
+use self::status::{parse_status, parse_version};
+use self::test_template::ClientFiles;
+use super::groups::{NodeGroup, group_of};
+use super::image::Image;
+use super::options::{HttpQuery, Options, ReadinessProbe, StopOption};
+use super::short_command;
+use super::template::TemplateVariables;
+use crate::custom::adapter::{AdapterPool, START_WITHIN};
+use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
+use crate::target::{
+    Client, ClientSpec, Configured, Facts, Pending, lock_mutex, numbered_node_names,
+};
+
+/// The name of the file that holds the process id of a container's first process. The file is next
+/// to the node's data directory.
+pub const PID_FILE: &str = "pid";
+/// The port that is initially assigned to nodes with their own IP address. It is replaced if the
+/// options or the image declare a port.
+const PLACEHOLDER_PORT: u16 = 21_000;
+
+#[derive(Debug)]
+struct StartedNode {
+    spec: NodeSpec,
+    version: Option<String>,
+    log_search: LogSearch,
+    setup: Option<LogSearch>,
+    /// The environment of its container, if it has one.
+    env: Vec<(String, String)>,
+}
+
+/// A system that a suite describes, in one run.
+#[derive(Debug)]
+pub struct CommandSystem {
+    /// The groups of nodes. There is always at least one.
+    groups: Vec<NodeGroup>,
+    common: Options,
+    nodes: Mutex<BTreeMap<NodeId, StartedNode>>,
+    /// Variables for the environment of every process.
+    mark: Mutex<Vec<(String, String)>>,
+    client_files: Mutex<ClientFiles>,
+    adapters: Arc<AdapterPool>,
+    /// The addresses of already running nodes, resolved on first use.
+    running: OnceLock<Vec<SocketAddr>>,
+    #[cfg(feature = "http")]
+    api: Option<Arc<crate::custom::http::HttpApi>>,
+}
+
+fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result<Vec<String>> {
+    let filled = argv.iter().map(|word| variables.fill(word));
+    filled.collect::<Result<_, _>>().map_err(io::Error::other)
+}
+
+impl CommandSystem {
+    fn new(groups: Vec<NodeGroup>, common: Options) -> Self {
+        let adapter = common.client.adapter.clone().unwrap_or_default();
+        let env = common.client.env.clone().into_iter().collect();
+        Self {
+            #[cfg(feature = "http")]
+            api: common.client.http.clone().map(Arc::new),
+            groups,
+            common,
+            nodes: Mutex::default(),
+            mark: Mutex::default(),
+            client_files: Mutex::default(),
+            adapters: Arc::new(AdapterPool::new(adapter, env)),
+            running: OnceLock::new(),
+        }
+    }
+
+    fn node_options(&self, node: &NodeId) -> &Options {
+        let group = self.groups.iter().find(|group| group.has(node));
+        group.map_or(&self.common, |group| &group.options)
+    }
+
+    /// The group that clients access; `None` if there is only one kind of node.
+    fn client_group(&self) -> Option<&str> {
+        self.common.client.group.as_deref()
+    }
+
+    fn check_client_group(&self) -> Result<(), OptionError> {
+        let names: Vec<&str> = self
+            .groups
+            .iter()
+            .filter_map(|it| it.name.as_deref())
+            .collect();
+        let message = match self.client_group() {
+            None if names.len() < 2 => return Ok(()),
+            Some(group) if names.contains(&group) => return Ok(()),
+            Some(group) if names.is_empty() => {
+                format!("there is no group `{group}`: the target has no `groups`")
+            }
+            Some(group) => format!("no group `{group}`; the groups are {}", names.join(", ")),
+            None => format!(
+                "specify the group that clients connect to: one of {}",
+                names.join(", ")
+            ),
+        };
+        Err(OptionError::new("client.group", message))
+    }
+
+    /// Returns the specification of a started node, and its version if the run has several.
+    fn spec_and_version(&self, node: &NodeId) -> io::Result<(NodeSpec, Option<String>)> {
+        let nodes = lock_mutex(&self.nodes);
+        let nodes = nodes.get(node);
+        let started = nodes.map(|nodes| (nodes.spec.clone(), nodes.version.clone()));
+        started.ok_or_else(|| io::Error::other(format!("{node} was never started")))
+    }
+
+    fn node_listening_at(&self, address: SocketAddr) -> io::Result<NodeId> {
+        let nodes = lock_mutex(&self.nodes);
+        let mut specs = nodes.values().map(|nodes| &nodes.spec);
+        let spec = specs.find(|spec| spec.listen == address);
+        let node = spec.map(|spec| spec.id.clone());
+        node.ok_or_else(|| io::Error::other(format!("no node listens at {address}")))
+    }
+
+    /// Runs a command for a node, in its container if it has one, and returns its output.
+    async fn run_for_node(
+        &self,
+        argv: &[String],
+        variables: &TemplateVariables<'_>,
+    ) -> io::Result<String> {
+        let mark = lock_mutex(&self.mark).clone();
+        let spec = variables.spec;
+        if self.node_options(&spec.id).image.is_none() {
+            return short_command::run(&render_argv(argv, variables)?, &mark).await;
+        }
+        // Inside the container, use the listen address, not the one that the controller dials.
+        let argv = render_argv(
+            argv,
+            &TemplateVariables {
+                address: spec.listen,
+                ..*variables
+            },
+        )?;
+        let pid = self.container_pid(&spec.id)?.unwrap_or_default();
+        short_command::run_within(pid, &argv, &self.container_env(&spec.id)).await
+    }
+
+    /// The address at which a node listens, given the address that the harness assigned to it.
+    fn listen_address(&self, node: &NodeId, address: SocketAddr) -> SocketAddr {
+        if let Some(index) = self.running_index(node) {
+            // The host names were resolved successfully before the run, but resolving them may fail
+            // temporarily now. In that case, fall back to the unspecified address.
+            let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
+            let resolve = |name: &String| name.to_socket_addrs().ok()?.next();
+            let resolved = || {
+                let names = self.common.running.iter();
+                names
+                    .map(|name| resolve(name).unwrap_or(unspecified))
+                    .collect()
+            };
+            return self
+                .running
+                .get_or_init(resolved)
+                .get(index)
+                .copied()
+                .unwrap_or(unspecified);
+        }
+        let options = self.node_options(node);
+        let of_image = || {
+            Image::find(options.image.as_deref()?)
+                .ok()?
+                .single_exposed_port()
+        };
+        match options.port.or_else(of_image) {
+            Some(port) => SocketAddr::new(address.ip(), port),
+            None => address,
+        }
+    }
+
+    /// Returns the node's index in the option `running`; `None` unless the node was already running
+    /// before the run.
+    fn running_index(&self, node: &str) -> Option<usize> {
+        let number: usize = node.strip_prefix('n')?.parse().ok()?;
+        let index = number.checked_sub(1)?;
+        (index < self.common.running.len()).then_some(index)
+    }
+
+    /// Returns a copy of `spec` in which the node and its peers have their actual listening ports.
+    fn with_listen_ports(&self, spec: &NodeSpec) -> NodeSpec {
+        let peers = spec.peers.iter();
+        let peers = peers.map(|(id, address)| (id.clone(), self.listen_address(id, *address)));
+        NodeSpec {
+            listen: self.listen_address(&spec.id, spec.listen),
+            peers: peers.collect(),
+            ..spec.clone()
+        }
+    }
+
+    /// Runs the command or sends the GET request, and returns the output; `None` if neither is
+    /// configured.
+    async fn run_query(
+        &self,
+        (command, get): (&Option<Vec<String>>, &Option<HttpQuery>),
+        variables: &TemplateVariables<'_>,
+    ) -> io::Result<Option<String>> {
+        if let Some(argv) = command {
+            return self.run_for_node(argv, variables).await.map(Some);
+        }
+        let Some(get) = get else {
+            return Ok(None);
+        };
+        let fill = |text| variables.fill(text).map_err(io::Error::other);
+        probe::http_get_value(
+            &fill(&get.url)?,
+            &fill(&get.value)?,
+            self.common.client.tls(),
+        )
+        .await
+        .map(Some)
+    }
+
+    async fn check_ready(&self, variables: &TemplateVariables<'_>) -> io::Result<()> {
+        let text = |text: &str| variables.fill(text).map_err(io::Error::other);
+        let ready = &self.node_options(&variables.spec.id).ready;
+        // Without an explicit probe, prefer the image's own health check.
+        if let Some(image) = self
+            .container_image(variables)
+            .filter(|_| *ready == ReadinessProbe::default())
+        {
+            return match (image.health_command(), variables.address.port()) {
+                (Some(argv), _) => self.run_for_node(&argv, variables).await.map(drop),
+                // The image declares no port, so there is nothing to probe.
+                (None, PLACEHOLDER_PORT) => Ok(()),
+                _ => probe::check_tcp(&variables.address.to_string()).await,
+            };
+        }
+        match ready {
+            ReadinessProbe::Started => Ok(()),
+            ReadinessProbe::Assertions => self.check_setup_complete(variables.spec),
+            ReadinessProbe::Tcp(address) => probe::check_tcp(&text(address)?).await,
+            ReadinessProbe::Http(url) => {
+                probe::check_http(&text(url)?, self.common.client.tls()).await
+            }
+            ReadinessProbe::Command(argv) => self.run_for_node(argv, variables).await.map(drop),
+            ReadinessProbe::Log(wanted) => self.check_log_contains(variables.spec, &text(wanted)?),
+        }
+    }
+
+    async fn query_status(&self, node: &NodeId, address: SocketAddr) -> io::Result<Status> {
+        let (spec, version) = self.spec_and_version(node)?;
+        let address = self.listen_address(node, address);
+        let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
+        if let Err(error) = self.check_ready(&variables).await {
+            return Err(io::Error::new(
+                error.kind(),
+                self.describe_unready(&spec, &error),
+            ));
+        }
+        let mut status = Status {
+            ready: true,
+            ..Status::default()
+        };
+        let options = self.node_options(node);
+        let source = (&options.status, &options.status_http);
+        if let Some(output) = self.run_query(source, &variables).await? {
+            parse_status(&output, &mut status);
+            // Some systems name the leader by a URL or a number, which is not the name of a node.
+            let leader = status.leader.as_ref();
+            if status.has_leading_role() && !leader.is_some_and(|it| spec.nodes.contains(it)) {
+                status.leader = Some(node.clone());
+            }
+        }
+        let source = (&options.leader, &options.leader_http);
+        if let Some(leader) = self.run_query(source, &variables).await? {
+            status.leader = (!leader.is_empty()).then(|| leader.as_str().into());
+        }
+        Ok(status)
+    }
+
+    /// Builds the `Launch` that starts a node, and records the node as started. The templates were
+    /// validated when the suite was loaded, so substituting their variables cannot fail.
+    fn prepare_launch(&self, spec: &NodeSpec, version: Option<&str>) -> Launch {
+        let spec = &self.with_listen_ports(spec);
+        let variables = TemplateVariables {
+            version,
+            ..TemplateVariables::of(spec)
+        };
+        let text = |text: &String| variables.fill(text).unwrap_or_default();
+        let options = self.node_options(&spec.id);
+        let mut argv = options.command.iter().map(text);
+        let launch = Launch {
+            program: argv.next().map(PathBuf::from),
+            args: argv.collect(),
+            env: (options.env.iter())
+                .map(|(k, v)| (k.clone(), text(v)))
+                .collect(),
+            files: (options.files.iter())
+                .map(|(path, content)| (spec.data.join(text(path)), text(content)))
+                .collect(),
+            stop: match &options.stop {
+                StopOption::Terminate => StopMethod::Terminate,
+                StopOption::Signal(signal) => StopMethod::Signal(*signal as i32),
+                StopOption::Command(argv) => StopMethod::Command(argv.iter().map(text).collect()),
+            },
+            ..Launch::default()
+        };
+        let launch = match &options.image {
+            None => launch,
+            // The image was found before the run. If it has disappeared since, the node fails to
+            // start, with an error that says why.
+            Some(_) => containerize(
+                launch,
+                options,
+                &variables,
+                self.render_hosts_file(&variables),
+            )
+            .unwrap_or_else(|error| Launch {
+                program: Some("sh".into()),
+                args: ["-c", r#"echo "$0" >&2; exit 1"#, &error]
+                    .map(str::to_owned)
+                    .into(),
+                ..Launch::default()
+            }),
+        };
+        let started = StartedNode {
+            version: version.map(str::to_owned),
+            log_search: LogSearch::from_now(log_paths(spec)),
+            setup: None,
+            env: launch.env.clone(),
+            spec: spec.clone(),
+        };
+        lock_mutex(&self.nodes).insert(spec.id.clone(), started);
+        launch
+    }
+}
+
+fn log_paths(spec: &NodeSpec) -> Vec<PathBuf> {
+    let dir = spec.data.parent().unwrap_or(&spec.data);
+    ["stdout", "stderr"].map(|name| dir.join(name)).into()
+}
+
+impl Configured for CommandSystem {
+    const FACTS: Facts = Facts {
+        name: "command",
+        about: "your own system: any program that the suite describes",
+        claims: "none built in: the suite states which guarantees to check",
+        operations: &OperationKind::ALL,
+        ..Facts::DEFAULT
+    };
+
+    fn configure(options: &Json) -> Result<Self, OptionError> {
+        let groups = NodeGroup::read_all(options)?;
+        let first = groups.first().map(|group| group.options.clone());
+        let common =
+            first.ok_or_else(|| OptionError::new("groups", "there must be at least one group"))?;
+        Ok(Self::new(groups, common))
+    }
+
+    fn needs_own_address(&self) -> bool {
+        let mut groups = self.groups.iter().map(|group| &group.options);
+        groups.any(|options| options.image.is_some() || options.port.is_some())
+    }
+
+    fn runs_at(&self, node: &NodeId) -> Option<String> {
+        let index = self.running_index(node)?;
+        self.common.running.get(index).cloned()
+    }
+
+    fn installed(&self) -> Result<Option<String>, String> {
+        self.common.client.check_certificates()?;
+        for name in &self.common.running {
+            let result = name.to_socket_addrs().map(|mut all| all.next());
+            if !matches!(result, Ok(Some(_))) {
+                return Err(format!("cannot resolve the address of the node {name}"));
+            }
+        }
+        let images = self.images();
+        let names = images
+            .iter()
+            .map(|name| Image::find(name).map(|image| image.display_name(name)));
+        let names: Vec<String> = names.collect::<Result<_, _>>()?;
+        if !names.is_empty() {
+            return Ok(Some(names.join(", ")));
+        }
+        for group in &self.groups {
+            let result = group.options.check_programs_installed();
+            result.map_err(|reason| self.common.not_installed_error(&reason))?;
+        }
+        self.common.installed_version()
+    }
+
+    /// Omits image names that still contain template variables.
+    fn images(&self) -> Vec<String> {
+        let images = self.groups.iter().filter_map(|it| it.options.image.clone());
+        images.filter(|name| !name.contains("{{")).collect()
+    }
+
+    fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
+        self.groups
+            .iter()
+            .try_for_each(|group| group.check(nodes))?;
+        self.check_client_group()?;
+        self.check_test_template()?;
+        Ok(self.common.client.operations())
+    }
+
+    fn advertises_one_address(&self) -> bool {
+        self.common.advertises
+    }
+
+    fn assume(&self, assume: &mut Assumptions) {
+        for crash in self.groups.iter().map(|group| &group.options.crash) {
+            assume.crash_patterns.extend(crash.patterns.clone());
+            assume.harmless_patterns.extend(crash.harmless.clone());
+        }
+    }
+
+    fn node_names(&self, count: usize) -> Vec<String> {
+        match self.groups.as_slice() {
+            [NodeGroup { name: None, .. }] if !self.common.running.is_empty() => {
+                numbered_node_names(1, self.common.running.len())
+            }
+            [NodeGroup { name: None, .. }] => numbered_node_names(1, count),
+            groups => groups.iter().flat_map(NodeGroup::nodes).collect(),
+        }
+    }
+
+    fn serves_clients(&self, node: &NodeId) -> bool {
+        self.client_group()
+            .is_none_or(|group| group_of(node) == Some(group))
+    }
+
+    fn starts_after(&self, node: &NodeId, other: &NodeId) -> bool {
+        let group = self.groups.iter().find(|group| group.has(node));
+        let needs = group
+            .map(|group| group.needs.as_slice())
+            .unwrap_or_default();
+        needs.iter().any(|needed| group_of(other) == Some(needed))
+    }
+
+    fn mark(&self, name: &str, value: &str) {
+        let mark = vec![(name.to_owned(), value.to_owned())];
+        self.adapters.mark(&mark);
+        *lock_mutex(&self.mark) = mark;
+    }
+
+    fn keep_client_files(&self, directory: &Path, asserts: bool) {
+        *lock_mutex(&self.client_files) = ClientFiles {
+            directory: directory.to_owned(),
+            asserts,
+        };
+        if asserts {
+            self.adapters.collect_assertions(directory);
+        }
+    }
+
+    fn test_commands(&self) -> io::Result<Vec<String>> {
+        self.find_test_commands()
+    }
+
+    fn opens_within(&self, timeout: Duration) -> Duration {
+        timeout + START_WITHIN
+    }
+
+    async fn close(&self) {
+        self.adapters.close().await;
+    }
+
+    fn starts_empty(&self) -> bool {
+        let options = || self.groups.iter().map(|group| &group.options);
+        // Containers get new, empty volumes in each run, so they need no `reset` command.
+        options().any(|it| it.reset.is_some()) || options().all(|it| it.image.is_some())
+    }
+
+    /// Always false: a user's system may validate only the token of a release, without checking
+    /// which client holds the lock.
+    fn knows_holders(&self) -> bool {
+        false
+    }
+
+    fn names_leader(&self) -> bool {
+        self.groups.iter().any(|NodeGroup { options, .. }| {
+            let by_command = options.status.is_some() || options.leader.is_some();
+            by_command || options.status_http.is_some() || options.leader_http.is_some()
+        })
+    }
+
+    async fn reset(&self, spec: &NodeSpec) -> io::Result<()> {
+        let Some(argv) = &self.node_options(&spec.id).reset else {
+            return Ok(());
+        };
+        self.run_for_node(argv, &TemplateVariables::of(&self.with_listen_ports(spec)))
+            .await
+            .map(drop)
+    }
+
+    fn launch(&self, spec: &NodeSpec) -> Launch {
+        self.prepare_launch(spec, None)
+    }
+
+    fn launch_as(&self, spec: &NodeSpec, version: &str) -> Launch {
+        self.prepare_launch(spec, Some(version))
+    }
+
+    async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
+        let node = match node {
+            Some(node) => node.clone(),
+            None => self.node_listening_at(address)?,
+        };
+        self.query_status(&node, address).await
+    }
+
+    /// Returns the field `version` of the node's status output.
+    async fn told_version(&self, node: &NodeId, address: SocketAddr) -> Option<String> {
+        let (spec, version) = self.spec_and_version(node).ok()?;
+        let address = self.listen_address(node, address);
+        let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
+        let options = self.node_options(node);
+        let source = (&options.status, &options.status_http);
+        let output = self.run_query(source, &variables).await.ok()??;
+        parse_version(&output)
+    }
+
+    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
+        let nodes = spec.nodes.iter();
+        let nodes = nodes.map(|(id, address)| (id.clone(), self.listen_address(id, *address)));
+        let spec = &ClientSpec {
+            address: self.listen_address(&spec.node, spec.address),
+            nodes: nodes.collect(),
+            ..spec.clone()
+        };
+        #[cfg(feature = "http")]
+        if let Some(api) = &self.api {
+            let authority = self.runs_at(&spec.node);
+            return crate::custom::http::client::open_with_authority(
+                Arc::clone(api),
+                spec,
+                authority,
+            )
+            .await;
+        }
+        if let Some(directory) = &self.common.client.test_template {
+            return Ok(Box::new(self.new_test_client(directory, spec)?));
+        }
+        self.adapters.open(spec).await
+    }
+
+    fn change_members<'a>(
+        &'a self,
+        (node, address): (&'a NodeId, SocketAddr),
+        change: &'a MemberChange,
+    ) -> Option<Pending<'a, Result<(), Reason>>> {
+        let members = self.common.members.as_ref()?;
+        Some(Box::pin(async move {
+            let (argv, member) = match change {
+                MemberChange::Add(member) => (&members.add, member),
+                MemberChange::Remove(member) => (&members.remove, member),
+            };
+            let request = async {
+                let ((spec, version), (other, _)) =
+                    (self.spec_and_version(node)?, self.spec_and_version(member)?);
+                let variables = TemplateVariables {
+                    spec: &spec,
+                    address: self.listen_address(node, address),
+                    member: Some((member, other.listen)),
+                    version: version.as_deref(),
+                };
+                self.run_for_node(argv, &variables).await
+            };
+            let failed = |e: io::Error| Reason::new("command-failed", e.to_string());
+            request.await.map(drop).map_err(failed)
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::custom::command::template::specimen;
+
+    /// Variables are filled in in every text that reaches the system.
+    #[tokio::test]
+    async fn variables_are_filled_in_wherever_they_may_stand() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("said");
+        let all = "{{node.id}} {{node.index}} {{nodes}} {{peers:$index}} {{data_dir}}";
+        let echo = |label: &str| {
+            let log = log.display();
+            json!(["sh", "-c", format!("echo {label} {all} >> {log}; echo n2")])
+        };
+        let options = json!({
+            "command": ["{{node.id}}", all],
+            "env": { "ALL": all },
+            "files": { "{{node.id}}.conf": all },
+            "reset": echo("reset"),
+            "ready": { "command": echo("ready") },
+            "stop": { "command": ["stop", all] },
+            "status": echo("status"),
+            "leader": echo("leader"),
+            "members": { "add": echo("add {{member.id}} {{member.index}}"), "remove": ["true"] },
+            "client": { "adapter": ["sh"] },
+        });
+        let system = CommandSystem::configure(&options).unwrap();
+        let (one, two): (NodeId, NodeId) = ("n1".into(), "n2".into());
+        let spec = specimen(&[one.clone(), two.clone()]);
+        let other = NodeSpec {
+            id: two.clone(),
+            ..spec.clone()
+        };
+        system.reset(&spec).await.unwrap();
+        let filled = "n1 1 n1,n2 2 data";
+        let launch = system.launch(&spec);
+        assert_eq!(launch.program, Some("n1".into()));
+        assert_eq!(launch.args, [filled]);
+        assert_eq!(launch.env, [("ALL".to_owned(), filled.to_owned())]);
+        assert_eq!(launch.files, [("data/n1.conf".into(), filled.to_owned())]);
+        assert_eq!(
+            launch.stop,
+            StopMethod::Command(vec!["stop".into(), filled.into()])
+        );
+        system.launch(&other);
+        let status = system.status(Some(&one), spec.listen).await.unwrap();
+        assert_eq!(status.leader, Some(two.clone()));
+        let change = MemberChange::Add(two);
+        let request = system.change_members((&one, spec.listen), &change);
+        request.unwrap().await.unwrap();
+        let log = std::fs::read_to_string(log).unwrap();
+        let expected = ["reset", "ready", "status", "leader", "add n2 2"];
+        assert_eq!(
+            log,
+            expected.map(|label| format!("{label} {filled}\n")).concat()
+        );
+    }
+
+    /// The status of n1, one of two nodes, if its status command prints this text.
+    async fn status_that_prints(text: &str, more: &Json) -> Status {
+        let mut options = json!({
+            "command": ["sh"],
+            "ready": { "command": ["true"] },
+            "status": ["printf", "%s", text],
+            "client": { "adapter": ["sh"] },
+        });
+        let more = more.as_object().cloned().unwrap_or_default();
+        options.as_object_mut().unwrap().extend(more);
+        let system = CommandSystem::configure(&options).unwrap();
+        let spec = specimen(&["n1".into(), "n2".into()]);
+        system.launch(&spec);
+        system.status(Some(&spec.id), spec.listen).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_node_with_a_leading_role_is_the_leader() {
+        let (n1, n2): (NodeId, NodeId) = ("n1".into(), "n2".into());
+        for (text, leader) in [
+            ("leader", Some(&n1)),
+            ("Primary\nsince 12:01", Some(&n1)),
+            ("\"master\"", Some(&n1)),
+            (r#"{"role": "leader"}"#, Some(&n1)),
+            (
+                r#"{"role": "leader", "leader": "http://127.0.0.1:7001"}"#,
+                Some(&n1),
+            ),
+            (
+                r#"{"role": "leader", "leader": true, "members": 3}"#,
+                Some(&n1),
+            ),
+            (r#"{"role": "leader", "leader": "n2"}"#, Some(&n2)),
+            (r#"{"role": "follower", "leader": "n2"}"#, Some(&n2)),
+            (r#"{"role": "replica"}"#, None),
+            (r#"{"ok": true}"#, None),
+            ("follower of the leader", None),
+            ("", None),
+        ] {
+            let status = status_that_prints(text, &Json::Null).await;
+            assert_eq!(status.leader.as_ref(), leader, "{text}");
+        }
+        let named = json!({ "leader": ["echo", "n2"] });
+        let status = status_that_prints("leader", &named).await;
+        assert_eq!(status.leader, Some(n2), "`leader` decides");
+    }
+}

@@ -1,0 +1,113 @@
+//! A worker's session with its node, which spans a sequence of connections.
+
+use serde_json::Value as Json;
+use tokio::time::timeout;
+use tribunal_results::{Operation, Outcome, Reason};
+
+use super::{Client, ClientSpec, System, Target, unknown};
+
+/// A worker's access to its node. Connects on demand, applies timeouts, and never mistakes a late
+/// answer for that of a later operation.
+pub struct Session {
+    target: System,
+    spec: ClientSpec,
+    client: Option<Box<dyn Client>>,
+    /// The last context that a node returned.
+    context: Option<Json>,
+}
+
+impl Session {
+    /// Creates a session without a connection.
+    pub fn new(target: impl Into<System>, spec: ClientSpec) -> Self {
+        Self {
+            target: target.into(),
+            spec,
+            client: None,
+            context: None,
+        }
+    }
+
+    /// Moves this session to another node: returns `to`, the session for that node, after giving it
+    /// this session's context (such as a vector clock).
+    #[must_use]
+    pub fn moved(self, to: Self) -> Self {
+        Self {
+            context: self.context,
+            ..to
+        }
+    }
+
+    /// Connects ahead of the first operation. A failure is ignored: the operation retries, and
+    /// reports the error.
+    pub async fn connect(&mut self) {
+        let _reported_later = self.try_connect().await;
+    }
+
+    /// Like [`connect`](Self::connect), but returns a failure to the caller instead of ignoring it.
+    ///
+    /// # Errors
+    /// The connection failed or timed out.
+    pub async fn try_connect(&mut self) -> Result<(), Reason> {
+        if self.client.is_none() {
+            self.client = Some(open_with_timeout(&*self.target, &self.spec).await?);
+        }
+        Ok(())
+    }
+
+    /// Performs an operation and returns its outcome. Takes at most the operation's timeout, plus
+    /// the connection timeout if there is no connection yet.
+    pub async fn perform(&mut self, operation: &Operation) -> Outcome {
+        // Taken out of `self`, so that the connection is closed if this future is dropped.
+        let mut client = match self.client.take().and_then(keep_if_usable) {
+            Some(client) => client,
+            None => match open_with_timeout(&*self.target, &self.spec).await {
+                Ok(mut client) => {
+                    self.context.iter().cloned().for_each(|c| client.resume(c));
+                    client
+                }
+                // Without a connection, the operation was never sent.
+                Err(reason) => return Outcome::Fail(reason),
+            },
+        };
+        let limit = client.time_for(operation).unwrap_or(self.spec.timeout);
+        let Ok(outcome) = timeout(limit, client.invoke(operation)).await else {
+            // The request may still be in flight. Returning drops the client and its connection.
+            let text = format!("no answer from {} within {limit:?}", self.spec.node);
+            return unknown(operation, Reason::new("timeout", text));
+        };
+        if let Some(context) = client.context() {
+            self.context = Some(context.clone());
+        }
+        // After `info`, a late answer could arrive on this connection, so it is not reused.
+        if !matches!(outcome, Outcome::Info(_)) {
+            self.client = keep_if_usable(client);
+        }
+        outcome
+    }
+
+    /// Switches to a new process number, and discards the connection and the context.
+    pub fn renumber(&mut self, process: u64) {
+        self.client = None;
+        self.context = None;
+        self.spec.process = process;
+    }
+}
+
+async fn open_with_timeout(
+    target: &dyn Target,
+    spec: &ClientSpec,
+) -> Result<Box<dyn Client>, Reason> {
+    timeout(target.opens_within(spec.timeout), target.open(spec))
+        .await
+        .unwrap_or_else(|_| {
+            let text = format!(
+                "{} did not complete the handshake within {:?}",
+                spec.node, spec.timeout
+            );
+            Err(Reason::new("no-connection", text))
+        })
+}
+
+fn keep_if_usable(mut client: Box<dyn Client>) -> Option<Box<dyn Client>> {
+    client.is_usable().then_some(client)
+}
