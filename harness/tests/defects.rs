@@ -24,6 +24,12 @@ fn run(workload: &str, defect: &str) -> (Option<i32>, String) {
     } else {
         ""
     };
+    // Most dropped writes only stall a lock until its lease ends, so it takes many to see a violation.
+    let is_lock = ["mutex", "fenced-mutex", "lock", "semaphore"].contains(&name);
+    let time = match is_lock && defect == "dropped-writes" {
+        true => "24s",
+        false => "4s",
+    };
     let suite = format!(
         r#"
 runs:
@@ -36,7 +42,7 @@ runs:
     nodes: 1
     clients: 4
     rate: 200
-    time: 4s
+    time: {time}
     timeout: 3s
     recovery: 3s
     nemesis: {{ schedule: [{{ at: 2s, hold: 100ms, type: kill }}] }}
