@@ -421,10 +421,12 @@ impl HistoryAssembler {
             notes,
             timed: true,
             partial: self.skipped.has_unknown_ops(),
-            marks: self.marks,
-            places: match self.timed {
-                true => EventPositions::default(),
-                false => self.places,
+            places: EventPositions {
+                marks: self.marks,
+                ..match self.timed {
+                    true => EventPositions::default(),
+                    false => self.places,
+                }
             },
             ..ImportedHistory::default()
         })

@@ -141,8 +141,6 @@ pub struct ImportedHistory {
     pub implied: Option<InitialState>,
     /// The positions of the events in the file, if it has no times.
     pub places: EventPositions,
-    /// Signs that the workload is only eventually consistent.
-    pub marks: EventualMarks,
 }
 
 /// Markers of Maelstrom's eventually consistent workloads, which Tribunal's histories do not record.
@@ -156,6 +154,11 @@ pub struct EventualMarks {
 }
 
 impl ImportedHistory {
+    /// Signs that the workload is only eventually consistent.
+    pub const fn marks(&self) -> EventualMarks {
+        self.places.marks
+    }
+
     /// Whether the file gives the times of events.
     pub const fn has_times(&self) -> bool {
         self.timed && self.places.places.is_empty()
@@ -175,6 +178,8 @@ pub struct EventPositions {
     /// Whether some events share a line or have none. If so, events are identified by their ordinal
     /// number in the file instead of their line.
     has_shared_lines: bool,
+    /// Kept here, since a new field of [`ImportedHistory`] would break programs that construct one.
+    marks: EventualMarks,
 }
 
 #[derive(Clone, Copy, Debug)]

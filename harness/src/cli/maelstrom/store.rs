@@ -108,7 +108,7 @@ impl MaelstromStore {
         // Text logs have no timestamps from which final reads could be recognised. But if the run
         // is known to have completed, its last reads are the final ones.
         let is_complete = imported.has_times()
-            || imported.marks.final_reads_from.is_some()
+            || imported.marks().final_reads_from.is_some()
             || file.ends_with("history.txt")
             || log_shows_completion(file);
         let settle_ms = match (imported.has_times(), is_complete) {
@@ -175,7 +175,7 @@ fn final_read_pause_ms(imported: &ImportedHistory) -> Option<u64> {
     let last = updates
         .filter_map(|call| Some(call.completed?.time))
         .max()?;
-    let pause = imported.marks.final_reads_from?.checked_sub(last)?;
+    let pause = imported.marks().final_reads_from?.checked_sub(last)?;
     Some((pause / 1_000_000).min(SETTLE_MS))
 }
 
@@ -218,7 +218,7 @@ fn matches_workload(workload: MaelstromWorkload, imported: &ImportedHistory) -> 
 }
 
 fn infer_workload(imported: &ImportedHistory) -> Option<MaelstromWorkload> {
-    let is_marked = imported.marks.has_broadcasts || imported.marks.final_reads_from.is_some();
+    let is_marked = imported.marks().has_broadcasts || imported.marks().final_reads_from.is_some();
     let eventual = [MaelstromWorkload::Broadcast, MaelstromWorkload::PnCounter];
     eventual
         .into_iter()
