@@ -78,7 +78,7 @@ impl Target for Script {
 pub(crate) struct Ground {
     dir: tempfile::TempDir,
     listen: SocketAddr,
-    cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
     field: FaultContext,
 }
 
@@ -146,7 +146,7 @@ impl Ground {
         self.cluster.data("n1").unwrap().join(file)
     }
 
-    async fn until(&self, what: &str, done: impl Fn() -> bool) {
+    pub(crate) async fn until(&self, what: &str, done: impl Fn() -> bool) {
         let look = async {
             while !done() {
                 sleep(Duration::from_millis(5)).await;
@@ -167,7 +167,7 @@ impl Ground {
         self.until(file, || path.exists()).await;
     }
 
-    async fn inject(&self, name: &str, options: Json) -> (Broken<'_>, InjectionOutcome) {
+    pub(crate) async fn inject(&self, name: &str, options: Json) -> (Broken<'_>, InjectionOutcome) {
         let fault = find(name).unwrap();
         fault.check_options(&options).unwrap();
         let injection = fault
@@ -190,14 +190,14 @@ impl Ground {
     }
 }
 
-struct Broken<'a> {
+pub(crate) struct Broken<'a> {
     ground: &'a Ground,
     fault: &'static dyn Fault,
     injection: Injection,
 }
 
 impl Broken<'_> {
-    async fn heal(&self) -> HealOutcome {
+    pub(crate) async fn heal(&self) -> HealOutcome {
         self.fault.heal(&self.injection, &self.ground.field).await
     }
 }
@@ -265,12 +265,7 @@ async fn a_nodes_clock_is_wrong_for_it_alone_even_after_a_restart_until_it_is_cu
 
 #[tokio::test]
 async fn a_clock_that_nobody_reads_through_was_not_broken() {
-    // What `date` reads is its own: every exec has a clock of its own.
-    let ground = Ground::start(
-        "while date; do sleep 0.01; done",
-        &[FaultRequirement::Clocks],
-    )
-    .await;
+    let ground = Ground::start("while sleep 0.01; do :; done", &[FaultRequirement::Clocks]).await;
     let (fault, injected) = ground.inject("clock-jump", json!({ "by": "2h" })).await;
     installed(&injected);
     sleep(Duration::from_millis(100)).await;

@@ -23,6 +23,8 @@ mod cluster;
 mod colours;
 mod command;
 mod common;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod compose_clocks;
 #[cfg(target_os = "linux")]
 mod containers;
 #[cfg(target_os = "linux")]

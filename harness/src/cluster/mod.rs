@@ -15,7 +15,8 @@
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
 //! | `container` | runs a node in a container |
-//! | `vdso` | skews the clocks of a single process |
+//! | `vdso` | skews the clocks of all processes of a node |
+//! | `trace_stops` | tells paused threads from those that `vdso` holds for a moment |
 //! | `logs`, `procfs`, `error` | the output of nodes, processes and sockets in `/proc`, and errors |
 //!
 //! No node outlives its run. [`Cluster::stop`] stops all nodes and kills stragglers, and dropping
@@ -44,6 +45,7 @@ mod ready;
 mod signals;
 mod spawn;
 mod starvation;
+mod trace_stops;
 mod vdso;
 
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
@@ -58,3 +60,4 @@ pub use self::ownership::{
 pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
 pub(crate) use self::procfs::{ProcessStat, numeric_entries};
 pub use self::starvation::StarvationTracker;
+pub(crate) use self::vdso::request_delay;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
-use tribunal_nemesis::context::clocks::{ClockReading, Skew};
+use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::{FaultRequirement, Pending};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
@@ -319,6 +319,11 @@ impl ClusterNode {
     pub(super) fn read_clock(&self) -> Result<ClockReading, String> {
         let control = lock(&self.clocks).control.clone();
         control?.read()
+    }
+
+    pub(super) fn clock_coverage(&self) -> Result<ClockCoverage, String> {
+        let control = lock(&self.clocks).control.clone();
+        control?.coverage()
     }
 
     /// Sets the clock skew of the node's current and future processes. `None` removes the skew.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::context::HealDebt;
-use tribunal_nemesis::context::clocks::{ClockReading, Skew};
+use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::Disk;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::{FaultRequirement, Pending, Processes};
@@ -409,6 +409,10 @@ impl Processes for Cluster {
 
     fn clock(&self, node: &str) -> Result<ClockReading, String> {
         self.require_node(node)?.read_clock()
+    }
+
+    fn clock_coverage(&self, node: &str) -> Result<ClockCoverage, String> {
+        self.require_node(node)?.clock_coverage()
     }
 
     fn skew<'a>(

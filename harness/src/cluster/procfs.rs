@@ -17,6 +17,8 @@ use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs_core::process::{FDTarget, Schedstat};
 use procfs_core::{ExplicitSystemInfo, FromBufReadSI, FromRead};
 
+use super::trace_stops::untraced_state;
+
 /// The state code of a listening socket in `/proc/net/tcp`.
 const LISTEN_STATE: &str = "0A";
 const LINE_MAX: usize = 1024;
@@ -76,8 +78,10 @@ fn read_stat(pid: u32) -> Option<ProcessStat> {
 fn thread_states(pid: u32) -> Vec<char> {
     let tasks = format!("/proc/{pid}/task");
     numeric_entries(&tasks)
-        .filter_map(|thread| ProcessStat::from_path(&format!("{tasks}/{thread}/stat")))
-        .map(|stat| stat.state)
+        .filter_map(|thread| {
+            let stat = ProcessStat::from_path(&format!("{tasks}/{thread}/stat"))?;
+            Some(untraced_state(thread, stat.state))
+        })
         .filter(|state| !matches!(state, 'Z' | 'X'))
         .collect()
 }

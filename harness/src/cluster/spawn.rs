@@ -22,7 +22,7 @@ use tribunal_targets::{Launch, NodeSpec};
 
 use super::logs::{LogStart, NodeLogFiles};
 use super::procfs::{self, kill_group};
-use super::vdso::{self, ClockControl};
+use super::vdso::{ClockControl, PendingClocks};
 use crate::program::child::die_with_parent;
 
 const QUEUE_MAX: usize = 16;
@@ -41,7 +41,7 @@ pub(super) type SpawnedProcess = (Child, Result<ClockControl, String>);
 
 struct SpawnRequest {
     command: Command,
-    clocks: ClockSetup,
+    clocks: Result<PendingClocks, String>,
     reply: oneshot::Sender<io::Result<SpawnedProcess>>,
 }
 
@@ -91,9 +91,17 @@ impl Spawner {
     /// Starts a process. If the caller stops waiting, the process is killed.
     pub(super) async fn spawn(
         &self,
-        command: Command,
+        mut command: Command,
         clocks: ClockSetup,
     ) -> io::Result<SpawnedProcess> {
+        // The tracer's thread is started here, since a thread that has unshared its PID namespace
+        // cannot start another.
+        let clocks = match clocks {
+            ClockSetup::System => {
+                Err("the node was started without support for clock faults".into())
+            }
+            ClockSetup::Movable(skew) => PendingClocks::trace(command.as_std_mut(), skew.as_ref()),
+        };
         let (reply, answer) = oneshot::channel();
         let thread_exited = |_| io::Error::other("the thread that starts nodes has exited");
         let request = SpawnRequest {
@@ -108,48 +116,16 @@ impl Spawner {
 
 fn serve_spawn_requests(mut queue: mpsc::Receiver<SpawnRequest>, runtime: &Handle) {
     while let Some(mut request) = queue.blocking_recv() {
-        if let ClockSetup::Movable(_) = request.clocks {
-            trace_at_exec(&mut request.command);
-        }
         let child = {
             let _entered = runtime.enter();
             request.command.spawn()
         };
-        let started = child.map(|child| {
-            let clocks = take_clock_control(&child, &request.clocks);
-            (child, clocks)
-        });
+        let started = child.map(|child| (child, request.clocks.and_then(PendingClocks::wait)));
         if let Err(Ok((abandoned, _))) = request.reply.send(started)
             && let Some(group) = abandoned.id()
         {
             kill_group(group);
         }
-    }
-}
-
-/// Takes control of the clocks of a process that was just started.
-fn take_clock_control(child: &Child, clocks: &ClockSetup) -> Result<ClockControl, String> {
-    match (clocks, child.id()) {
-        (ClockSetup::System, _) => {
-            Err("the node was started without support for clock faults".into())
-        }
-        (_, None) => Err("the process has exited".into()),
-        (ClockSetup::Movable(skew), Some(pid)) => vdso::patch_clocks(pid, skew.as_ref()),
-    }
-}
-
-/// Makes the process stop at its exec, so that the spawning thread can patch its clocks.
-#[expect(
-    unsafe_code,
-    reason = "`pre_exec` is needed: the child must request tracing itself"
-)]
-fn trace_at_exec(command: &mut Command) {
-    // SAFETY: only one system call (ptrace), and no allocation.
-    unsafe {
-        command.pre_exec(|| {
-            vdso::request_tracing();
-            Ok(())
-        });
     }
 }
 

@@ -3,6 +3,7 @@
 //! A [`Skew`] is plain data, from which the node's process computes its offset whenever it reads a
 //! clock (see `vdso` in the harness). The controller therefore need not update a drifting clock.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -57,6 +58,18 @@ pub struct ClockReading {
     pub moved_readings: u64,
     /// The offset that was added to the most recent skewed clock reading, in nanoseconds.
     pub last_moved_by_ns: i64,
+}
+
+/// Which processes of a node the last skew reached.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClockCoverage {
+    /// The number of skewed clock readings of each program that made any.
+    pub readings_by_program: BTreeMap<String, u64>,
+    /// The number of processes that ran with the clocks of the machine during the skew.
+    pub unpatched_processes: u64,
+    /// The programs of these processes, each with the reason.
+    pub unpatched_programs: BTreeMap<String, String>,
 }
 
 /// A range of clock offsets with a direction: `10s..60s` is ahead, `-10s` behind, `±10s` either.

@@ -154,6 +154,12 @@ pub trait Processes: Send + Sync {
         Err(format!("cannot read the clock of {node}"))
     }
 
+    /// Which processes of the node the last skew reached.
+    #[doc(hidden)]
+    fn clock_coverage(&self, _node: &str) -> Result<clocks::ClockCoverage, String> {
+        Ok(clocks::ClockCoverage::default())
+    }
+
     /// Applies a skew to the node's clocks, or removes the skew if it is `None`. Returns the state
     /// of the clocks, as read back from the process afterwards.
     fn skew<'a>(

@@ -14,14 +14,16 @@
 //! The process writes the last two words, the controller all others.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::Mutex;
 
+use nix::fcntl::{FcntlArg, SealFlag, fcntl};
 use nix::time::{ClockId, clock_gettime};
-use tribunal_nemesis::context::clocks::{ClockKind, ClockReading, Skew};
+use tribunal_nemesis::context::clocks::{ClockKind, Skew};
 
-use crate::program::lock;
-
+pub(super) const PAGE_BYTES: u64 = 4096;
+/// The name of the page's file, as `/proc/PID/maps` shows it.
+pub(super) const PAGE_NAME: &str = "tribunal-clock";
 const WORDS: usize = 8;
 const WORD: usize = size_of::<u64>();
 /// Clocks that show the time of day (`linux/time.h`): `REALTIME`, `REALTIME_COARSE` and `TAI`.
@@ -29,86 +31,74 @@ const REALTIME: u64 = 1 << 0 | 1 << 5 | 1 << 11;
 /// Steady clocks: `MONOTONIC`, `MONOTONIC_RAW`, `MONOTONIC_COARSE` and `BOOTTIME`.
 const MONOTONIC: u64 = 1 << 1 | 1 << 4 | 1 << 6 | 1 << 7;
 
-/// Controls the clocks of one process, until that process exits or calls `exec` again.
+/// The words that describe a skew, from the clocks to the half period.
+pub(super) type SkewWords = [u64; 5];
+
+/// The page of one program and its forks. It is a file in memory, so it stays readable after they
+/// have exited, changed their user or executed another program.
 #[derive(Debug)]
-pub(crate) struct ClockControl {
-    pid: u32,
-    /// The process's memory. After another exec, it cannot be read any more.
-    memory: File,
-    page: u64,
-    /// Locked while the page is written.
-    writing: Mutex<()>,
+pub(super) struct ClockPage {
+    file: File,
+    sequence: u64,
 }
 
-impl ClockControl {
-    pub(super) fn new(pid: u32, memory: File, page: u64) -> Self {
-        Self {
-            pid,
-            memory,
-            page,
-            writing: Mutex::default(),
-        }
+/// What a page holds.
+pub(super) struct PageContents {
+    pub(super) skew: Option<Skew>,
+    pub(super) moved_readings: u64,
+    pub(super) last_moved_by_ns: i64,
+}
+
+impl ClockPage {
+    pub(super) fn new(file: File) -> io::Result<Self> {
+        file.set_len(PAGE_BYTES)?;
+        Ok(Self { file, sequence: 0 })
     }
 
-    /// Sets the skew, or removes it if `None`. Returns the state that is read back from the process.
-    pub(crate) fn set(&self, skew: Option<&Skew>) -> Result<ClockReading, String> {
-        let _writing = lock(&self.writing);
-        let [sequence, ..] = self.read_words()?;
-        // A seqlock: the stub retries while the sequence number is odd or has changed, so it never
-        // sees a partly written skew.
-        let odd = sequence | 1;
-        self.write_words(0, &[odd])?;
-        match skew {
-            // The counts of skewed readings start again at 0.
-            Some(skew) => self.write_words(
-                1,
-                &[&encode_skew(skew, monotonic_now()?)[..], &[0; 2]].concat(),
-            )?,
-            None => self.write_words(1, &[0; 5])?,
-        }
-        self.write_words(0, &[odd.wrapping_add(1)])?;
-        self.read()
+    /// Makes readers wait until [`Self::end_change`]. This is a seqlock: the stub retries while the
+    /// sequence number is odd or has changed, so it never sees a partly written skew.
+    pub(super) fn begin_change(&mut self) -> io::Result<()> {
+        self.sequence |= 1;
+        self.write_words(0, &[self.sequence])
     }
 
-    pub(crate) fn read(&self) -> Result<ClockReading, String> {
-        let words = self.read_words()?;
-        Ok(ClockReading {
-            pid: self.pid,
+    /// Writes a skew, whose count of readings starts at 0, or removes the skew and keeps the count.
+    pub(super) fn end_change(&mut self, skew: Option<&SkewWords>) -> io::Result<()> {
+        let written = match skew {
+            Some(words) => self.write_words(1, &[&words[..], &[0; 2]].concat()),
+            None => self.write_words(1, &SkewWords::default()),
+        };
+        self.sequence = (self.sequence | 1).wrapping_add(1);
+        self.write_words(0, &[self.sequence]).and(written)
+    }
+
+    pub(super) fn read(&self) -> io::Result<PageContents> {
+        let mut bytes = [0; WORDS * WORD];
+        self.file.read_exact_at(&mut bytes, 0)?;
+        let (words, _) = bytes.as_chunks::<WORD>();
+        let mut numbers = words.iter().map(|word| u64::from_le_bytes(*word));
+        let words: [u64; WORDS] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
+        Ok(PageContents {
             skew: decode_skew(&words),
             moved_readings: words[6],
             last_moved_by_ns: words[7].cast_signed(),
         })
     }
 
-    fn read_words(&self) -> Result<[u64; WORDS], String> {
-        let mut bytes = [0; WORDS * WORD];
-        let read = self.memory.read_exact_at(&mut bytes, self.page);
-        read.map_err(|e| self.access_error(&e))?;
-        let (words, _) = bytes.as_chunks::<WORD>();
-        let mut numbers = words.iter().map(|word| u64::from_le_bytes(*word));
-        Ok(std::array::from_fn(|_| numbers.next().unwrap_or(0)))
+    /// Makes the page read-only if no process uses it any more, and returns whether it did. The
+    /// kernel refuses this seal while a writable mapping exists, so forks need not be tracked.
+    pub(super) fn seal_if_unused(&self) -> bool {
+        fcntl(&self.file, FcntlArg::F_ADD_SEALS(SealFlag::F_SEAL_WRITE)).is_ok()
     }
 
-    fn write_words(&self, first_index: u64, words: &[u64]) -> Result<(), String> {
-        let bytes: Vec<u8> = words
-            .iter()
-            .flat_map(|first_index| first_index.to_le_bytes())
-            .collect();
-        let address = self.page + first_index * WORD as u64;
-        self.memory
-            .write_all_at(&bytes, address)
-            .map_err(|e| self.access_error(&e))
-    }
-
-    fn access_error(&self, error: &std::io::Error) -> String {
-        format!(
-            "cannot access the memory of process {} ({error}): it has exited, or has executed another program",
-            self.pid
-        )
+    fn write_words(&self, first_index: u64, words: &[u64]) -> io::Result<()> {
+        let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        self.file.write_all_at(&bytes, first_index * WORD as u64)
     }
 }
 
-fn encode_skew(skew: &Skew, now: u64) -> [u64; 5] {
+/// Encodes a skew that begins now.
+pub(super) fn encode_skew(skew: &Skew) -> Result<SkewWords, String> {
     let bits = skew.clocks.iter().fold(0, |bits, clock| {
         bits | match clock {
             ClockKind::Realtime => REALTIME,
@@ -116,7 +106,7 @@ fn encode_skew(skew: &Skew, now: u64) -> [u64; 5] {
         }
     });
     let [offset, drift] = [skew.offset_ns, skew.drift_ppb].map(i64::cast_unsigned);
-    [bits, offset, drift, now, skew.half_period_ns]
+    Ok([bits, offset, drift, monotonic_now()?, skew.half_period_ns])
 }
 
 fn decode_skew(words: &[u64; WORDS]) -> Option<Skew> {

@@ -1,137 +1,207 @@
-//! Stops a process at its exec (ptrace(2)), maps a page into it, patches its vDSO, and continues
-//! it.
+//! Patches the vDSO of a process that is stopped at its exec, and maps a page into the process.
 //!
 //! This is possible only at exec: later, a thread might be inside a function that is overwritten.
-//! If anything fails, the process continues with the clocks of the machine.
+//! The process makes three system calls for the page: `memfd_create`, `mmap` and `close`. The patch
+//! advances one stop at a time and never waits, so the process may be paused or killed in between.
+//! A new program has no signal handlers, so none of its code runs before the patch is complete. If
+//! anything fails, the process continues with the clocks of the machine.
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 
 use nix::errno::Errno;
+use nix::libc::{self, c_long, user_regs_struct};
 use nix::sys::ptrace;
-use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
-use nix::unistd::{Pid, gettid};
-use tribunal_nemesis::context::clocks::Skew;
 
-use super::page::ClockControl;
+use super::control::ClockControl;
+use super::elf::VdsoImage;
+use super::page::{ClockPage, PAGE_BYTES, PAGE_NAME};
+use super::setuid::repeat_exec_arguments;
 use super::stub;
+use super::tracee::Tracee;
 
 const IMAGE_BYTES_MAX: u64 = 1 << 16;
-const PAGE_BYTES: u64 = 4096;
-/// The system call number of `mmap`, followed by its flags for an anonymous page that forked
-/// processes share.
-const SYS_MMAP: u64 = 9;
-const READ_WRITE: u64 = 0x3;
-const SHARED_ANONYMOUS: u64 = 0x21;
 /// System call results from this value up are negated error numbers.
 const FIRST_ERROR: u64 = (-4095_i64).cast_unsigned();
 /// The opcode of `jmp rel32`.
 const JUMP_OPCODE: u8 = 0xe9;
+/// How far below the stack pointer the page's name is written. That part of the stack is unused.
+const NAME_DISTANCE: u64 = 64;
 
-/// Wait flags that report a stop or an exit without consuming the status, so that tokio can still
-/// reap the process.
-const PEEK_FLAGS: WaitPidFlag = WaitPidFlag::WEXITED
-    .union(WaitPidFlag::WSTOPPED)
-    .union(WaitPidFlag::WNOWAIT);
-
-/// Called between fork and exec, to make the process stop at its exec. [`patch_clocks`] detects a
-/// failure.
-pub(crate) fn request_tracing() {
-    let _ = ptrace::traceme();
+/// The system call whose result the patch waits for.
+#[derive(Clone, Copy)]
+enum PatchStep {
+    Exec,
+    CreateFile,
+    MapFile {
+        descriptor: u64,
+    },
+    CloseFile,
+    /// The process must be detached, and then executes its program again.
+    RepeatExec,
 }
 
-/// Patches a process that has requested tracing, and resumes it. `skew` applies from its first
-/// instruction. Must be called by the thread that started the process.
-///
-/// # Errors
-/// The reason why its clocks cannot be skewed. The process runs anyway.
-pub(crate) fn patch_clocks(pid: u32, skew: Option<&Skew>) -> Result<ClockControl, String> {
-    if tracer_thread_id(pid) != u32::try_from(gettid().as_raw()).ok() {
-        return Err("the kernel or a sandbox refuses ptrace".into());
-    }
-    let process = Pid::from_raw(i32::try_from(pid).map_err(|e| e.to_string())?);
-    await_exec(process)?;
-    let patched = install_stub(pid, process).and_then(|clocks| {
-        if skew.is_some() {
-            clocks.set(skew)?;
+/// A patch in progress.
+pub(super) struct VdsoPatch {
+    process: Tracee,
+    memory: File,
+    stub_address: u64,
+    syscall_address: u64,
+    /// The jumps to the stub, each with its address.
+    jumps: Vec<(u64, Vec<u8>)>,
+    step: PatchStep,
+    /// Whether the next stop is the entry to a system call, not its exit.
+    is_before_entry: bool,
+    /// The registers with which the program starts.
+    start_registers: Option<user_regs_struct>,
+    outcome: Result<(), String>,
+}
+
+impl VdsoPatch {
+    /// Writes the stub into the vDSO, where nothing uses it yet.
+    pub(super) fn begin(process: Tracee) -> Result<Self, String> {
+        let memory = open_for_update(&format!("/proc/{}/mem", process.0))
+            .map_err(|e| format!("cannot open its memory: {e}"))?;
+        let (start, image) =
+            read_vdso(process.0, &memory).map_err(|e| format!("cannot read its vDSO: {e}"))?;
+        let image = VdsoImage(&image);
+        let stub_offset = image
+            .find_padding(stub::machine_code().len())
+            .ok_or("the vDSO of this kernel has no room for a stub")?;
+        let mut jumps = Vec::new();
+        for (name, entry) in stub::entry_points() {
+            let from = image
+                .function_offset(name)
+                .ok_or_else(|| format!("its vDSO has no 64-bit {name}"))?;
+            // The distance is relative to the end of the 5-byte jump.
+            let distance = (stub_offset + entry) as i64 - (from as i64 + 5);
+            let distance = i32::try_from(distance).map_err(|e| e.to_string())?;
+            let mut jump = vec![JUMP_OPCODE];
+            jump.extend(distance.to_le_bytes());
+            jumps.push((start + from as u64, jump));
         }
-        Ok(clocks)
-    });
-    // Passing `None` suppresses the SIGTRAP that stopped the process at its exec.
-    ptrace::detach(process, None).map_err(|e| format!("cannot detach from process {pid}: {e}"))?;
-    patched
-}
+        let syscall = stub::syscall_offset().ok_or("the stub has no syscall instruction")?;
+        let stub_address = start + stub_offset as u64;
+        let patch = Self {
+            process,
+            memory,
+            stub_address,
+            syscall_address: stub_address + syscall as u64,
+            jumps,
+            step: PatchStep::Exec,
+            is_before_entry: false,
+            start_registers: None,
+            outcome: Ok(()),
+        };
+        patch.write(stub_address, stub::machine_code())?;
+        Ok(patch)
+    }
 
-/// The id of the thread that traces a process, or 0 if it is not traced.
-fn tracer_thread_id(pid: u32) -> Option<u32> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("TracerPid:"))?;
-    line.trim().parse().ok()
-}
-
-/// Waits until the process stops at its exec, and passes earlier signals on.
-fn await_exec(process: Pid) -> Result<(), String> {
-    loop {
-        match waitid(Id::Pid(process), PEEK_FLAGS) {
-            Ok(WaitStatus::PtraceEvent(_, Signal::SIGTRAP, _)) => return Ok(()),
-            Ok(WaitStatus::PtraceEvent(_, other, _)) => {
-                ptrace::cont(process, other).map_err(|e| e.to_string())?;
+    /// Handles a stop at the entry to or exit from a system call. Returns the outcome once the
+    /// process is back at its first instruction.
+    pub(super) fn advance(&mut self, clocks: &ClockControl) -> Option<Result<(), String>> {
+        if std::mem::take(&mut self.is_before_entry) {
+            return None;
+        }
+        let outcome = match self.start_next_call(clocks) {
+            Ok(true) if self.repeats_exec() => {
+                return Some(Err(
+                    "it is setuid or setgid, which only root can trace".into()
+                ));
             }
-            Err(Errno::EINTR) => {}
-            Ok(ended) => return Err(format!("the process exited before exec: {ended:?}")),
-            Err(e) => return Err(format!("cannot wait for process {process}: {e}")),
+            Ok(true) => return None,
+            Ok(false) => self.outcome.clone(),
+            Err(reason) => Err(reason),
+        };
+        if let Some(registers) = self.start_registers {
+            // This fails only if the process was killed.
+            let _ = ptrace::setregs(self.process.pid(), registers);
         }
+        Some(outcome)
+    }
+
+    /// Whether the process must be detached, since it is about to repeat its exec.
+    pub(super) fn repeats_exec(&self) -> bool {
+        matches!(self.step, PatchStep::RepeatExec)
+    }
+
+    /// Uses the result of the last system call, and prepares the next. Returns false if none is left.
+    fn start_next_call(&mut self, clocks: &ClockControl) -> Result<bool, String> {
+        let failed = |e: Errno| format!("cannot map a page into it: {e}");
+        let mut registers = ptrace::getregs(self.process.pid()).map_err(failed)?;
+        let result = match registers.rax {
+            error @ FIRST_ERROR.. => Err(failed(Errno::from_raw(error.wrapping_neg() as i32))),
+            value => Ok(value),
+        };
+        let (step, number, arguments) = match self.step {
+            PatchStep::Exec => {
+                self.start_registers = Some(registers);
+                self.choose_first_call(registers.rsp)?
+            }
+            PatchStep::CreateFile => {
+                let descriptor = result?;
+                let access = (libc::PROT_READ | libc::PROT_WRITE) as u64;
+                let flags = libc::MAP_SHARED as u64;
+                let arguments = [0, PAGE_BYTES, access, flags, descriptor, 0];
+                (PatchStep::MapFile { descriptor }, libc::SYS_mmap, arguments)
+            }
+            PatchStep::MapFile { descriptor } => {
+                // The descriptor must be closed even after a failure.
+                self.outcome = result.and_then(|page| self.activate(page, descriptor, clocks));
+                let arguments = [descriptor, 0, 0, 0, 0, 0];
+                (PatchStep::CloseFile, libc::SYS_close, arguments)
+            }
+            PatchStep::CloseFile | PatchStep::RepeatExec => return Ok(false),
+        };
+        registers.rip = self.syscall_address;
+        // Keeps the kernel from treating the registers as an interrupted system call to restart.
+        registers.orig_rax = u64::MAX;
+        registers.rax = number.cast_unsigned();
+        [registers.rdi, registers.rsi, registers.rdx, _, _, _] = arguments;
+        [_, _, _, registers.r10, registers.r8, registers.r9] = arguments;
+        ptrace::setregs(self.process.pid(), registers).map_err(failed)?;
+        (self.step, self.is_before_entry) = (step, true);
+        Ok(true)
+    }
+
+    fn choose_first_call(&self, stack: u64) -> Result<(PatchStep, c_long, [u64; 6]), String> {
+        if let Some(arguments) = repeat_exec_arguments(self.process, &self.memory, stack) {
+            return Ok((PatchStep::RepeatExec, libc::SYS_execve, arguments));
+        }
+        let name = stack.wrapping_sub(NAME_DISTANCE);
+        self.write(name, format!("{PAGE_NAME}\0").as_bytes())?;
+        let flags = u64::from(libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING);
+        let arguments = [name, flags, 0, 0, 0, 0];
+        Ok((PatchStep::CreateFile, libc::SYS_memfd_create, arguments))
+    }
+
+    /// Hands the mapped page to `clocks`, and redirects the clock functions to the stub.
+    fn activate(&self, address: u64, descriptor: u64, clocks: &ClockControl) -> Result<(), String> {
+        let page = open_for_update(&format!("/proc/{}/fd/{descriptor}", self.process.0))
+            .and_then(ClockPage::new)
+            .map_err(|e| format!("cannot open its page: {e}"))?;
+        clocks.add_page(self.process.0, page)?;
+        self.write(self.stub_address, &address.to_le_bytes())?;
+        // Write the jumps last, so that an earlier failure leaves the original functions intact.
+        let mut jumps = self.jumps.iter();
+        jumps.try_for_each(|(from, jump)| self.write(*from, jump))
+    }
+
+    fn write(&self, address: u64, bytes: &[u8]) -> Result<(), String> {
+        let written = self.memory.write_all_at(bytes, address);
+        written.map_err(|e| format!("cannot write to its memory: {e}"))
     }
 }
 
-/// Writes the stub into the stopped process's vDSO, and redirects the clock functions to it.
-fn install_stub(pid: u32, process: Pid) -> Result<ClockControl, String> {
-    let failed = |action: &str, e: io::Error| format!("cannot {action} of process {pid}: {e}");
-    let memory = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(format!("/proc/{pid}/mem"))
-        .map_err(|e| failed("open the memory", e))?;
-    let (start, image) = read_vdso(pid, &memory).map_err(|e| failed("read the vDSO", e))?;
-    let image = VdsoImage(&image);
-    let stub_offset = image
-        .find_padding(stub::machine_code().len())
-        .ok_or("the vDSO of this kernel has no room for a stub")?;
-    let mut jumps = Vec::new();
-    for (name, entry) in stub::entry_points() {
-        let from = image
-            .function_offset(name)
-            .ok_or_else(|| format!("the vDSO of this kernel has no {name}"))?;
-        // The distance is relative to the end of the 5-byte jump.
-        let distance = (stub_offset + entry) as i64 - (from as i64 + 5);
-        let distance = i32::try_from(distance).map_err(|e| e.to_string())?;
-        let mut jump = vec![JUMP_OPCODE];
-        jump.extend(distance.to_le_bytes());
-        jumps.push((from, jump));
-    }
-    let write = |offset: usize, bytes: &[u8]| {
-        memory
-            .write_all_at(bytes, start + offset as u64)
-            .map_err(|e| failed("change the vDSO", e))
-    };
-    write(stub_offset, stub::machine_code())?;
-    let system_call = stub::syscall_offset().ok_or("the stub has no syscall instruction")?;
-    let page = map_page(process, start + (stub_offset + system_call) as u64)?;
-    write(stub_offset, &page.to_le_bytes())?;
-    // Write the jumps last, so that an earlier failure leaves the original functions intact.
-    for (from, jump) in jumps {
-        write(from, &jump)?;
-    }
-    Ok(ClockControl::new(pid, memory, page))
+fn open_for_update(path: &str) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).open(path)
 }
 
 /// Returns the start address and the contents of a process's vDSO.
 fn read_vdso(pid: u32, memory: &File) -> io::Result<(u64, Vec<u8>)> {
-    let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
+    let maps = std::fs::read(format!("/proc/{pid}/maps"))?;
+    let maps = String::from_utf8_lossy(&maps);
     let line = maps.lines().find(|line| line.ends_with("[vdso]"));
     let range = line.and_then(|line| line.split(' ').next()?.split_once('-'));
     let parsed = range.and_then(|(from, to)| {
@@ -143,158 +213,4 @@ fn read_vdso(pid: u32, memory: &File) -> io::Result<(u64, Vec<u8>)> {
     let mut image = vec![0; bytes];
     memory.read_exact_at(&mut image, start)?;
     Ok((start, image))
-}
-
-/// Makes the stopped process call `mmap` through the `syscall` instruction at `syscall_address`,
-/// and returns the new page's address.
-fn map_page(process: Pid, syscall_address: u64) -> Result<u64, String> {
-    let failed = |e: Errno| format!("cannot map a page in process {process}: {e}");
-    let saved = ptrace::getregs(process).map_err(failed)?;
-    let mut call = saved;
-    call.rip = syscall_address;
-    // Keeps the kernel from treating the registers as an interrupted system call to restart.
-    call.orig_rax = u64::MAX;
-    call.rax = SYS_MMAP;
-    (call.rdi, call.rsi, call.rdx) = (0, PAGE_BYTES, READ_WRITE);
-    (call.r10, call.r8, call.r9) = (SHARED_ANONYMOUS, u64::MAX, 0);
-    ptrace::setregs(process, call).map_err(failed)?;
-    let stepped =
-        single_step(process).and_then(|deferred| Ok((ptrace::getregs(process)?.rax, deferred)));
-    // The process must continue where it was, even if this failed.
-    ptrace::setregs(process, saved).map_err(failed)?;
-    let (page, deferred) = stepped.map_err(failed)?;
-    if let Some(signal) = deferred {
-        kill(process, signal).map_err(failed)?;
-    }
-    match page {
-        FIRST_ERROR.. => Err(failed(Errno::from_raw(
-            i32::try_from(page.cast_signed().unsigned_abs()).unwrap_or(0),
-        ))),
-        page => Ok(page),
-    }
-}
-
-/// Executes one instruction of the stopped process. Returns a signal that arrived meanwhile, which
-/// the caller must resend.
-fn single_step(process: Pid) -> nix::Result<Option<Signal>> {
-    let mut deferred = None;
-    loop {
-        ptrace::step(process, None)?;
-        match waitid(Id::Pid(process), PEEK_FLAGS)? {
-            WaitStatus::PtraceEvent(_, Signal::SIGTRAP, _) => return Ok(deferred),
-            WaitStatus::PtraceEvent(_, other, _) => deferred = Some(other),
-            _ => return Err(Errno::ESRCH),
-        }
-    }
-}
-
-/// The type of a section that holds dynamic symbols.
-const SHT_DYNSYM: u32 = 11;
-const SECTION_BYTES: usize = 64;
-const SYMBOL_BYTES: usize = 24;
-/// The length of a jump instruction. A shorter function cannot be patched.
-const JUMP_BYTES: u64 = 5;
-
-/// A vDSO in memory: an ELF shared object of a page or two (System V ABI, chapter 4).
-#[derive(Debug)]
-struct VdsoImage<'a>(&'a [u8]);
-
-struct ElfSection {
-    kind: u32,
-    offset: usize,
-    size: usize,
-    link: usize,
-}
-
-impl VdsoImage<'_> {
-    fn function_offset(&self, name: &str) -> Option<usize> {
-        let symbols = self
-            .sections()?
-            .find(|section| section.kind == SHT_DYNSYM)?;
-        let names = self.sections()?.nth(symbols.link)?;
-        let names = self
-            .0
-            .get(names.offset..names.offset.checked_add(names.size)?)?;
-        let symbols = self
-            .0
-            .get(symbols.offset..symbols.offset.checked_add(symbols.size)?)?;
-        let symbol = symbols.chunks_exact(SYMBOL_BYTES).find(|symbol| {
-            let offset = read_le_integer(symbol, 0, 4).unwrap_or(0) as usize;
-            names
-                .get(offset..)
-                .and_then(|rest| rest.split(|byte| *byte == 0).next())
-                == Some(name.as_bytes())
-        })?;
-        let (value, size) = (
-            read_le_integer(symbol, 8, 8)?,
-            read_le_integer(symbol, 16, 8)?,
-        );
-        let offset = usize::try_from(value.checked_sub(self.lowest_address()?)?).ok()?;
-        (size >= JUMP_BYTES && offset < self.0.len()).then_some(offset)
-    }
-
-    /// Returns the offset of `length` unused zero bytes in the padding at the end of the vDSO,
-    /// aligned to 16 bytes. The end of the used part is not known exactly, so at least 16 bytes
-    /// stay free after the last non-zero byte.
-    fn find_padding(&self, length: usize) -> Option<usize> {
-        let used = self.0.iter().rposition(|byte| *byte != 0)? + 1;
-        let from = used.checked_add(16)?.next_multiple_of(16);
-        (from.checked_add(length)? <= self.0.len()).then_some(from)
-    }
-
-    fn sections(&self) -> Option<impl Iterator<Item = ElfSection>> {
-        let from = usize::try_from(read_le_integer(self.0, 0x28, 8)?).ok()?;
-        let count = read_le_integer(self.0, 0x3c, 2)? as usize;
-        let headers = self.0.get(from..from.checked_add(count * SECTION_BYTES)?)?;
-        (self.0.starts_with(b"\x7fELF\x02\x01")).then(|| {
-            headers.chunks_exact(SECTION_BYTES).map(|header| {
-                let field =
-                    |offset, bytes| read_le_integer(header, offset, bytes).unwrap_or(0) as usize;
-                ElfSection {
-                    kind: field(4, 4) as u32,
-                    offset: field(24, 8),
-                    size: field(32, 8),
-                    link: field(40, 4),
-                }
-            })
-        })
-    }
-
-    /// The address to which symbols are relative: that of the first program header.
-    fn lowest_address(&self) -> Option<u64> {
-        let header = usize::try_from(read_le_integer(self.0, 0x20, 8)?).ok()?;
-        read_le_integer(self.0, header.checked_add(16)?, 8)
-    }
-}
-
-fn read_le_integer(bytes: &[u8], offset: usize, size: usize) -> Option<u64> {
-    let bytes = bytes.get(offset..offset.checked_add(size)?)?;
-    Some(
-        bytes
-            .iter()
-            .rev()
-            .fold(0, |number, byte| number << 8 | u64::from(*byte)),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nothing_is_found_in_an_invalid_image() {
-        for bytes in [&[][..], &[0; 8192], &[0xff; 8192], b"\x7fELF\x02\x01"] {
-            assert_eq!(VdsoImage(bytes).function_offset("__vdso_time"), None);
-        }
-        assert_eq!(VdsoImage(&[0; 64]).find_padding(1), None);
-        assert_eq!(VdsoImage(&[1; 64]).find_padding(1), None);
-    }
-
-    #[test]
-    fn padding_is_behind_all_used_bytes_and_large_enough() {
-        let mut bytes = [0; 256];
-        bytes[100] = 1;
-        assert_eq!(VdsoImage(&bytes).find_padding(128), Some(128));
-        assert_eq!(VdsoImage(&bytes).find_padding(129), None);
-    }
 }

@@ -1,8 +1,7 @@
 //! Skews the clocks of real programs.
 
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 
 use nix::time::{ClockId, clock_gettime};
 use tribunal_nemesis::context::clocks::{ClockKind, Skew};
@@ -13,6 +12,7 @@ use super::*;
 struct ClockReader {
     child: Child,
     answers: BufReader<ChildStdout>,
+    clocks: ClockControl,
 }
 
 /// Set for the child: this test program, which then runs only the test below.
@@ -40,31 +40,28 @@ fn a_clock_reader_ends_with_its_input() {
     }
 }
 
-fn spawn(program: &str, args: &[&str]) -> Child {
+fn spawn(program: &str, args: &[&str], skew: Option<&Skew>) -> (Child, ClockControl) {
     let mut command = Command::new(program);
     command
         .args(args)
         .env(READER_VARIABLE, "")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
-    #[expect(unsafe_code, reason = "`pre_exec` is needed to request tracing")]
-    // SAFETY: one system call, and no allocation.
-    unsafe {
-        command.pre_exec(|| {
-            request_tracing();
-            Ok(())
-        });
-    }
-    command.spawn().unwrap()
+    let clocks = PendingClocks::trace(&mut command, skew).unwrap();
+    (command.spawn().unwrap(), clocks.wait().unwrap())
 }
 
 impl ClockReader {
     fn start() -> Self {
         let own = std::env::current_exe().unwrap();
         let args = ["--exact", NAME, "--nocapture"];
-        let mut child = spawn(own.to_str().unwrap(), &args);
+        let (mut child, clocks) = spawn(own.to_str().unwrap(), &args, None);
         let answers = BufReader::new(child.stdout.take().unwrap());
-        Self { child, answers }
+        Self {
+            child,
+            answers,
+            clocks,
+        }
     }
 
     /// How far its clocks are from this process's: real time, monotonic, raw, and whole seconds.
@@ -95,8 +92,16 @@ impl ClockReader {
 impl Drop for ClockReader {
     fn drop(&mut self) {
         let _ = self.child.kill();
-        let _ = self.child.wait();
+        reap(&mut self.child);
     }
+}
+
+/// Reaps a child that exits. `waitpid` would report its ptrace stops to this thread, too.
+fn reap(child: &mut Child) -> ExitStatus {
+    while crate::cluster::procfs::is_alive(child.id()) {
+        std::thread::yield_now();
+    }
+    child.wait().unwrap()
 }
 
 /// The maximum number of readings in a loop, which takes some tens of seconds.
@@ -119,7 +124,7 @@ fn is_near(actual: i128, expected: i64) -> bool {
 #[test]
 fn the_time_of_day_is_skewed_and_restored() {
     let mut reader = ClockReader::start();
-    let clocks = patch_clocks(reader.child.id(), None).unwrap();
+    let clocks = reader.clocks.clone();
     assert!(
         reader
             .skew()
@@ -154,7 +159,7 @@ fn the_time_of_day_is_skewed_and_restored() {
 #[test]
 fn a_skew_that_drifts_adds_up_and_one_that_strobes_comes_and_goes() {
     let mut reader = ClockReader::start();
-    let clocks = patch_clocks(reader.child.id(), None).unwrap();
+    let clocks = reader.clocks.clone();
     // A hundred seconds in a second.
     let drift = Skew {
         drift_ppb: 100 * SECOND,
@@ -199,43 +204,25 @@ fn a_skew_that_drifts_adds_up_and_one_that_strobes_comes_and_goes() {
 }
 
 #[test]
-fn a_skew_holds_from_the_first_instruction_on() {
-    let child = spawn("date", &["+%s"]);
-    let clocks = patch_clocks(child.id(), Some(&jump(-86_400 * SECOND))).unwrap();
-    let now = clock_gettime(ClockId::CLOCK_REALTIME).unwrap();
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success());
-    let reading: i64 = String::from_utf8_lossy(&output.stdout)
-        .trim()
-        .parse()
-        .unwrap();
-    assert!((reading - (now.tv_sec() - 86_400)).abs() <= 2, "{reading}");
-    let error = clocks.read().unwrap_err();
-    assert!(error.contains("cannot access the memory"), "{error}");
+fn a_skew_holds_from_the_first_instruction_of_every_program() {
+    let script = "date +%s; (env date +%s); exec env date +%s";
+    let (mut child, clocks) = spawn("sh", &["-c", script], Some(&jump(-86_400 * SECOND)));
+    let output = std::io::read_to_string(child.stdout.take().unwrap()).unwrap();
+    assert!(reap(&mut child).success());
+    let now = clock_gettime(ClockId::CLOCK_REALTIME).unwrap().tv_sec();
+    let is_skewed = |line: &&str| (line.parse::<i64>().unwrap() + 86_400 - now).abs() < 60;
+    assert_eq!(output.lines().filter(is_skewed).count(), 3, "{output}");
+    assert_eq!(clocks.coverage().unwrap().readings_by_program["date"], 3);
 }
 
 #[test]
-fn a_later_exec_escapes_the_skew_and_is_detected() {
-    let mut child = spawn("sh", &["-c", "read line; exec sleep 60"]);
-    let clocks = patch_clocks(child.id(), None).unwrap();
-    clocks.set(Some(&jump(SECOND))).unwrap();
-    writeln!(child.stdin.as_mut().unwrap()).unwrap();
-    let error = loop {
-        if let Err(error) = clocks.read() {
-            break error;
-        }
-        std::thread::yield_now();
-    };
-    child.kill().unwrap();
-    child.wait().unwrap();
-    assert!(error.contains("another program"), "{error}");
-}
-
-#[test]
-fn an_untraced_program_is_left_alone() {
-    let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-    let refused = patch_clocks(child.id(), None).unwrap_err();
-    child.kill().unwrap();
-    child.wait().unwrap();
-    assert!(refused.contains("ptrace"), "{refused}");
+fn short_programs_are_counted_and_their_pages_are_closed() {
+    let script = "for i in $(seq 600); do date; done";
+    let (mut child, clocks) = spawn("sh", &["-c", script], Some(&jump(SECOND)));
+    std::io::read_to_string(child.stdout.take().unwrap()).unwrap();
+    assert!(reap(&mut child).success());
+    // Beyond the limit of open pages, programs would be left unpatched.
+    let coverage = clocks.coverage().unwrap();
+    assert_eq!(coverage.readings_by_program["date"], 600);
+    assert_eq!(coverage.unpatched_processes, 0);
 }

@@ -23,7 +23,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 
-use crate::cluster::{ProcessStat, numeric_entries};
+use crate::cluster::{ProcessStat, numeric_entries, request_delay};
 use crate::suite::seed;
 use crate::vm::BusyProcess;
 
@@ -99,9 +99,13 @@ pub(crate) fn delay_threads(seed: u64, excluded_pid: u32) {
         }
         let is_busy = rng.random();
         let delay = Duration::from_micros(rng.random_range(DELAY_US));
-        if let Some(thread) = threads.choose_thread(&mut rng, is_busy)
-            && ptrace::seize(thread, ptrace::Options::empty()).is_ok()
-        {
+        let Some(thread) = threads.choose_thread(&mut rng, is_busy) else {
+            continue;
+        };
+        // In a run with clock faults, the controller is the tracer of the nodes' threads.
+        if request_delay(thread, delay) {
+            std::thread::sleep(delay);
+        } else if ptrace::seize(thread, ptrace::Options::empty()).is_ok() {
             // This fails if the thread has exited. The error is ignored, since the thread must be
             // detached in either case.
             let _ = ptrace::interrupt(thread);

@@ -179,8 +179,9 @@ async fn skew_clocks(injection: &Injection, context: &FaultContext) -> Injection
 }
 
 /// Removes the skew from every chosen node, and reads the clock state back to verify the removal.
-/// The fault took effect if a process read a skewed time. A process that reads its clocks through
-/// system calls instead of the vDSO never sees the skew.
+/// The fault took effect if a process read a skewed time, and the skew reached all processes of the
+/// node: otherwise, the reader may have been a mere wrapper of an unaffected server. A process that
+/// reads its clocks through system calls instead of the vDSO never sees the skew.
 async fn heal_clocks(injection: &Injection, context: &FaultContext) -> HealOutcome {
     let results = on_each(&injection.nodes, context, |processes, node| {
         async move {
@@ -192,14 +193,20 @@ async fn heal_clocks(injection: &Injection, context: &FaultContext) -> HealOutco
                     json!(remaining)
                 ));
             }
-            // The count of skewed readings is kept per process. If the node restarted during the
-            // fault, only the count of its new process is available.
+            let coverage = processes.clock_coverage(&node)?;
+            for (program, reason) in &coverage.unpatched_programs {
+                tracing::warn!("{node}: the clock fault did not reach {program}: {reason}");
+            }
+            // If the node restarted during the fault, only the counts since then are available.
             let last: &ClockReading = during.as_ref().unwrap_or(&after);
             Ok(json!({
                 "pid": last.pid,
                 "moved_readings": last.moved_readings,
                 "last_moved_by_ns": last.last_moved_by_ns,
-                "effective": last.moved_readings > 0,
+                "readings_by_program": coverage.readings_by_program,
+                "unpatched_processes": coverage.unpatched_processes,
+                "unpatched_programs": coverage.unpatched_programs,
+                "effective": last.moved_readings > 0 && coverage.unpatched_processes == 0,
                 "right_again": true,
             }))
         }

@@ -14,8 +14,8 @@ use crate::faults::NoOptions;
 #[derive(Debug)]
 pub struct Pause;
 
-/// Reads the process's state letter from `/proc`, where `T` means stopped by a signal. Returns
-/// `None` if the state cannot be read.
+/// Reads the process's state letter from `/proc`, where `T` means stopped by a signal, and `t` the
+/// same for a node that is traced for clock faults. Returns `None` if the state cannot be read.
 fn read_process_state(pid: Option<u32>) -> Option<char> {
     let stat = Stat::from_file(format!("/proc/{}/stat", pid?)).ok()?;
     Some(stat.state)
@@ -38,7 +38,7 @@ impl ProcessFault for Pause {
         let before = read_process_state(pid);
         // Without `/proc`, use the state that the controller remembers.
         let was_stopped = match before {
-            Some(letter) => letter == 'T',
+            Some(letter) => matches!(letter, 'T' | 't'),
             None => node.state() == NodeState::Paused,
         };
         node.resume().await?;
