@@ -14,7 +14,8 @@ jobs:
       - uses: actions/checkout@v5
       - name: Allow namespaces for ordinary users
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      # The tests use Debian's packages, and need namespaces, FUSE and TUN devices.
+      # The tests use Debian's packages and the runner's Compose, and need namespaces, FUSE and TUN devices.
       - run: >-
-          docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal rust:1-bookworm
+          docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal
+          --volume /usr/libexec/docker/cli-plugins:/usr/libexec/docker/cli-plugins:ro rust:1-bookworm
           sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/run'

@@ -18,7 +18,8 @@ jobs:
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # The tests use Debian's packages, and need namespaces, FUSE and TUN devices.
       - run: >-
-          docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal rust:1-bookworm
+          docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal
+          --volume /usr/libexec/docker/cli-plugins:/usr/libexec/docker/cli-plugins:ro rust:1-bookworm
           sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/nightly'
       - uses: actions/upload-artifact@v4
         if: always()

@@ -25,6 +25,8 @@ const CHUNK_BYTES: usize = 1 << 18;
 /// The name of the file with the results of `replay --when`, which forks many runs from instants of
 /// a recorded run.
 pub(crate) const FUTURES_FILE: &str = "futures.json";
+/// The name of the file with the resolved Compose project.
+const COMPOSE_FILE: &str = "compose.json";
 /// The subdirectory for the output of client programs.
 const CLIENTS: &str = "clients";
 /// The name of client programs in reports.
@@ -190,6 +192,13 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
 /// Writes `run.json`.
 pub fn write_info(dir: &RunDir, info: &RunInfo) -> anyhow::Result<()> {
     write_json(dir, &dir.info(), info)
+}
+
+/// Writes the resolved Compose project of a plan, if it has one, without its secrets.
+pub(crate) fn write_compose_project(dir: &RunDir, plan: &Plan) -> anyhow::Result<()> {
+    suite::compose::masked_project(plan).map_or(Ok(()), |project| {
+        write_json(dir, &dir.path().join(COMPOSE_FILE), &project)
+    })
 }
 
 /// Writes `verdict.json` and `run.json`, and renders the reports. If the history cannot be read,

@@ -146,6 +146,8 @@ services:
   worker:
     image: store:1
     volumes: ["/usr:/usr:ro"]
+volumes:
+  data:
 "#
     );
     std::fs::write(shop.join("docker-compose.yml"), compose).unwrap();

@@ -26,6 +26,15 @@ mod common;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod compose_clocks;
 #[cfg(target_os = "linux")]
+mod compose_differential;
+#[cfg(target_os = "linux")]
+mod compose_lifecycle;
+#[cfg(target_os = "linux")]
+mod compose_network;
+mod compose_reader;
+#[cfg(target_os = "linux")]
+mod compose_runtime;
+#[cfg(target_os = "linux")]
 mod containers;
 #[cfg(target_os = "linux")]
 mod correct_systems;

@@ -1,12 +1,14 @@
 //! `crash-log`: no node logged a crash or exited unexpectedly.
 
 use tribunal_results::assertion::AssertionLine;
+use tribunal_results::history::fault::SelfExit;
 use tribunal_results::record::{CAVEAT, LogGap};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
 
+use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
@@ -40,7 +42,7 @@ const ABORT_DISTANCE_MAX: usize = 100;
 
 /// Patterns that mark a log line as a crash. A pattern matches only at the start of a word, so
 /// `fatal error` does not match `non-fatal error`.
-const CRASH_PATTERNS: [&str; 26] = [
+const CRASH_PATTERNS: [&str; 29] = [
     "PANIC:  ",
     "was terminated by signal 6",
     "panicked at",
@@ -51,6 +53,9 @@ const CRASH_PATTERNS: [&str; 26] = [
     "FATAL",
     "fatal:",
     "SIGSEGV",
+    "got signal 11",
+    "crashed by signal: 11",
+    "exited on signal 11",
     "SIGABRT",
     "SIGBUS",
     "SIGILL",
@@ -71,7 +76,7 @@ const CRASH_PATTERNS: [&str; 26] = [
 
 /// Messages that are not crashes, although PostgreSQL logs them with the severity `FATAL`. They end
 /// only one session, not the server.
-const SESSION_ERRORS: [&str; 28] = [
+const SESSION_ERRORS: [&str; 32] = [
     "the database system is ",
     "terminating connection ",
     "terminating walreceiver ",
@@ -100,6 +105,21 @@ const SESSION_ERRORS: [&str; 28] = [
     "is not currently accepting connections",
     "FATAL:  role \"",
     "FATAL:  database \"",
+    // The same messages as clients print them.
+    "FATAL: role \"",
+    "FATAL: database \"",
+    "severity: 'FATAL'",
+    "severity_local: 'FATAL'",
+];
+
+/// How PostgreSQL and its clients print that severity. Only such lines can be `SESSION_ERRORS`, whose
+/// words other programs use for real crashes.
+const SESSION_SEVERITIES: [&str; 5] = [
+    "FATAL: ",
+    "'FATAL'",
+    "everity\":\"FATAL\"",
+    "FATAL 57P0",
+    "FATAL 53300",
 ];
 
 /// Patterns for the first line of a stack trace. A stack trace alone is not a crash, since the
@@ -114,7 +134,7 @@ const TRACEBACKS: [&str; 5] = [
 
 /// Whether a log line reports a crash.
 pub fn is_crash(line: &str, assume: &Assumptions) -> bool {
-    crash_pattern(line, assume).is_some()
+    crash_pattern(line, assume, |_| false).is_some()
 }
 
 /// Whether a log line begins a stack trace.
@@ -128,7 +148,20 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         .logs
         .iter()
         .filter(|log| was_node_or_run_started(&log.node, record));
-    let crashes = logs.flat_map(|log| find_crashes(log, assume, &record.faults));
+    let restarted = restarts::count_exits(&record.history, SelfExit::is_restarted);
+    // Only a process that failed can have announced its exit with a fatal message.
+    let failed = restarts::count_exits(&record.history, |exit| exit == SelfExit::Restart);
+    let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
+    for log in logs {
+        let is_restarted = failed.contains_key(&log.node);
+        crashes.extend(find_crashes(log, assume, &record.faults, is_restarted));
+        caveats.extend(
+            is_restarted
+                .then(|| describe_deliberate_exits(log, assume))
+                .flatten(),
+        );
+    }
+    caveats.extend(describe_tracebacks(record));
     let died = record.history.node_events().iter();
     let died = died.filter(|(_, event)| event.state == NodeState::Died);
     let (served, unserved): (Vec<_>, Vec<_>) =
@@ -137,7 +170,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         .into_iter()
         .map(describe_exit)
         .partition(|exit| is_host_disk_full(exit, record));
-    let anomalies: Vec<Anomaly> = crashes.chain(exits).collect();
+    let anomalies: Vec<Anomaly> = crashes.into_iter().chain(exits).collect();
     let lines: usize = record
         .logs
         .iter()
@@ -168,11 +201,25 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             format!("no crash in {lines} of {nodes}, no unexpected exit"),
         )
     };
-    let verdict = verdict.figure("lines", lines);
-    match describe_tracebacks(record) {
-        Some(text) => verdict.figure(CAVEAT, text),
-        None => verdict,
+    let mut verdict = verdict.figure("lines", lines);
+    if !restarted.is_empty() {
+        verdict = verdict.figure("restarts", restarted.values().sum::<usize>());
     }
+    match caveats.is_empty() {
+        true => verdict,
+        false => verdict.figure(CAVEAT, caveats.join("; ")),
+    }
+}
+
+/// Describes the lines of a restarted node that would count as crashes without its restart policy.
+fn describe_deliberate_exits(log: &NodeLog, assume: &Assumptions) -> Option<String> {
+    let mut lines = log.lines.iter().filter(|line| is_crash(line, assume));
+    let first: String = lines.next()?.trim().chars().take(QUOTED_MAX).collect();
+    let count = explain::pluralize(1 + lines.count(), "fatal message");
+    Some(format!(
+        "{count} in the log of {}, such as {first:?}",
+        log.node
+    ))
 }
 
 /// How many lines of a node's output one recorded log line stands for. It is more than one for a
@@ -218,6 +265,7 @@ fn find_crashes<'a>(
     log: &'a NodeLog,
     assume: &'a Assumptions,
     faults: &'a [String],
+    is_restarted: bool,
 ) -> impl Iterator<Item = Anomaly> + use<'a> {
     // The line number of the most recent crash, if an injected disk fault caused it; otherwise
     // `None`.
@@ -225,7 +273,10 @@ fn find_crashes<'a>(
     let mut number = 0_usize;
     let crash = move |(at, line): (usize, &String)| {
         number = number.saturating_add(represented_line_count(line));
-        let pattern = crash_pattern(line, assume)?;
+        let is_excused =
+            |pattern: &str| is_restarted && restarts::is_deliberate_exit(pattern, &log.lines[at..]);
+        // Disk faults come first: their message also explains an abort that follows it.
+        crash_pattern(line, assume, |_| false)?;
         let aborts = ABORT_MARKERS.iter().any(|message| line.contains(message));
         let is_explained = disk_crash.is_some_and(|before| number - before <= ABORT_DISTANCE_MAX);
         if mentions_disk_fault(&log.lines, at, faults) {
@@ -237,6 +288,7 @@ fn find_crashes<'a>(
         if aborts && is_explained {
             return None;
         }
+        let pattern = crash_pattern(line, assume, is_excused)?;
         disk_crash = None;
         let quoted: String = line.trim().chars().take(QUOTED_MAX).collect();
         Some(Anomaly {
@@ -275,14 +327,19 @@ fn mentions_disk_fault(lines: &[String], at: usize, faults: &[String]) -> bool {
     })
 }
 
-/// The pattern that marks this line as a crash, if there is one.
-fn crash_pattern<'a>(line: &str, assume: &'a Assumptions) -> Option<&'a str> {
+/// The pattern that marks this line as a crash, if there is one. Ignores the built-in patterns that
+/// `is_excused` selects.
+fn crash_pattern<'a>(
+    line: &str,
+    assume: &'a Assumptions,
+    is_excused: impl Fn(&str) -> bool,
+) -> Option<&'a str> {
     let custom = assume.crash_patterns.iter().map(String::as_str);
-    let is_session_error =
-        || line.contains("FATAL: ") && SESSION_ERRORS.iter().any(|text| line.contains(text));
+    let has_any = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
+    let is_session_error = || has_any(&SESSION_SEVERITIES) && has_any(&SESSION_ERRORS);
     let built_in = CRASH_PATTERNS
         .into_iter()
-        .filter(|pattern| *pattern != "FATAL" || !is_session_error());
+        .filter(|pattern| (*pattern != "FATAL" || !is_session_error()) && !is_excused(pattern));
     let pattern = find_pattern(line, custom).or_else(|| find_pattern(line, built_in))?;
     (!is_exempt(line, assume)).then_some(pattern)
 }
@@ -487,6 +544,85 @@ mod tests {
             r#"{"time":17,"message":"panic: a structured log is no assertion"}"#,
         ];
         assert_eq!(verdict(&crashes).anomalies_total, 3);
+    }
+
+    #[test]
+    fn normal_output_of_common_images_under_kills_is_no_crash() {
+        let normal = r#"
+            [88] FATAL:  role "root" does not exist
+            [61] FATAL:  terminating connection due to unexpected postmaster exit
+            [29] FATAL:  the database system is not yet accepting connections
+            [27] LOG:  database system was not properly shut down; automatic recovery in progress
+              severity: 'FATAL',
+            ** (Postgrex.Error) FATAL 57P03 (cannot_connect_now) the database system is starting up
+            0 [System] [MY-010229] [Server] Starting XA crash recovery...
+            7 [Warning] Aborted connection 7 to db: 'shop' (Got an error reading communication packets)
+            1:M # WARNING Memory overcommit must be enabled! Without it, a background save may fail
+            1:signal-handler (1700000000) Received SIGTERM scheduling shutdown...
+            [notice] 1#1: signal 3 (SIGQUIT) received, shutting down
+            [error] 30#30: *1 connect() failed (111: Connection refused) while connecting to upstream
+            [warning] <0.452.0> Message store "628WB79/msg_store_persistent": rebuilding indices
+            [error] <0.731.0>  operation none caused a connection exception connection_forced"#;
+        assert_eq!(verdict(&normal.lines().collect::<Vec<_>>()).anomalies, []);
+    }
+
+    #[test]
+    fn a_restart_excuses_a_deliberate_exit_but_no_crash() {
+        let history = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}
+{"index":0,"time":5,"process":"nemesis","node":"n1","type":"info","f":"node","value":{"state":"stopped","detail":"will restart: exit code 2"}}
+"#;
+        let judge = |log: &str| {
+            let journal = tribunal_results::history::journal::read(history.as_bytes());
+            let record = RunRecord {
+                history: journal.unwrap().history,
+                logs: vec![NodeLog {
+                    node: "n1".into(),
+                    lines: log.lines().map(str::to_owned).collect(),
+                }],
+                ..RunRecord::default()
+            };
+            CrashLogChecker.check(&record, Budget::default())
+        };
+        for log in [
+            "FATAL no database",
+            "panic: dial tcp 10.0.0.2:5432: connect: connection refused",
+            "thread 'main' panicked at a.rs:1:2:\nOs { code: 111, kind: ConnectionRefused }",
+        ] {
+            let verdict = judge(log);
+            assert_eq!(verdict.anomalies, [], "{log}");
+            let caveat = verdict.figures[CAVEAT].as_str().unwrap();
+            assert!(
+                caveat.contains("restarted 1 time; 1 fatal message"),
+                "{caveat}"
+            );
+        }
+        for log in [
+            "connection refused\npanic: runtime error: index out of range",
+            "FATAL ERROR: JavaScript heap out of memory",
+            "Segmentation fault",
+        ] {
+            assert_eq!(judge(log).anomalies_total, 1, "{log}");
+        }
+    }
+
+    #[test]
+    fn the_words_of_a_session_error_do_not_excuse_other_programs() {
+        let line = "FATAL could not send data to the log: checksum mismatch";
+        assert_eq!(verdict(&[line]).anomalies_total, 1);
+    }
+
+    #[test]
+    fn a_service_that_completes_under_load_is_named() {
+        let history = r#"{"format":"tribunal-history","version":2,"nodes":["n1","n2","n3"]}
+{"index":0,"time":1,"process":"nemesis","node":"n2","type":"info","f":"node","value":{"state":"stopped","detail":"completed: exit code 0"}}
+{"index":1,"time":2,"process":0,"node":"n1","type":"invoke","f":"read","key":1}
+{"index":2,"time":3,"process":0,"node":"n1","type":"ok","f":"read","key":1,"value":null}
+{"index":3,"time":4,"process":"nemesis","node":"n3","type":"info","f":"node","value":{"state":"stopped","detail":"completed: exit code 0"}}
+"#;
+        let journal = tribunal_results::history::journal::read(history.as_bytes());
+        let caveats = restarts::describe_exits(&journal.unwrap().history);
+        assert_eq!(caveats.len(), 1, "{caveats:?}");
+        assert!(caveats[0].starts_with("n3 exited with code 0"));
     }
 
     #[test]

@@ -8,5 +8,6 @@ pub mod evidence;
 pub mod protocol;
 pub mod read_back;
 pub mod recovery;
+mod restarts;
 pub mod stats;
 pub mod test_commands;

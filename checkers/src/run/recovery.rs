@@ -1,12 +1,14 @@
 //! `recovery`: after all faults, every node becomes ready, and operations are acknowledged again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::fault::SelfExit;
 use tribunal_results::{
     Anomaly, Call, History, Nanos, NodeEvent, NodeId, NodeState, OperationKind, Outcome, RunRecord,
     Verdict,
 };
 
+use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 use crate::run::evidence::availability::is_served;
@@ -242,13 +244,25 @@ fn find_not_serving(history: &History, limit: Nanos) -> Option<LateRecovery> {
     })
 }
 
-/// The last state of each node before it was shut down, with its time.
+/// The last state of each node before it was shut down, with its time. Omits services that have
+/// completed their work, even if their policy runs them again.
 fn last_node_states(history: &History) -> BTreeMap<&NodeId, (Nanos, NodeState)> {
-    let events = history.node_events().iter();
-    let before = events.filter(|(_, event)| event.state != NodeState::Stopped);
-    before
-        .map(|(time, event)| (&event.node, (*time, event.state)))
-        .collect()
+    let (mut last, mut completed) = (BTreeMap::new(), BTreeSet::new());
+    for (time, event) in history.node_events() {
+        match (SelfExit::of(event), event.state) {
+            (None, NodeState::Stopped) => continue,
+            (None, NodeState::Starting) => {}
+            (None | Some(SelfExit::Restart), _) => {
+                completed.remove(&event.node);
+            }
+            (Some(_), _) => {
+                completed.insert(&event.node);
+            }
+        }
+        last.insert(&event.node, (*time, event.state));
+    }
+    last.retain(|node, _| !completed.contains(node));
+    last
 }
 
 /// Describes why the system may have been unavailable at the end of the run: a node was down, or no
@@ -270,8 +284,13 @@ fn describe_final_outage(
             _ => format!("{node} was not ready when the run ended (since {at})"),
         });
     }
-    let healed = all_ready_time(history);
     let calls = history.calls().iter();
+    let mut healed = all_ready_time(history);
+    // A restart policy can make a service ready after the last operation. That must not hide that
+    // the operations before it got no answer.
+    if !restarts::count_exits(history, SelfExit::is_restarted).is_empty() {
+        healed = healed.min(calls.clone().map(|call| call.invoked.time).max());
+    }
     let ended = |call: &Call| call.completed.map(|end| end.time);
     let answers = calls.clone().filter(|call| is_served(&call.outcome));
     let answered = answers.filter_map(ended).max();
@@ -442,6 +461,8 @@ mod tests {
                 r#"{{"index":6,"time":5000000000,"process":"nemesis","node":"n1","type":"info","f":"node","value":{{"state":"{state}"}}}}"#
             )
         };
+        let late_restart = r#"{"index":8,"time":8000000000,"process":"nemesis","node":"n1","type":"info","f":"node","value":{"state":"stopped","detail":"will restart: exit code 1"}}
+{"index":9,"time":9000000000,"process":"nemesis","node":"n1","type":"info","f":"node","value":{"state":"ready"}}"#;
         let served = read(3, 4, "ok");
         let last = |by, ended| {
             renumbered(&read(6, ended, "info"), by).replace("\"process\":0", "\"process\":1")
@@ -456,6 +477,10 @@ mod tests {
                 Some("not-answering"),
             ),
             (format!("{served}\n{}", last(2, 12)), Some("not-answering")),
+            (
+                format!("{served}\n{}\n{late_restart}", last(2, 7)),
+                Some("not-answering"),
+            ),
             // A single operation without an answer is not an outage.
             (format!("{served}\n{}", last(2, 7)), None),
         ] {

@@ -561,11 +561,12 @@ pub(super) struct JudgeArgs {
 
 /// The entry point of the judge's child process: limits its memory, and prints its findings.
 pub(super) fn run_judge_process(args: &JudgeArgs) -> CliResult {
+    let dir = RunDir::at(&args.run);
+    // Reading the plan may start Compose, which would inherit the limit and fail under a small one.
+    let plan = read_recorded_plan(&dir)?;
     if let Some(mib) = args.memory {
         limits::limit_memory(mib)?;
     }
-    let dir = RunDir::at(&args.run);
-    let plan = read_recorded_plan(&dir)?;
     let mut output = terminal::RawStdout;
     if args.follow {
         let runtime = stop::new_runtime()?;

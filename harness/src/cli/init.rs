@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tribunal_targets::custom::compose;
 use tribunal_targets::target::program;
 
 use super::{CliError, CliResult, exit, output, quoted};
@@ -10,6 +11,7 @@ use crate::init::{
     self, CiProvider, EXAMPLE, FOLDER, GeneratedFile, GitSource, InitOptions, LOOKED_FOR, Language,
     NodeProgram,
 };
+use crate::program::secrets;
 use crate::suite;
 
 const AFTER_HELP: &str = "\
@@ -52,14 +54,16 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
     let language = args.lang.unwrap_or(node.language);
     let source = GitSource::find();
     let schema = serde_json::to_string_pretty(&suite::schema(&suite::Catalogue::built_in()));
-    let mut files = init::files(&InitOptions {
+    let candidates = find_client_candidates(args, &node);
+    let options = InitOptions {
         program: &node,
         arguments: &args.arguments,
         language,
         ci: args.ci,
         source: source.as_ref(),
         schema: &schema.map_err(anyhow::Error::new)?,
-    });
+    };
+    let mut files = init::files_with_clients(&options, &candidates);
     let adapter = Path::new(FOLDER).join(language.file());
     // The adapter contains the user's own code, so even --force keeps it.
     let keeps_adapter = args.force && args.dir.join(&adapter).exists();
@@ -109,6 +113,21 @@ fn find_program(args: &InitArgs) -> Result<NodeProgram, CliError> {
         })
 }
 
+/// The services of a Compose project, with the likeliest one for clients first. A project that
+/// cannot be read yet, for example because `.env` is missing, still gets its suite.
+fn find_client_candidates(args: &InitArgs, node: &NodeProgram) -> Vec<String> {
+    if !node.is_compose {
+        return Vec::new();
+    }
+    compose::client_candidates(&args.dir.join(&node.file)).unwrap_or_else(|reason| {
+        note!(
+            "cannot read the Compose project: {}",
+            secrets::mask_source(&reason)
+        );
+        Vec::new()
+    })
+}
+
 fn print_install_source(source: Option<&GitSource>) {
     match source {
         Some(source) => say!("\nCI installs Tribunal from {}.", source.url),
@@ -147,7 +166,7 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
     if node.is_compose {
         say!(
             "\nEach service of the Compose file is a group of nodes. The adapter sends GET, PUT and POST \
-             /KEY to the one\nwhose port is published: replace them with your requests."
+             /KEY to the one\nthat `client.group` names: replace them with your requests."
         );
     } else if args.arguments.is_empty() && node.processes.is_empty() {
         say!(

@@ -63,12 +63,18 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     report_suite_results(&args, runs, outcome, manifest, &known)
 }
 
-/// Prints the plans, and each distinct reason why one cannot run on this machine.
+/// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.
 fn print_plans(plans: &[Plan]) -> CliResult {
-    let mut reasons = BTreeSet::new();
+    let (mut reasons, mut projects) = (BTreeSet::new(), BTreeSet::new());
     for plan in plans {
         let yaml = suite::plan_to_yaml(plan).context("cannot write the plan as YAML")?;
         say!("# {}\n{yaml}", plan.name);
+        // As comments, so that the output remains YAML.
+        if let Some(project) = suite::compose::describe(plan)
+            && projects.insert(project.clone())
+        {
+            say!("# {}\n", project.replace('\n', "\n# "));
+        }
         let ready = plan.check_target().and_then(|()| plan.reported_versions());
         if let Err(reason) = ready
             && reasons.insert(reason.to_string())

@@ -1,9 +1,15 @@
 //! The output of a node: two files, kept across its restarts.
 
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, Weak};
 
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+use crate::program::lock;
 use crate::record::read_tail;
 
 /// The maximum number of log lines that an error message quotes.
@@ -20,6 +26,36 @@ const QUOTED_CHARS_MAX: usize = 160;
 pub(super) struct NodeLogFiles {
     stdout: PathBuf,
     stderr: PathBuf,
+    /// The pipes whose output is being copied to the files.
+    pipes: Arc<Mutex<Vec<Weak<LogPipe>>>>,
+}
+
+/// A pipe or terminal whose output goes to a log file.
+#[derive(Debug)]
+struct LogPipe {
+    source: File,
+    /// Locked from a read until its write, so that the output keeps its order.
+    log: Mutex<File>,
+}
+
+impl LogPipe {
+    /// Copies the output that is available now. Returns false once all writers are gone.
+    fn copy_available(&self) -> bool {
+        let (mut log, mut buffer) = (lock(&self.log), [0; 16 << 10]);
+        // More than a pipe holds, but bounded, since a writer may never pause.
+        for _ in 0..128 {
+            match (&self.source).read(&mut buffer) {
+                Ok(0) => return false,
+                Ok(length) => {
+                    // Keep reading if the disk is full: the node would otherwise block.
+                    let _ = log.write_all(&buffer[..length]);
+                }
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => return e.kind() == io::ErrorKind::WouldBlock,
+            }
+        }
+        true
+    }
 }
 
 /// Positions in the log files where the output of the current process begins.
@@ -34,12 +70,49 @@ impl NodeLogFiles {
         Self {
             stdout: dir.join("stdout"),
             stderr: dir.join("stderr"),
+            pipes: Arc::default(),
+        }
+    }
+
+    /// Copies the first source to stdout and the second to stderr, until their writers are gone.
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(dead_code, reason = "only Linux has containers")
+    )]
+    pub(super) fn copy_from(&self, sources: Vec<OwnedFd>) -> io::Result<()> {
+        let (stdout, stderr, _) = self.open_for_append()?;
+        let mut pipes = lock(&self.pipes);
+        pipes.retain(|pipe| pipe.strong_count() > 0);
+        for (source, log) in sources.into_iter().zip([stdout, stderr]) {
+            fcntl(&source, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+            let pipe = Arc::new(LogPipe {
+                source: source.into(),
+                log: Mutex::new(log),
+            });
+            pipes.push(Arc::downgrade(&pipe));
+            let copy = move || {
+                while pipe.copy_available() {
+                    let mut readable = [PollFd::new(pipe.source.as_fd(), PollFlags::POLLIN)];
+                    // After an error, the next read decides whether to go on.
+                    let _ = poll(&mut readable, PollTimeout::NONE);
+                }
+            };
+            std::thread::Builder::new().name("log".into()).spawn(copy)?;
+        }
+        Ok(())
+    }
+
+    /// Makes sure that the files have everything that the node has printed so far.
+    pub(super) fn flush(&self) {
+        for pipe in lock(&self.pipes).iter().filter_map(Weak::upgrade) {
+            pipe.copy_available();
         }
     }
 
     /// The log file that the user should read first: stderr, or stdout if only stdout has grown
     /// after `since`.
     pub(super) fn most_relevant_file(&self, since: LogStart) -> &Path {
+        self.flush();
         let has_lines =
             |path, since| read_last_lines(path, since).is_ok_and(|lines| !lines.is_empty());
         match !has_lines(&self.stderr, since.stderr) && has_lines(&self.stdout, since.stdout) {
@@ -50,6 +123,7 @@ impl NodeLogFiles {
 
     /// Opens stdout and stderr for appending, and also returns their current lengths.
     pub(super) fn open_for_append(&self) -> io::Result<(File, File, LogStart)> {
+        self.flush();
         let append = |path| OpenOptions::new().create(true).append(true).open(path);
         let (stdout, stderr) = (append(&self.stdout)?, append(&self.stderr)?);
         let start = LogStart {
@@ -61,6 +135,7 @@ impl NodeLogFiles {
 
     /// The last lines of stderr after `since`, or those of stdout if stderr has none.
     pub(super) fn last_lines(&self, since: LogStart) -> String {
+        self.flush();
         let last = read_last_lines(&self.stderr, since.stderr).unwrap_or_default();
         if last.is_empty() {
             return read_last_lines(&self.stdout, since.stdout).unwrap_or_default();
@@ -70,6 +145,7 @@ impl NodeLogFiles {
 
     /// The first line after `since` that reports that the node's address is in use.
     pub(super) fn find_address_in_use(&self, since: LogStart) -> Option<String> {
+        self.flush();
         let logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
         logs.iter().find_map(|(path, since)| {
             let text = read_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
@@ -106,8 +182,6 @@ fn read_last_lines(path: &Path, start_offset: u64) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
     use super::*;
 
     #[test]

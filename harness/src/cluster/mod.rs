@@ -4,8 +4,11 @@
 //! |---|---|
 //! | `processes` | starts and stops all nodes of a run, and exposes them to faults |
 //! | `node`, `process_status` | one node and the state of its process |
+//! | `launch` | prepares and starts the process of a node |
+//! | `startup` | starts nodes in the order of their dependencies, and waits for them |
+//! | `restart` | decides what an exit means, and applies restart policies |
 //! | `signals` | terminates, pauses and resumes a node |
-//! | `ready` | decides when a node is ready |
+//! | `ready`, `idle` | decides when a node is ready |
 //! | `spawn` | starts processes, from threads that live as long as the cluster |
 //! | [`guard`] | kills every node if the controller ends |
 //! | [`addresses`] | reserves loopback addresses |
@@ -32,6 +35,8 @@ mod bypass;
 mod container;
 mod error;
 pub mod guard;
+mod idle;
+mod launch;
 mod logs;
 #[cfg(target_os = "linux")]
 mod mount;
@@ -42,8 +47,10 @@ mod process_status;
 mod processes;
 mod procfs;
 mod ready;
+mod restart;
 mod signals;
 mod spawn;
+mod startup;
 mod starvation;
 mod trace_stops;
 mod vdso;

@@ -6,41 +6,47 @@
 //! exit. Code that starts, stops or pauses the process holds the `lifecycle` lock.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
+use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
-use tribunal_nemesis::{FaultRequirement, Pending};
-use tribunal_results::assertion::OUTPUT_VARIABLE;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
-use tribunal_targets::custom::command::PID_FILE;
-use tribunal_targets::target::assertion_files;
-use tribunal_targets::{Container, ContainerMount, Launch, NodeSpec, StopMethod, System};
+use tribunal_targets::node::service::lifecycle::Lifecycle;
+use tribunal_targets::{NodeSpec, System};
 
-#[cfg(target_os = "linux")]
-use super::container::ContainerEntry;
 use super::error::ClusterError;
 use super::guard::GuardProcess;
-use super::logs::{LogStart, NodeLogFiles};
-use super::ownership::{RUN_VARIABLE, node_mark};
-use super::process_status::{ProcessStatus, describe_exit, state_after_exit};
-use super::spawn::{self, ClockSetup, NodeLocation, SpawnedProcess, Spawner};
+use super::logs::NodeLogFiles;
+use super::process_status::ProcessStatus;
+use super::spawn::{NodeLocation, Spawner};
 use super::vdso::ClockControl;
 use crate::program::lock;
 
 /// How long the address and files of a node may stay in use after it has exited.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a Compose service must run after a fault has restarted it, to count as recovered.
+const PROBATION_AFTER_FAULT: Duration = Duration::from_secs(3);
 /// How often `/proc` is checked for the effect of a signal.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClusterPhase {
+    Running,
+    /// All faults are healed.
+    Settling,
+    /// The cluster is being stopped, so no node is restarted.
+    Closed,
+}
+
 pub(super) struct ClusterContext {
+    pub(super) phase: watch::Sender<ClusterPhase>,
     pub(super) target: System,
     pub(super) stamps: bool,
     pub(super) asserts: bool,
@@ -51,11 +57,16 @@ pub(super) struct ClusterContext {
     /// The address that reserves the run's address block.
     pub(super) block: std::net::SocketAddr,
     pub(super) guard: GuardProcess,
+    #[cfg(target_os = "linux")]
+    pub(super) storage: super::container::RunStorage,
     pub(super) events: mpsc::UnboundedSender<NodeEvent>,
 }
 
 pub(super) struct ClusterNode {
     pub(super) spec: NodeSpec,
+    /// When the node starts, is ready, restarts and stops.
+    pub(super) settings: Lifecycle,
+    pub(super) serves_clients: bool,
     pub(super) location: NodeLocation,
     pub(super) logs: NodeLogFiles,
     pub(super) context: Arc<ClusterContext>,
@@ -99,6 +110,8 @@ impl ClusterNode {
             start(old) != start(&format!("{old}-other"))
         });
         Self {
+            settings: context.target.service(&spec.id).lifecycle.clone(),
+            serves_clients: context.target.serves_clients(&spec.options, &spec.id),
             spec,
             has_versions,
             location,
@@ -147,18 +160,18 @@ impl ClusterNode {
             let before = status.state;
             update(status);
             if status.state != before {
-                self.report_state(status, pid);
+                self.report_state(status, Some(pid));
             }
             true
         });
     }
 
     /// Sends the node's state as an event. The event is dropped if recording has already finished.
-    fn report_state(&self, status: &ProcessStatus, pid: u32) {
+    pub(super) fn report_state(&self, status: &ProcessStatus, pid: Option<u32>) {
         let _ = self.context.events.send(NodeEvent {
             node: self.id().clone(),
             state: status.state,
-            pid: Some(pid),
+            pid,
             detail: status.describe_state(),
             had: status
                 .time_allowed
@@ -175,6 +188,16 @@ impl ClusterNode {
         if let Ok(pid) = self.pid() {
             return Ok(pid);
         }
+        // Like `docker start`, this gives the restart policy a fresh start.
+        self.status.send_modify(|status| {
+            status.past.attempts = 0;
+            status.past.back_off = Duration::ZERO;
+        });
+        self.start_locked().await
+    }
+
+    /// Starts a process. The caller holds the `lifecycle` lock, and the node is not running.
+    pub(super) async fn start_locked(self: &Arc<Self>) -> Result<u32, ClusterError> {
         self.await_free_address().await?;
         let disk_before = self.disk_counters();
         let ((child, clocks), log_start, stop) = self.spawn_process().await?;
@@ -187,124 +210,22 @@ impl ClusterNode {
         };
         self.context.guard.watch_group(pid);
         self.status.send_modify(|status| {
+            let past = std::mem::take(&mut status.past);
             *status = ProcessStatus::new(NodeState::Starting, Some(pid));
+            status.past = past;
+            status.past.starts += 1;
+            // Many services count as ready at once, and fail only when they open their old data.
+            if self.settings.is_compose && status.past.starts > 1 && status.past.attempts == 0 {
+                status.past.probation = status.past.probation.max(PROBATION_AFTER_FAULT);
+            }
             status.stop = stop;
             status.log_start = log_start;
             status.version = self.version().map(|(_, reported)| reported.clone());
-            self.report_state(status, pid);
+            self.report_state(status, Some(pid));
         });
         tokio::spawn(Arc::clone(self).reap_process(child, pid, disk_before));
         tokio::spawn(Arc::clone(self).watch_readiness(pid));
         Ok(pid)
-    }
-
-    async fn spawn_process(&self) -> Result<(SpawnedProcess, LogStart, StopMethod), ClusterError> {
-        let target = &self.context.target;
-        let mut launch = match self.version() {
-            Some((version, _)) => target.launch_as(&self.spec, version),
-            None => target.launch(&self.spec),
-        };
-        if self.context.stamps && launch.program.is_none() {
-            launch.args.push("--stamp".into());
-        }
-        let sets_output = |(name, _): &(String, String)| name == OUTPUT_VARIABLE;
-        if self.context.asserts && launch.program.is_some() && !launch.env.iter().any(sets_output) {
-            self.prepare_assertions(&mut launch)
-                .map_err(|cause| ClusterError::Prepare {
-                    path: self.dir(),
-                    cause,
-                })?;
-        }
-        let (name, mark) = node_mark(self.context.block, self.id());
-        let marks = [
-            (RUN_VARIABLE, self.context.run.as_str()),
-            (name, mark.as_str()),
-        ];
-        let prepare = |cause| ClusterError::Prepare {
-            path: self.spec.data.clone(),
-            cause,
-        };
-        let program = spawn::resolve_program(&launch, &self.context.program).map_err(prepare)?;
-        let (mut command, log_start) =
-            spawn::build_command(&launch, &program, &self.spec, &self.logs, marks)
-                .map_err(prepare)?;
-        #[cfg(target_os = "linux")]
-        if let Ok(disk) = &self.disk {
-            // The node's previous process may still have files open on this disk.
-            disk.idle(RELEASE_TIMEOUT).await;
-            super::mount::mount_disk_layer(&mut command, disk).map_err(prepare)?;
-        }
-        let node = self.id().clone();
-        let clocks = match self.context.needs.contains(&FaultRequirement::Clocks) {
-            true => ClockSetup::Movable(lock(&self.clocks).skew.clone()),
-            false => ClockSetup::System,
-        };
-        let spawner = match &launch.container {
-            Some(container) => self
-                .prepare_container(&mut command, container)
-                .await
-                .map_err(prepare)?,
-            None => self.location.spawner.clone(),
-        };
-        match spawner.spawn(command, clocks).await {
-            Ok(started) => {
-                if let (Some(_), Some(pid)) = (&launch.container, started.0.id()) {
-                    let file = self.spec.data.with_file_name(PID_FILE);
-                    std::fs::write(file, pid.to_string()).map_err(prepare)?;
-                }
-                Ok((started, log_start, launch.stop))
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(ClusterError::file_not_found(node, program))
-            }
-            Err(cause) => Err(ClusterError::Spawn {
-                node,
-                program,
-                cause,
-            }),
-        }
-    }
-
-    /// Makes a command run in a container, and returns the thread that must start it.
-    #[cfg(target_os = "linux")]
-    async fn prepare_container(
-        &self,
-        command: &mut Command,
-        container: &Container,
-    ) -> io::Result<Spawner> {
-        let (container, dir) = (container.clone(), self.dir());
-        // An image may have to be unpacked first.
-        let prepared =
-            tokio::task::spawn_blocking(move || ContainerEntry::prepare(&container, &dir));
-        let entry = prepared
-            .await?
-            .map_err(|e| io::Error::other(format!("{e:#}")))?;
-        entry.apply_to(command);
-        let spawner = self.location.start_container_spawner()?;
-        *lock(&self.container) = Some(spawner.clone());
-        Ok(spawner)
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    async fn prepare_container(&self, _: &mut Command, _: &Container) -> io::Result<Spawner> {
-        Err(io::Error::other("only Linux has containers"))
-    }
-
-    /// Chooses the file to which the new process writes its assertion records, and passes the path
-    /// in the environment of `launch`.
-    fn prepare_assertions(&self, launch: &mut Launch) -> io::Result<()> {
-        let mut file = assertion_files::next(&self.dir())?;
-        if let Some(container) = &mut launch.container {
-            container.mounts.push(ContainerMount {
-                source: self.dir().join(assertion_files::FOLDER),
-                path: assertion_files::IN_CONTAINER.into(),
-                ..ContainerMount::default()
-            });
-            file = assertion_files::in_container(&file);
-        }
-        let file = file.display().to_string();
-        launch.env.push((OUTPUT_VARIABLE.into(), file));
-        Ok(())
     }
 
     /// The node's directory, which holds its logs and data.
@@ -314,6 +235,11 @@ impl ClusterNode {
             .parent()
             .map(Path::to_owned)
             .unwrap_or_default()
+    }
+
+    /// The clock skew with which the next process starts.
+    pub(super) fn clock_skew(&self) -> Option<Skew> {
+        lock(&self.clocks).skew.clone()
     }
 
     pub(super) fn read_clock(&self) -> Result<ClockReading, String> {
@@ -367,46 +293,27 @@ impl ClusterNode {
             self.kill_remaining_group(group).await;
             self.context.guard.unwatch_group(group);
         }
+        let mut restart_after = None;
         self.update_status(pid, |status| {
             status.pid = None;
             status.ready = false;
+            status.detail.clear();
             match exit_status {
-                Ok(exit_status) => {
-                    status.state = state_after_exit(status.termination, &status.stop, exit_status);
-                    // A node may legitimately exit on an injected disk error, so that exit does not
-                    // count as a crash. Normally, healing the fault restarts the node. If the fault
-                    // was healed before the exit, this task must restart the node instead.
-                    if status.state == NodeState::Died && self.disk_failed_since(disk_before) {
-                        status.state = NodeState::Killed;
-                        status.will_restart =
-                            status.termination.is_none() && self.is_disk_healthy();
-                    }
-                    status.exit = describe_exit(exit_status);
-                }
+                Ok(exit) => self.classify_exit(status, exit, self.disk_failed_since(disk_before)),
                 Err(error) => {
                     status.state = NodeState::Died;
                     status.exit = format!("its exit status is unknown: {error}");
                 }
             }
-            status.detail = match status.state {
-                NodeState::Died => self.logs.last_lines(status.log_start),
-                _ => String::new(),
-            };
-        });
-        if self.status.borrow().will_restart {
-            self.restart_after_disk_fault().await;
-        }
-    }
-
-    /// Restarts a node that exited because of a disk fault that has already been healed.
-    fn restart_after_disk_fault(self: Arc<Self>) -> Pending<'static, ()> {
-        Box::pin(async move {
-            if let Err(error) = self.start().await {
-                tracing::warn!("cannot restart {} after a disk fault: {error}", self.id());
-                self.status
-                    .send_modify(|status| status.will_restart = false);
+            if status.state == NodeState::Died {
+                status.past.is_job = false;
+                status.detail = self.logs.last_lines(status.log_start);
             }
-        })
+            restart_after = status.will_restart.then_some(status.past.starts);
+        });
+        if let Some(starts) = restart_after {
+            self.restart_later(starts).await;
+        }
     }
 
     fn disk_counters(&self) -> DiskCounters {
@@ -422,7 +329,7 @@ impl ClusterNode {
         current.refused > before.refused || current.failed > before.failed
     }
 
-    fn is_disk_healthy(&self) -> bool {
+    pub(super) fn is_disk_healthy(&self) -> bool {
         let rules = self.disk.as_ref().map(|disk| disk.rules());
         rules.is_ok_and(|rules| !rules.full && rules.failing.is_empty())
     }

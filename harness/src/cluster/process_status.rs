@@ -2,8 +2,10 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use tokio::time::Instant;
 use tribunal_results::{Nanos, NodeState};
 use tribunal_targets::StopMethod;
 
@@ -14,10 +16,34 @@ use super::logs::LogStart;
 pub(super) enum TerminationCause {
     /// SIGKILL, by a fault.
     Kill,
-    /// SIGTERM, by a fault.
+    /// The node's stop signal, by a fault.
     Terminate,
     /// The node's stop method, at the end of the run.
     Stop,
+}
+
+/// What is known about a node from all its processes so far.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NodePast {
+    /// The number of processes that were started.
+    pub(super) starts: u64,
+    /// The number of restarts by the node's policy.
+    pub(super) restarts: u64,
+    /// The restarts that count towards the policy's limit: those since the harness started the node.
+    pub(super) attempts: u32,
+    /// The delay before the latest restart.
+    pub(super) back_off: Duration,
+    /// How long a process must run to count as stable. Zero if the service was never restarted.
+    pub(super) probation: Duration,
+    /// The exit status that caused the latest restart.
+    pub(super) last_exit: String,
+    pub(super) was_ready: bool,
+    /// Whether the node has ever passed a probe of its port or health.
+    pub(super) is_server: bool,
+    /// Whether the node listened on no TCP port when it last passed its health check.
+    pub(super) is_healthy_without_port: bool,
+    /// Whether the node has finished its work, and has not been ready since.
+    pub(super) is_job: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -29,7 +55,7 @@ pub(super) struct ProcessStatus {
     /// Whether a probe has reported this process as ready.
     pub(super) ready: bool,
     pub(super) termination: Option<TerminationCause>,
-    /// How to stop it at the end of the run.
+    /// How to stop it at the end of the run, or how it was asked to exit.
     pub(super) stop: StopMethod,
     /// Where the output of this process begins in the node's logs.
     pub(super) log_start: LogStart,
@@ -44,6 +70,8 @@ pub(super) struct ProcessStatus {
     pub(super) version: Option<String>,
     /// Whether the process has exited and is about to be restarted.
     pub(super) will_restart: bool,
+    pub(super) started_at: Instant,
+    pub(super) past: NodePast,
 }
 
 impl ProcessStatus {
@@ -61,6 +89,8 @@ impl ProcessStatus {
             time_allowed: None,
             version: None,
             will_restart: false,
+            started_at: Instant::now(),
+            past: NodePast::default(),
         }
     }
 
@@ -91,17 +121,35 @@ pub(super) fn state_after_exit(
 ) -> NodeState {
     let signal = status.signal();
     let killed = signal == Some(Signal::SIGKILL as i32);
-    let terminated = killed || signal == Some(Signal::SIGTERM as i32) || signal.is_none();
+    let terminated = killed
+        || signal.is_none_or(|n| n == Signal::SIGTERM as i32 || *stop == StopMethod::Signal(n));
     match termination {
         Some(TerminationCause::Kill) if killed => NodeState::Killed,
         Some(TerminationCause::Terminate) if terminated => NodeState::Killed,
-        Some(TerminationCause::Stop)
-            if terminated || signal.is_some_and(|n| *stop == StopMethod::Signal(n)) =>
-        {
-            NodeState::Stopped
-        }
+        Some(TerminationCause::Stop) if terminated => NodeState::Stopped,
         _ => NodeState::Died,
     }
+}
+
+/// The signal that an exit status may stand for. A shell or an init process passes on the signal of
+/// its child as the exit code 128 + signal.
+fn reported_signal(status: ExitStatus) -> Option<i32> {
+    status.signal().or(status.code().map(|code| code - 128))
+}
+
+/// Whether a process ended by its stop signal.
+pub(super) fn is_caused_by(stop: &StopMethod, status: ExitStatus) -> bool {
+    reported_signal(status).is_some_and(|number| *stop == StopMethod::Signal(number))
+}
+
+/// Whether a process ended by a signal that reports a bug.
+pub(super) fn is_crash(status: ExitStatus) -> bool {
+    use Signal::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+    let signal = reported_signal(status).and_then(|number| Signal::try_from(number).ok());
+    matches!(
+        signal,
+        Some(SIGABRT | SIGBUS | SIGFPE | SIGILL | SIGSEGV | SIGSYS | SIGTRAP)
+    )
 }
 
 /// Formats an exit status: `exit code 3`, `signal 9 (SIGKILL)`.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::context::HealDebt;
@@ -25,7 +25,7 @@ use super::addresses::AddressBlock;
 use super::error::ClusterError;
 use super::guard::GuardProcess;
 use super::logs::NodeLogFiles;
-use super::node::{ClusterContext, ClusterNode};
+use super::node::{ClusterContext, ClusterNode, ClusterPhase};
 use super::ownership::{RUN_VARIABLE, new_run_id};
 use super::pending_heals;
 use super::process_status::TerminationCause;
@@ -34,8 +34,6 @@ use super::spawn::{ClockSetup, NodeLocation, Spawner};
 use crate::program::clock::nanos;
 use crate::record;
 
-/// How long a target may take to reset a node, which removes the data of earlier runs.
-const RESET_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of a suite's command that injects or heals a fault.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -71,7 +69,7 @@ pub struct ClusterSetup<'a> {
 pub struct Cluster {
     pub(super) nodes: Vec<Arc<ClusterNode>>,
     ids: Vec<NodeId>,
-    context: Arc<ClusterContext>,
+    pub(super) context: Arc<ClusterContext>,
     pub(super) marker: String,
     _block: Arc<AddressBlock>,
 }
@@ -82,6 +80,14 @@ impl Cluster {
     /// # Errors
     /// If the guard or any node cannot be started. Nodes that were started are stopped again.
     pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
+        Self::start_until(setup, std::future::pending()).await
+    }
+
+    /// Like [`Self::start`], but starts no more nodes once `interrupted` completes.
+    pub(crate) async fn start_until(
+        setup: ClusterSetup<'_>,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Arc<Self>, ClusterError> {
         let run = new_run_id(&setup.block, setup.dir.path());
         let marker = format!("{RUN_VARIABLE}={run}");
         let prepare = |cause| ClusterError::Prepare {
@@ -93,7 +99,12 @@ impl Cluster {
         setup.target.mark(RUN_VARIABLE, &run);
         let clients = std::path::absolute(record::clients_dir(setup.dir)).map_err(prepare)?;
         setup.target.keep_client_files(&clients, setup.asserts);
+        #[cfg(target_os = "linux")]
+        let storage = plan_storage(&setup).map_err(prepare)?;
         let context = Arc::new(ClusterContext {
+            #[cfg(target_os = "linux")]
+            storage,
+            phase: watch::Sender::new(ClusterPhase::Running),
             target: setup.target,
             stamps: setup.stamps,
             asserts: setup.asserts,
@@ -137,39 +148,19 @@ impl Cluster {
             marker,
             _block: setup.block,
         };
-        if let Err(error) = cluster.start_nodes(setup.ready).await {
+        if let Err(error) = cluster.start_nodes(setup.ready, interrupted).await {
             cluster.stop().await;
             return Err(error);
         }
         Ok(Arc::new(cluster))
     }
 
-    /// Removes the data of earlier runs, and starts each node once its dependencies are ready.
-    async fn start_nodes(&self, ready_timeout: Duration) -> Result<(), ClusterError> {
-        for node in &self.nodes {
-            let reset = timeout(RESET_TIMEOUT, self.context.target.reset(&node.spec)).await;
-            let reset = reset.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            reset.map_err(|cause| ClusterError::Reset {
-                node: node.id().clone(),
-                cause,
-            })?;
-        }
-        let mut confirmed: Vec<&NodeId> = Vec::new();
-        for (index, node) in self.nodes.iter().enumerate() {
-            let target = &self.context.target;
-            let before = self
-                .ids
-                .iter()
-                .take(index)
-                .filter(|id| !confirmed.contains(id));
-            let needed = before.filter(|other| target.starts_after(node.id(), other));
-            let needed: Vec<&NodeId> = needed.collect();
-            let dependencies: Vec<NodeId> = needed.iter().copied().cloned().collect();
-            self.wait_ready(&dependencies, ready_timeout).await?;
-            confirmed.extend(needed);
-            node.start().await?;
-        }
-        Ok(())
+    /// Whether the status of a node can name a role. For a Compose service without `status` or
+    /// `leader`, a status query would only repeat its health check, which may be expensive.
+    pub(crate) fn has_roles(&self, node: &str) -> bool {
+        self.find_node(node).is_ok_and(|node| {
+            !node.settings.is_compose || self.context.target.names_leader(&node.spec.options)
+        })
     }
 
     pub fn ids(&self) -> &[NodeId] {
@@ -182,57 +173,30 @@ impl Cluster {
         self.find_node(node).ok().map(|node| node.location.probe)
     }
 
-    /// Waits until each of `nodes` answers a fresh probe as ready. An answer from another process
-    /// at the node's address does not count. Fails if a node dies.
-    ///
-    /// # Errors
-    /// The first node that died or cannot become ready, or all nodes that are not ready in time.
-    pub async fn wait_ready(&self, nodes: &[NodeId], within: Duration) -> Result<(), ClusterError> {
-        let mut waiting = BTreeSet::new();
-        let mut tasks = JoinSet::new();
-        for id in nodes {
-            let node = Arc::clone(self.find_node(id).map_err(ClusterError::UnknownNode)?);
-            waiting.insert(id.clone());
-            tasks.spawn(async move { node.confirm_ready().await.map(|()| node.id().clone()) });
-        }
-        let all_ready = async {
-            while let Some(done) = tasks.join_next().await {
-                let id = done.map_err(|panic| ClusterError::Probe(panic.to_string()))??;
-                waiting.remove(&id);
-            }
-            Ok(())
-        };
-        match timeout(within, all_ready).await {
-            Ok(result) => result,
-            Err(_) => Err(ClusterError::NotReady {
-                within,
-                nodes: self
-                    .nodes
-                    .iter()
-                    .filter(|node| waiting.contains(node.id()))
-                    .map(|node| node.describe_unready())
-                    .collect(),
-            }),
-        }
-    }
-
-    /// Records that a running node was not ready in time, although all faults were healed.
+    /// Records that a node that is running or about to restart was not ready in time, although all
+    /// faults were healed.
     pub fn mark_unresponsive(&self, node: &str, time_allowed: Duration) {
         let Ok(node) = self.find_node(node) else {
             return;
         };
-        let pid = node.status.borrow().pid;
-        if let Some(pid) = pid {
-            node.update_status(pid, |status| {
-                status.state = NodeState::Unresponsive;
-                status.time_allowed = Some(nanos(time_allowed));
-            });
-        }
+        node.status.send_if_modified(|status| {
+            let is_expected = status.pid.is_some() || status.will_restart;
+            if !is_expected || status.state == NodeState::Unresponsive {
+                return false;
+            }
+            status.detail = node.describe_delay(status);
+            status.exit.clear();
+            status.state = NodeState::Unresponsive;
+            status.time_allowed = Some(nanos(time_allowed));
+            node.report_state(status, status.pid);
+            true
+        });
     }
 
     /// Stops every node (SIGTERM, then SIGKILL), kills stragglers, and dismisses the guard. No node
     /// can be started afterwards. Returns the errors; a second call returns none.
     pub async fn stop(&self) -> Vec<String> {
+        self.context.phase.send_replace(ClusterPhase::Closed);
         let mut tasks = JoinSet::new();
         for node in &self.nodes {
             let node = Arc::clone(node);
@@ -310,7 +274,7 @@ impl Cluster {
     }
 
     /// Looks up a node by name. The error is the unknown name.
-    fn find_node(&self, node: &str) -> Result<&Arc<ClusterNode>, String> {
+    pub(super) fn find_node(&self, node: &str) -> Result<&Arc<ClusterNode>, String> {
         let found = self
             .nodes
             .iter()
@@ -325,9 +289,22 @@ impl Cluster {
     }
 }
 
+/// Collects the mounts of the run's containers. Only nodes with their own network can have one.
+#[cfg(target_os = "linux")]
+fn plan_storage(setup: &ClusterSetup<'_>) -> std::io::Result<super::container::RunStorage> {
+    let specs = if setup.homes.is_empty() {
+        &[][..]
+    } else {
+        &setup.specs
+    };
+    let version = setup.versions.as_ref().map(|[(old, _), _]| old.as_str());
+    super::container::RunStorage::new(setup.dir.path(), &setup.target, specs, version)
+}
+
 /// Kills all nodes, in case the cluster was not stopped.
 impl Drop for Cluster {
     fn drop(&mut self) {
+        self.context.phase.send_replace(ClusterPhase::Closed);
         for node in &self.nodes {
             if let Some(group) = node.status.borrow().pid {
                 procfs::kill_group(group);
@@ -347,6 +324,13 @@ impl Processes for Cluster {
         self.find_node(node)
             .ok()
             .and_then(|node| node.status.borrow().pid)
+    }
+
+    fn has_completed(&self, node: &str) -> bool {
+        self.find_node(node).is_ok_and(|node| {
+            let status = node.status.borrow();
+            status.past.is_job && status.state == NodeState::Stopped && !status.will_restart
+        })
     }
 
     fn kill<'a>(&'a self, node: &'a str) -> Pending<'a, Result<String, String>> {
@@ -388,7 +372,10 @@ impl Processes for Cluster {
     }
 
     fn status<'a>(&'a self, node: &'a str) -> Pending<'a, Option<Status>> {
-        Box::pin(async move { self.find_node(node).ok()?.query_status().await.ok() })
+        Box::pin(async move {
+            let found = self.find_node(node).ok().filter(|_| self.has_roles(node))?;
+            found.query_status().await.ok()
+        })
     }
 
     fn change_members<'a>(

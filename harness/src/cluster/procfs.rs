@@ -265,6 +265,13 @@ pub(super) fn find_listener_inode(network: &Path, address: SocketAddr) -> Option
     listeners.find(listens).map(|socket| socket.inode)
 }
 
+/// Whether any socket listens in `network`, a directory such as `/proc/net`.
+pub(super) fn has_listener(network: &Path) -> bool {
+    let tables = ["tcp", "tcp6"].map(|table| network.join(table));
+    let mut listeners = tables.iter().flat_map(|table| read_listeners(table));
+    listeners.next().is_some()
+}
+
 /// The inode of the socket at `near` that is connected to `far`, while a process has it open.
 pub(super) fn connection_inode(near: SocketAddr, far: SocketAddr) -> Option<u64> {
     let has_endpoints = |socket: &TcpNetEntry| {

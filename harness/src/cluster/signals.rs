@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
+use procfs_core::FromRead as _;
+use procfs_core::process::Status;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeState;
 use tribunal_targets::StopMethod;
@@ -17,8 +19,12 @@ use super::process_status::TerminationCause;
 use super::procfs::{self, kill_group, kill_process, signal_group, signal_process};
 use crate::program::lock;
 
-/// The grace period between SIGTERM and SIGKILL.
+/// The grace period between the stop signal and SIGKILL, unless the node's service has its own.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest grace period in a fault, whose injection has a time limit.
+const FAULT_GRACE_MAX: Duration = Duration::from_secs(5);
+/// The longest grace period at the end of the run.
+const STOP_GRACE_MAX: Duration = Duration::from_secs(30);
 /// How long a signal may take to take effect.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -40,7 +46,11 @@ impl ClusterNode {
     /// Terminates the process for a fault, and returns a description of its exit status.
     pub(super) async fn terminate(&self, cause: TerminationCause) -> Result<String, String> {
         let _guard = self.lifecycle.lock().await;
-        self.terminate_locked(cause).await
+        let exit = self.terminate_locked(cause).await?;
+        match self.status.borrow().state {
+            NodeState::Stopped => Err(format!("{} exited before the signal arrived", self.id())),
+            _ => Ok(exit),
+        }
     }
 
     /// Stops the node and prevents any restart.
@@ -54,6 +64,7 @@ impl ClusterNode {
                 .map(drop),
             Err(_) => Ok(()),
         };
+        self.logs.flush();
         #[cfg(target_os = "linux")]
         if lock(&self.container).take().is_some() {
             super::container::remove_work_dirs(&self.dir());
@@ -70,19 +81,19 @@ impl ClusterNode {
             killed = self.kill_process_tree(pid);
         } else {
             // A paused process handles signals only once it is resumed, hence the SIGCONT.
-            let method = self.status.borrow().stop.clone();
-            let sent = self.request_exit(pid, cause, method).await?;
+            let sent = self.request_exit(pid, cause).await?;
             self.signal_node_group(pid, Signal::SIGCONT)?;
             self.resume_process_tree(pid);
             let exited = status.wait_for(|status| status.pid != Some(pid));
             // The kernel discards signals for PID 1 of a container unless that process has a
             // handler for them.
             let is_shielded = lock(&self.container).is_some()
-                && sent.is_some_and(|signal| !procfs::has_signal_handler(pid, signal));
-            let grace = if is_shielded {
-                Duration::ZERO
-            } else {
-                TERMINATE_TIMEOUT
+                && sent.is_some_and(|number| !can_receive_signal(pid, number));
+            let grace = match (self.settings.stop_grace, cause) {
+                _ if is_shielded => Duration::ZERO,
+                (None, _) => TERMINATE_TIMEOUT,
+                (Some(grace), TerminationCause::Stop) => grace.min(STOP_GRACE_MAX),
+                (Some(grace), _) => grace.min(FAULT_GRACE_MAX),
             };
             if timeout(grace, exited).await.is_err() {
                 killed = self.kill_process_tree(pid);
@@ -97,18 +108,13 @@ impl ClusterNode {
         Ok(exit)
     }
 
-    /// Asks the process to exit: by SIGTERM, or by the target's stop method at the end of the run.
-    /// Returns the signal that was sent, or `None` if a command stopped the process.
-    async fn request_exit(
-        &self,
-        pid: u32,
-        cause: TerminationCause,
-        method: StopMethod,
-    ) -> Result<Option<Signal>, String> {
-        let signal = match method {
-            StopMethod::Signal(number) if cause == TerminationCause::Stop => {
-                Signal::try_from(number).unwrap_or(Signal::SIGTERM)
-            }
+    /// Asks the process to exit: by its stop signal, or by the target's stop method at the end of
+    /// the run. Returns the number of the signal, or `None` if a command stopped the process.
+    async fn request_exit(&self, pid: u32, cause: TerminationCause) -> Result<Option<i32>, String> {
+        let method = self.status.borrow().stop.clone();
+        let default = self.settings.stop_signal.unwrap_or(Signal::SIGTERM as i32);
+        let number = match method {
+            StopMethod::Signal(number) if cause == TerminationCause::Stop => number,
             StopMethod::Command(arguments) if cause == TerminationCause::Stop => {
                 let mark = [(RUN_VARIABLE.to_owned(), self.context.run.clone())];
                 let command = short_command::run(&arguments, &mark);
@@ -120,11 +126,17 @@ impl ClusterNode {
                     return Ok(None);
                 };
                 tracing::warn!("{}: its stop command failed: {reason}", self.id());
-                Signal::SIGTERM
+                default
             }
-            _ => Signal::SIGTERM,
+            _ => default,
         };
-        self.signal_node_group(pid, signal).map(|()| Some(signal))
+        self.update_status(pid, |status| status.stop = StopMethod::Signal(number));
+        match Signal::try_from(number) {
+            Ok(signal) if !self.settings.is_compose => self.signal_node_group(pid, signal)?,
+            // Docker signals only the first process, which stops its children in its own order.
+            _ => send_signal_number(pid, number),
+        }
+        Ok(Some(number))
     }
 
     /// Pauses the node's process group and all descendants. Returns when all their threads have
@@ -273,5 +285,27 @@ impl ClusterNode {
         if timeout(SIGNAL_TIMEOUT, exited).await.is_err() {
             tracing::warn!("{}: some of its descendants survived SIGKILL", self.id());
         }
+    }
+}
+
+/// Whether the first process of a container notices a signal: by a handler, or by blocking the
+/// signal and waiting for it, as init processes do.
+fn can_receive_signal(pid: u32, number: i32) -> bool {
+    let is_blocked = Status::from_file(format!("/proc/{pid}/status"))
+        .is_ok_and(|status| status.sigblk >> (number - 1) & 1 == 1);
+    // The kernel unblocks the signal for the duration of the wait.
+    let is_waiting = std::fs::read_to_string(format!("/proc/{pid}/wchan"))
+        .is_ok_and(|function| function.contains("sigtimedwait"));
+    let signal = Signal::try_from(number).ok();
+    is_blocked || is_waiting || signal.is_none_or(|it| procfs::has_signal_handler(pid, it))
+}
+
+/// Sends a signal by its number, since `nix` has no names for the real-time signals. A process that
+/// has exited is not an error.
+#[expect(unsafe_code, reason = "`nix` cannot send real-time signals")]
+fn send_signal_number(pid: u32, number: i32) {
+    if let Ok(pid @ 2..) = i32::try_from(pid) {
+        // SAFETY: `kill` takes no pointers, and a positive id names a single process.
+        unsafe { nix::libc::kill(pid, number) };
     }
 }

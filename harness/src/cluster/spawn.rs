@@ -269,6 +269,11 @@ impl NodeLocation {
         procfs::find_listener_inode(&self.network, self.listen)
     }
 
+    /// Whether any process listens on a TCP port in the node's network.
+    pub(super) fn has_listener(&self) -> bool {
+        procfs::has_listener(&self.network)
+    }
+
     pub(super) fn describe_listener(&self) -> String {
         match self.listener_inode().and_then(procfs::find_socket_owner) {
             Some(pid) => format!("process {pid} ({})", procfs::process_name(pid)),

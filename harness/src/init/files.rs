@@ -34,13 +34,21 @@ pub struct InitOptions<'a> {
 
 /// Generates all files, with paths relative to the project.
 pub fn files(options: &InitOptions<'_>) -> Vec<GeneratedFile> {
+    files_with_clients(options, &[])
+}
+
+/// Like [`files`]. In a Compose project, clients access the first of `client_candidates`.
+pub(crate) fn files_with_clients(
+    options: &InitOptions<'_>,
+    client_candidates: &[String],
+) -> Vec<GeneratedFile> {
     let language = options.language;
     let within = |name: &str| Path::new(FOLDER).join(name);
     let mut generated = vec![
         GeneratedFile {
             path: within("suite.yaml"),
             about: "the tests: your server, the load and the faults",
-            text: render_suite(options),
+            text: render_suite(options, client_candidates),
             executable: false,
         },
         GeneratedFile {
@@ -111,7 +119,7 @@ profiles:
   nightly: { <<: *pr, for: 20m, until-fail: true }
 ";
 
-fn render_suite(options: &InitOptions<'_>) -> String {
+fn render_suite(options: &InitOptions<'_>, client_candidates: &[String]) -> String {
     let language = options.language;
     let starter = language.starter().iter().map(|word| quote_for_yaml(word));
     let adapter: Vec<String> = starter
@@ -136,6 +144,7 @@ fn render_suite(options: &InitOptions<'_>) -> String {
         return SUITE
             .replace(single.unwrap_or_default(), COMPOSE)
             .replace("type: command", "type: compose")
+            .replace("client:\n", &render_client_group(client_candidates))
             .replace("@FILE@", &quote_for_yaml(&file))
             .replace(NODES, "")
             .replace("@CHOICES@", &workload_hints())
@@ -162,6 +171,20 @@ fn render_suite(options: &InitOptions<'_>) -> String {
         .replace("@ENVIRONMENT@", &environment.unwrap_or_default())
         .replace("@CHOICES@", &workload_hints())
         .replace("@ADAPTER@", &adapter.join(", "))
+}
+
+/// The start of `client` for a Compose project: the likeliest service, and the others as a comment.
+fn render_client_group(candidates: &[String]) -> String {
+    let line = match candidates {
+        [] => "# group: NAME    # the service that clients access".to_owned(),
+        [only] => format!("group: {}", quote_for_yaml(only)),
+        [first, others @ ..] => format!(
+            "# The service that clients access. The others are: {}\n        group: {}",
+            others.join(", "),
+            quote_for_yaml(first)
+        ),
+    };
+    format!("client:\n        {line}\n")
 }
 
 /// Workloads for other kinds of systems, as comments.
@@ -213,8 +236,7 @@ const COMPOSE: &str = r#"      # The project as it is: each service runs from it
       # when its health check says so. Its nodes are called after it: web.n1, db.n1. `groups` adds to
       # what the file says, for example `groups: { db: { count: 3 } }`.
       file: @FILE@
-      # Clients access the service whose port is published. If there are several, choose one by
-      # `group: NAME` in `client`.
+      # `file` may be a list of files, and `profiles: [NAME]` activates profiles.
 "#;
 
 /// Replaces the command in a suite with several programs.

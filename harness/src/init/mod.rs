@@ -17,6 +17,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+pub(crate) use files::files_with_clients;
 pub use files::{CiProvider, InitOptions, files};
 pub use find::{LOOKED_FOR, NodeProgram};
 pub use language::Language;

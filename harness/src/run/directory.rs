@@ -40,6 +40,7 @@ pub(super) fn create_run_directory(
     dir.write(&dir.plan(), yaml.as_bytes())
         .context("cannot write the plan")?;
     record::write_info(&dir, &info)?;
+    record::write_compose_project(&dir, plan)?;
     Ok((dir, info))
 }
 

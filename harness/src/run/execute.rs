@@ -20,7 +20,7 @@ use super::finale::{ok_and_total_counts, run_finale};
 use super::leftovers::LeftoverRegister;
 use super::load::{build_generators, build_preparation, open_clients, system_facts};
 use super::monitor::{self, FailFastMonitor, NodeMonitors};
-use super::resources::{RunResources, RunningSystem, unless_stopped, wait_ready};
+use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
 use super::status::StatusDisplay;
 use super::{deterministic, logging, redact};
 use crate::cluster::{ClusterError, pending_heals};
@@ -301,7 +301,7 @@ async fn heal_and_wait_ready(
         anyhow::bail!("not every node could be healed");
     }
     let since = system.stalls.now();
-    let ready = wait_ready(system.cluster, system.stalls, plan.recovery.0);
+    let ready = wait_recovered(system.cluster, system.stalls, plan.recovery.0);
     let Some(Err(e)) = unless_stopped(stop, ready).await else {
         return Ok(true);
     };

@@ -59,6 +59,9 @@ impl NodeMonitors {
             system.recorder.subscribe(Arc::clone(triggers));
         }
         for (node, address) in system.status_addresses() {
+            if !triggers.want_status() && !system.cluster.has_roles(&node) {
+                continue;
+            }
             let monitor = StatusMonitor {
                 target: system.target.clone(),
                 node,

@@ -38,6 +38,7 @@ impl RunNetwork {
     /// Reserves addresses, and opens the fabric: a proxy for every link, or a switch.
     pub(super) async fn open(
         run: ActiveRun<'_>,
+        target: &System,
         nodes: &[NodeId],
         clock: RunClock,
     ) -> anyhow::Result<Self> {
@@ -79,7 +80,9 @@ impl RunNetwork {
             }
             FabricKind::Switch => {
                 let private = run.context.private.clone().map_err(anyhow::Error::msg)?;
-                Fabric::open_switch(private, &fabric_options, nodes, &CLIENTS.into(), seed)
+                let layouts = target.network_layouts(nodes).map_err(anyhow::Error::msg)?;
+                let (nodes, clients) = ((nodes, &layouts[..]), &CLIENTS.into());
+                Fabric::open_switch_with_layouts(private, &fabric_options, nodes, clients, seed)
             }
         };
         Ok(Self {

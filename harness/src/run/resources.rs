@@ -15,6 +15,7 @@ use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
 use tribunal_targets::System;
+use tribunal_targets::node::service::lifecycle::StartCondition;
 
 use super::assertions::AssertionCollector;
 use super::context::{ActiveRun, PhaseTimer};
@@ -73,8 +74,8 @@ impl RunResources {
             StallMonitor::watch(recorder, dir).context("cannot monitor this machine for stalls")?;
         let stalls = self.stalls.insert(stalls);
         status.watch(recorder, plan);
-        status.phase("starting nodes");
-        let network = RunNetwork::open(run, &ids, *recorder.clock()).await?;
+        status.phase(&describe_startup(&target, &ids));
+        let network = RunNetwork::open(run, &target, &ids, *recorder.clock()).await?;
         let network = &*self.network.insert(network);
         target.attach(
             Arc::clone(&network.fabric) as _,
@@ -87,13 +88,18 @@ impl RunResources {
         let setup = network.cluster_setup(target.clone(), plan, dir, &ids, reports.nodes)?;
         let nodes = &mut self.nodes;
         let started = async {
-            let cluster = Cluster::start(setup).await?;
+            let mut stop = run.context.stop.clone();
+            let interrupted = async {
+                unless_stopped(&mut stop, std::future::pending::<()>()).await;
+            };
+            let cluster = Cluster::start_until(setup, interrupted).await?;
             let bypass = BypassMonitor::start(&cluster);
             let (cluster, _) = &*nodes.insert((cluster, bypass));
             let watched = stalls.watch_nodes(cluster);
             watched.context("cannot monitor the CPU")?;
-            let ready = wait_ready(cluster, stalls, plan.ready.0);
-            let ready = unless_stopped(&mut run.context.stop.clone(), ready).await;
+            let ready = wait_ready(cluster, stalls, cluster.startup_limit(plan.ready.0));
+            let ready = unless_stopped(&mut stop, ready).await;
+            cluster.sync_setup();
             anyhow::Ok(ready.transpose()?.map(|()| cluster))
         };
         let started = phases.measure("startup", started).await?;
@@ -156,6 +162,24 @@ impl RunningSystem<'_> {
     pub(super) fn status_addresses(&self) -> Vec<(NodeId, SocketAddr)> {
         let address = |node: &NodeId| Some((node.clone(), self.cluster.address(node)?));
         self.cluster.ids().iter().filter_map(address).collect()
+    }
+}
+
+/// Names the phase in which nodes start, with the waits that a Compose file asks for.
+fn describe_startup(target: &System, nodes: &[NodeId]) -> String {
+    let waits = nodes.iter().filter_map(|node| {
+        let lifecycle = &target.service(node).lifecycle;
+        if lifecycle.is_awaited(StartCondition::Completed) {
+            return Some(format!("{node} to complete"));
+        }
+        let check = lifecycle.health_check()?;
+        let first = check.next_interval(Duration::ZERO);
+        (lifecycle.is_awaited(StartCondition::Healthy))
+            .then(|| format!("{node} to be healthy (first check after {first:?})"))
+    });
+    match waits.collect::<Vec<_>>().join(", ").as_str() {
+        "" => "starting nodes".into(),
+        waits => format!("starting nodes; waiting for {waits}"),
     }
 }
 
@@ -224,8 +248,23 @@ impl Recording {
     }
 }
 
+/// Waits until all nodes are ready after the last heal, and until Compose services that were
+/// restarted stay up. Time in which this machine stalled does not count.
+pub(super) async fn wait_recovered(
+    cluster: &Cluster,
+    stalls: &StallMonitor,
+    recovery: Duration,
+) -> Result<(), ClusterError> {
+    let within = cluster.begin_settling(recovery);
+    wait_ready(cluster, stalls, within).await?;
+    let within = within.saturating_add(cluster.longest_probation());
+    let since = stalls.now();
+    let left = || stalls.left(since, within);
+    wait_in_rounds(within, left, |within| cluster.wait_stable(within)).await
+}
+
 /// Waits until all nodes are ready. Time in which this machine stalled does not count.
-pub(super) async fn wait_ready(
+async fn wait_ready(
     cluster: &Cluster,
     stalls: &StallMonitor,
     within: Duration,

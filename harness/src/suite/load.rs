@@ -11,14 +11,13 @@ use tribunal_results::options;
 use tribunal_results::options::forms::{As, FileNameFormat};
 use tribunal_results::template;
 use tribunal_targets::System;
-use tribunal_targets::custom::compose;
 
 use super::catalogue::Catalogue;
 use super::document::{Document, expect_mapping};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems, closest_name};
 use super::naming::{self, PlanNamer};
 use super::plan::Plan;
-use super::{Overrides, environment, expand, resolve};
+use super::{Overrides, compose, environment, expand, resolve};
 use crate::program::secrets;
 
 /// Loads the plans of a suite that `overrides` selects, in order. Each has a seed, and a name that
@@ -113,7 +112,7 @@ fn load_plans(
         problems.push(problem);
         Vec::new()
     });
-    plans.iter().for_each(register_compose_secrets);
+    plans.iter().for_each(compose::register_secrets);
     // The target's options determine which checkers apply, so refuse to judge a run whose options
     // cannot be parsed.
     let is_unusable = |plan: &Plan| matches!(plan.with_target(System::new), Some(Err(_)));
@@ -132,16 +131,6 @@ fn load_plans(
         }
     }
     Ok(plans)
-}
-
-/// Registers the secrets in the plan's Compose file, so that they are masked in output. They do not
-/// appear in the suite itself.
-fn register_compose_secrets(plan: &Plan) {
-    if plan.target.target == "compose"
-        && let Ok(options) = compose::as_options(&plan.target.options)
-    {
-        secrets::register_secrets(&options);
-    }
 }
 
 /// The top level of a suite file.

@@ -29,6 +29,7 @@
 //! | `overrides` | options of the command line that replace those of the suite |
 //! | [`plan`], [`topology`] | the fields of a run |
 //! | [`catalogue`] | the names that suites may use |
+//! | `compose` | the Compose project of a plan, without its secrets |
 //! | `versions` | two versions of the system |
 //! | `size` | amounts of memory and disk space |
 //! | `write` | plan → YAML |
@@ -37,6 +38,7 @@
 //! | [`profiles`], [`known`] | other files: options of `tribunal run`, and known issues |
 
 pub mod catalogue;
+pub(crate) mod compose;
 mod document;
 mod environment;
 mod error;

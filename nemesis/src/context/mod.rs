@@ -47,12 +47,21 @@ pub struct FaultContext {
 }
 
 impl FaultContext {
-    /// Returns a copy with freshly queried roles of nodes and clients.
+    /// Returns a copy with freshly queried roles of nodes and clients, and without the nodes that
+    /// have completed their work.
     pub async fn with_current_roles(&self) -> Self {
         Self {
             roles: query_roles(self).await,
-            ..self.clone()
+            ..self.without_completed_nodes()
         }
+    }
+
+    /// Returns a copy without the nodes that have completed their work. Faults do not choose them,
+    /// and they do not count towards a majority.
+    pub(crate) fn without_completed_nodes(&self) -> Self {
+        let mut context = self.clone();
+        (context.nodes).retain(|node| !self.processes.has_completed(node));
+        context
     }
 }
 
@@ -116,6 +125,12 @@ pub trait Processes: Send + Sync {
 
     /// The node's process id, if it is running.
     fn pid(&self, node: &str) -> Option<u32>;
+
+    /// Whether the node is a service that runs once, and has done so.
+    #[doc(hidden)]
+    fn has_completed(&self, _node: &str) -> bool {
+        false
+    }
 
     /// Sends SIGKILL to the node's process group and descendants. Returns the exit status as text,
     /// once the node's process is reaped.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tribunal_results::NodeId;
 use tribunal_targets::Router;
+use tribunal_targets::node::service::network::layout::NodeLayout;
 
 use super::links::fate::CorruptionContext;
 use super::links::link::{Counters, Link, LinkSetup};
@@ -258,6 +259,24 @@ impl Fabric {
         clients_name: &NodeId,
         seed: u64,
     ) -> std::io::Result<Arc<Self>> {
+        Self::open_switch_with_layouts(private_network, options, (nodes, &[]), clients_name, seed)
+    }
+
+    /// Like [`open_switch`](Self::open_switch), with the addresses and names of each node. Nodes
+    /// beyond the end of `layouts` have the default layout.
+    ///
+    /// # Errors
+    /// As [`open_switch`](Self::open_switch).
+    #[doc(hidden)]
+    pub fn open_switch_with_layouts(
+        private_network: switch::PrivateNetwork,
+        options: &FabricOptions,
+        (nodes, layouts): (&[NodeId], &[NodeLayout]),
+        clients_name: &NodeId,
+        seed: u64,
+    ) -> std::io::Result<Arc<Self>> {
+        let mut layouts = layouts.to_vec();
+        layouts.resize_with(nodes.len(), NodeLayout::default);
         let factory = LinkFactory::new(options.clone(), nodes.to_vec(), seed)?;
         let ends = || nodes.iter().chain([clients_name]);
         let pairs = ends().flat_map(|from| ends().map(move |to| (from, to)));
@@ -268,13 +287,18 @@ impl Fabric {
                 ((Arc::clone(from), Arc::clone(to)), link)
             })
             .collect();
-        let switch = switch::Switch::start(private_network, nodes, |from, to| {
+        let switch = switch::Switch::start(private_network, nodes, &layouts, |from, to| {
             let name = |end: Option<&NodeId>| Arc::clone(end.unwrap_or(clients_name));
             links.get(&(name(from), name(to))).cloned()
         })?;
+        let layout = |node: &NodeId| layouts.get(nodes.iter().position(|other| other == node)?);
         let address = |(from, to): &DirectedLink| {
-            let network = switch.networks.get(to)?;
-            Some(((Arc::clone(from), Arc::clone(to)), network.listen))
+            let mut address = switch.networks.get(to)?.listen;
+            let ends = layout(from).zip(layout(to));
+            if let Some(shared) = ends.and_then(|(from, to)| from.shared_address(to)) {
+                address.set_ip(shared.into());
+            }
+            Some(((Arc::clone(from), Arc::clone(to)), address))
         };
         Ok(Arc::new(Self {
             addresses: links.keys().filter_map(address).collect(),

@@ -8,12 +8,14 @@ use rand_pcg::Pcg64Mcg;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use tribunal_results::{NodeId, NodeState};
+use tribunal_targets::custom::command::groups::group_of;
 
 use crate::context::FaultContext;
 
 /// Selects the nodes into which a fault is injected. A suite specifies a selector such as `leader`,
 /// a node group such as `store`, a selector within a group such as `one of store`, or a list of
-/// nodes and groups.
+/// nodes and groups. A selector's name keeps its meaning even if a group has that name; such a group
+/// is written `all of leader` or `[leader]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NodeSelector {
     /// One node.
@@ -43,8 +45,8 @@ pub enum NodeSelector {
 /// Resolves a node name or a group name. The nodes of the group `store` are named like `store.n1`.
 pub(super) fn resolve_node_or_group(name: &str, nodes: &[NodeId]) -> Vec<NodeId> {
     filter_nodes(nodes, |node| {
-        let rest = node.strip_prefix(name);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        // A group's name may contain dots: `api.v2.n1` is not in the group `api`.
+        **node == *name || group_of(node) == Some(name)
     })
 }
 
@@ -176,6 +178,23 @@ pub fn running(context: &FaultContext) -> Vec<NodeId> {
         )
     };
     context.nodes.iter().filter(is_running).cloned().collect()
+}
+
+/// Returns a context without the groups of which no node has written to its disk, since disk faults
+/// cannot affect those. `None` if no running node would be left. Whole groups are kept, so that the
+/// choice among replicas does not depend on which of them wrote first.
+pub(super) fn restrict_to_writing_groups(context: &FaultContext) -> Option<FaultContext> {
+    let has_written = |node: &&NodeId| {
+        let disk = context.processes.disk(node);
+        disk.is_ok_and(|disk| disk.tally().writes > 0)
+    };
+    let writers = context.nodes.iter().filter(has_written);
+    let groups: Vec<Option<&str>> = writers.map(|node| group_of(node)).collect();
+    let restricted = FaultContext {
+        nodes: filter_nodes(&context.nodes, |node| groups.contains(&group_of(node))),
+        ..context.clone()
+    };
+    (!running(&restricted).is_empty()).then_some(restricted)
 }
 
 /// Returns the nodes in random order.

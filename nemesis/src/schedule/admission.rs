@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -59,10 +58,13 @@ pub(super) struct FaultClaim {
     links: Vec<(NodeId, NodeId)>,
     /// The nodes that cannot serve requests while the fault is active.
     disabled: BTreeSet<NodeId>,
+    /// The number of nodes to which the budget applies.
+    node_count: usize,
 }
 
 impl FaultClaim {
     pub(super) fn new(fault: &dyn Fault, injection: &Injection, context: &FaultContext) -> Self {
+        let context = &context.without_completed_nodes();
         // A link fault reserves only links, so a process fault can still be injected into the nodes
         // at their ends.
         let on_links = !injection.links.is_empty();
@@ -74,6 +76,7 @@ impl FaultClaim {
             },
             links: injection.links.clone(),
             disabled: fault.disables(injection, context).into_iter().collect(),
+            node_count: context.nodes.len(),
         }
     }
 
@@ -103,23 +106,20 @@ pub(super) enum AdmissionOutcome {
 
 #[derive(Debug)]
 pub(super) struct FaultAdmission {
-    nodes: usize,
-    max_disabled: AtomicUsize,
+    budget: Mutex<DisruptionBudget>,
     entries: watch::Sender<Vec<AdmittedFault>>,
 }
 
 impl FaultAdmission {
-    pub(super) fn new(budget: DisruptionBudget, nodes: usize) -> Self {
+    pub(super) fn new(budget: DisruptionBudget) -> Self {
         Self {
-            nodes,
-            max_disabled: AtomicUsize::new(budget.max_unavailable(nodes)),
+            budget: Mutex::new(budget),
             entries: watch::Sender::new(Vec::new()),
         }
     }
 
     pub(super) fn set_budget(&self, budget: DisruptionBudget) {
-        self.max_disabled
-            .store(budget.max_unavailable(self.nodes), Ordering::Relaxed);
+        *lock_mutex(&self.budget) = budget;
     }
 
     /// Admits the fault if possible. If another fault blocks it, waits for a change and returns
@@ -153,7 +153,7 @@ impl FaultAdmission {
         id: u64,
         claim: FaultClaim,
     ) -> AdmissionOutcome {
-        let max_disabled = self.max_disabled.load(Ordering::Relaxed);
+        let max_disabled = lock_mutex(&self.budget).max_unavailable(claim.node_count);
         if claim.disabled.len() > max_disabled {
             let names = join_names(&claim.disabled);
             return AdmissionOutcome::Refused(format!(

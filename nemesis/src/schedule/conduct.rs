@@ -121,7 +121,7 @@ impl NemesisRunner {
             seed,
             report: report.clone(),
             triggers,
-            admission: FaultAdmission::new(plan.budget, context.nodes.len()),
+            admission: FaultAdmission::new(plan.budget),
             recovering: RecoveringNodes::default(),
             next_id: AtomicU64::new(plan.schedule.len() as u64),
             started_at: Instant::now(),

@@ -99,7 +99,8 @@ pub enum NodeState {
     Died,
     /// The node did not become ready after all faults were healed, which is a violation.
     Unresponsive,
-    /// The controller stopped the node at the end of the run.
+    /// The controller stopped the node at the end of the run, or a Compose service exited as its
+    /// settings allow. The event's detail then says so.
     Stopped,
 }
 
@@ -128,6 +129,56 @@ pub struct NodeEvent {
     /// machine stalls. Set only for [`NodeState::Unresponsive`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub had: Option<Nanos>,
+}
+
+/// An exit of a Compose service that its settings allow. It is recorded as [`NodeState::Stopped`]
+/// with a prefix in the detail, so that earlier releases can read the history.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SelfExit {
+    /// The service is restarted by its policy.
+    Restart,
+    /// The service has done its work, and stays down.
+    Completion,
+    /// The service has done its work, and its policy runs it again.
+    Repetition,
+    /// The service has failed to do work that no other service requires, and stays down.
+    OptionalFailure,
+}
+
+impl SelfExit {
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Restart => "will restart: ",
+            Self::Completion => "completed: ",
+            Self::Repetition => "completed, will restart: ",
+            Self::OptionalFailure => "failed, but is optional: ",
+        }
+    }
+
+    /// The kind of exit that an event records, if it records one.
+    pub fn of(event: &NodeEvent) -> Option<Self> {
+        let all = [
+            Self::Restart,
+            Self::Completion,
+            Self::Repetition,
+            Self::OptionalFailure,
+        ];
+        let kind = all
+            .into_iter()
+            .find(|it| event.detail.starts_with(it.prefix()));
+        kind.filter(|_| event.state == NodeState::Stopped)
+    }
+
+    /// The start of the event's detail, given the exit status.
+    pub fn describe(self, exit_status: &str) -> String {
+        format!("{}{exit_status}", self.prefix())
+    }
+
+    /// Whether the service is started again.
+    pub fn is_restarted(self) -> bool {
+        matches!(self, Self::Restart | Self::Repetition)
+    }
 }
 
 /// A period in which the machine stalled or was too busy to run the nodes. The system under test is

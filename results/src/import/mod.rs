@@ -314,11 +314,11 @@ pub fn read(
     read_as(input, name, format, None)
 }
 
-/// Like [`read_history`], but `object` may state which kind of object the operations `:read` and
+/// Like [`read`], but `object` may state which kind of object the operations `:read` and
 /// `:add` act on. Otherwise the kind is inferred.
 ///
 /// # Errors
-/// As [`read_history`], and if an event does not fit that kind.
+/// As [`read`], and if an event does not fit that kind.
 pub fn read_as(
     input: impl BufRead,
     name: Option<&str>,

@@ -4,6 +4,7 @@ use super::RunReport;
 use super::contradiction::anomaly_span;
 use super::logs::{self, LogLine};
 use super::text::{clip, instant};
+use crate::history::fault::SelfExit;
 use crate::{Nanos, NodeState};
 
 const NODES_MAX: usize = 500;
@@ -45,7 +46,7 @@ pub(super) fn node_views<'a>(report: &RunReport<'a>) -> Vec<NodeView<'a>> {
                 detail => format!(" ({detail})"),
             };
             let since = match event.state {
-                // Only the end of the run leads to this state.
+                _ if SelfExit::of(event).is_some() => "exited at".into(),
                 NodeState::Stopped => "stopped by Tribunal at the end of the run,".into(),
                 state => format!("{state} since"),
             };

@@ -250,11 +250,14 @@ pub fn evidence_line(evidence: &Evidence) -> String {
         parts.push(counted(evidence.final_reads, "final read"));
     }
     if let Some(sides) = &evidence.availability {
-        let share = |side: AnswerCounts| side.share().map_or("not asked".into(), percent);
+        let share = |side: AnswerCounts, verb: &str| {
+            let answered = side.share().map(|share| percent(share) + verb);
+            answered.unwrap_or_else(|| "not asked".into())
+        };
         parts.push(format!(
-            "during partitions: majority side {} answered, minority side {}",
-            share(sides.majority),
-            share(sides.minority)
+            "during partitions: majority side {}, minority side {}",
+            share(sides.majority, " answered"),
+            share(sides.minority, "")
         ));
     }
     parts.extend(describe_recoveries(evidence));

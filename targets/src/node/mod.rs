@@ -3,6 +3,7 @@
 //! | module | what it holds |
 //! |---|---|
 //! | `spec` | a node's configuration and status, and network topologies |
+//! | `service` | the settings of a Compose service |
 //! | [`wire`] | the wire protocol of reference nodes |
 //! | [`machine`] | a reference node as a state machine, and the description of a reference target |
 //! | [`heartbeat`] | a failure detector |
@@ -16,6 +17,7 @@ pub mod heartbeat;
 pub mod machine;
 mod network;
 mod run;
+pub mod service;
 mod spec;
 pub mod stamp;
 mod stderr;
@@ -34,3 +36,13 @@ pub use spec::{
 };
 
 earlier_names!(node);
+
+/// Splits a table of test cases into rows, and each row into `N` cells separated by `|`.
+#[cfg(test)]
+pub(crate) fn table_rows<const N: usize>(table: &str) -> Vec<[&str; N]> {
+    let rows = table.trim().lines().map(|row| {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        cells.try_into().unwrap()
+    });
+    rows.collect()
+}

@@ -65,7 +65,7 @@ pub static ALL: &[&dyn Target] = &[
 mod tests {
     use super::*;
     use crate::node::NodeSpec;
-    use crate::target::table_rows;
+    use crate::node::table_rows;
 
     /// Each row: system, number of nodes, options, and the path of the invalid option or `ok`.
     #[test]

@@ -13,6 +13,8 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 use super::interface::replace_program;
 use super::network::Network;
 use super::{Client, ClientSpec, Pending, Target, numbered_node_names};
+use crate::node::service::Service;
+use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status};
 
 /// The properties of a target that do not depend on its options. Each field is the method of
@@ -96,6 +98,16 @@ pub trait Configured: Send + Sync + Sized + 'static {
 
     fn starts_after(&self, _node: &NodeId, _other: &NodeId) -> bool {
         false
+    }
+
+    #[doc(hidden)]
+    fn service(&self, _node: &NodeId) -> Arc<Service> {
+        Arc::default()
+    }
+
+    #[doc(hidden)]
+    fn network_layouts(&self, _nodes: &[NodeId]) -> Result<Vec<NodeLayout>, String> {
+        Ok(Vec::new())
     }
 
     fn assume(&self, _assume: &mut Assumptions) {}
@@ -276,6 +288,16 @@ impl<T: Configured> Target for Typed<T> {
     fn starts_after(&self, node: &NodeId, other: &NodeId) -> bool {
         let configured = self.configured_system();
         configured.is_ok_and(|system| system.starts_after(node, other))
+    }
+
+    fn service(&self, node: &NodeId) -> Arc<Service> {
+        let configured = self.configured_system();
+        configured.map_or_else(|_| Arc::default(), |system| system.service(node))
+    }
+
+    fn network_layouts(&self, nodes: &[NodeId]) -> Result<Vec<NodeLayout>, String> {
+        let configured = self.configured_system();
+        configured.map_or_else(|_| Ok(Vec::new()), |system| system.network_layouts(nodes))
     }
 
     fn carries_lines(&self) -> Option<&'static [&'static str]> {

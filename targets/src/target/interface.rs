@@ -13,6 +13,8 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::network::Network;
 use super::{Client, ClientSpec, Pending, Probe, numbered_node_names};
+use crate::node::service::Service;
+use crate::node::service::network::layout::NodeLayout;
 use crate::node::{
     Launch, MemberChange, NodeSpec, PlantedBug, ReferenceTarget, Status, TopologyShape,
 };
@@ -131,6 +133,21 @@ pub trait Target: Send + Sync {
     /// Whether a node must wait until `other`, which precedes it in the list of nodes, is ready.
     fn starts_after(&self, _node: &NodeId, _other: &NodeId) -> bool {
         false
+    }
+
+    /// The settings of the Compose service that a node belongs to.
+    #[doc(hidden)]
+    fn service(&self, _node: &NodeId) -> Arc<Service> {
+        Arc::default()
+    }
+
+    /// The addresses and host names of each node behind a switch; empty if all have the defaults.
+    ///
+    /// # Errors
+    /// The nodes do not fit into their networks.
+    #[doc(hidden)]
+    fn network_layouts(&self, _nodes: &[NodeId]) -> Result<Vec<NodeLayout>, String> {
+        Ok(Vec::new())
     }
 
     /// The container images of its nodes, which are unpacked before the run.

@@ -109,13 +109,3 @@ pub(crate) fn outcome_matches(outcome: &tribunal_results::Outcome, expected: &st
     };
     text.trim_end() == expected || text.starts_with(&format!("{expected}: "))
 }
-
-/// Splits a table of test cases into rows, and each row into `N` cells separated by `|`.
-#[cfg(test)]
-pub(crate) fn table_rows<const N: usize>(table: &str) -> Vec<[&str; N]> {
-    let rows = table.trim().lines().map(|row| {
-        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        cells.try_into().unwrap()
-    });
-    rows.collect()
-}

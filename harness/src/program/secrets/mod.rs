@@ -34,7 +34,8 @@ use super::lock;
 
 /// The prefix of the variables that are generated for literal secrets.
 pub(crate) const GENERATED_PREFIX: &str = "TRIBUNAL_SECRET_";
-const MASK: &str = "***";
+/// What stands for a secret in output.
+pub(crate) const MASK: &str = "***";
 /// The key in a suite under which options affect the verdict. These options are stored unmasked, so
 /// that a run can be judged again with the same result.
 pub(crate) const VERBATIM_KEY: &str = "crash";
@@ -141,6 +142,15 @@ pub(crate) fn mask_json(value: &mut Json) {
         Json::Object(map) => map.values_mut().for_each(mask_json),
         _ => {}
     }
+}
+
+/// Masks the known secrets in options, and everything that is a secret by its position, however
+/// short or common the value is.
+pub(crate) fn mask_options(options: &mut Json) {
+    visit_strings(options, "", "", &mut |text, position| {
+        *text = replace_ranges(text, position.secrets.clone(), |_| MASK.into());
+    });
+    mask_json(options);
 }
 
 /// Masks the secrets in a command line.

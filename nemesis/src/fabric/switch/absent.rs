@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tribunal_results::NodeId;
+use tribunal_targets::node::service::network::layout::NodeLayout;
 
 use crate::fabric::links::link::Link;
 
@@ -71,6 +72,7 @@ impl Switch {
     pub(super) fn start(
         private: PrivateNetwork,
         _: &[NodeId],
+        _: &[NodeLayout],
         _: impl Fn(Option<&NodeId>, Option<&NodeId>) -> Option<Arc<Link>>,
     ) -> std::io::Result<Self> {
         match private {}

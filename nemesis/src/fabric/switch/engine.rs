@@ -6,6 +6,7 @@
 //! per-packet faults or a bandwidth limit, segmentation offload is disabled at its sending end.
 //! Otherwise, dropping one offloaded packet would drop up to 44 TCP segments.
 
+use std::collections::HashMap;
 use std::io::{ErrorKind, Read};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -17,10 +18,11 @@ use nix::sys::time::TimeSpec;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::device::Tun;
-use super::flows::{FlowId, FlowTable, SegmentAction};
+use super::device::{LoopbackSender, Tun};
+use super::flows::{FlowId, FlowTable, SegmentAction, build_refusal_reset};
+use super::names::{DNS_PORT, NameServer};
 use super::packet::{BYTES_MAX, PREFIX, Packet};
-use super::subnet::{PacketRoute, Subnet};
+use super::routing::{PacketRoute, RoutingTable};
 use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::LinkRule;
 use crate::fabric::links::timer::DelayQueue;
@@ -108,8 +110,12 @@ enum SwitchEvent {
     Reset(PortPair, FlowId),
 }
 
+/// The name server of each port that has one, and the way back for its replies.
+pub(super) type NameServers = HashMap<usize, (NameServer, LoopbackSender)>;
+
 pub(super) struct SwitchEngine {
-    subnet: Subnet,
+    routes: RoutingTable,
+    name_servers: NameServers,
     tuns: Arc<[Tun]>,
     /// Indexed by source port, then by destination port.
     traffic: Vec<Vec<Option<LinkTraffic>>>,
@@ -122,7 +128,8 @@ pub(super) struct SwitchEngine {
 impl SwitchEngine {
     /// Creates an engine with one port per TUN device. `link` returns the link between two ports.
     pub(super) fn new(
-        subnet: Subnet,
+        routes: RoutingTable,
+        name_servers: NameServers,
         tuns: Vec<Tun>,
         link: impl Fn(usize, usize) -> Option<Arc<Link>>,
     ) -> Self {
@@ -132,7 +139,8 @@ impl SwitchEngine {
             to.collect()
         });
         let engine = Self {
-            subnet,
+            routes,
+            name_servers,
             traffic: traffic.collect(),
             tuns: tuns.into(),
             flows: FlowTable::default(),
@@ -210,9 +218,9 @@ impl SwitchEngine {
         let Some(mut packet) = Packet::parse(bytes) else {
             return;
         };
-        match self.subnet.route_packet(from, &mut packet) {
-            Some(PacketRoute::Control(to)) => self.write_to_port(to, packet.bytes()),
-            Some(PacketRoute::Link(to)) if to < self.tuns.len() => {
+        match self.routes.route_packet(from, &mut packet) {
+            PacketRoute::Control(to) => self.write_to_port(to, packet.bytes()),
+            PacketRoute::Link(to) => {
                 // A packet may be read before the notification of a rule change arrives, so reload
                 // the rule here too.
                 self.refresh_rule((from, to));
@@ -220,7 +228,27 @@ impl SwitchEngine {
                     self.apply_packet_rules((from, to), packet);
                 }
             }
-            _ => {}
+            PacketRoute::NameServer => self.answer_query(from, &packet),
+            PacketRoute::Unreachable => {
+                if let Some(rejection) = build_rejection(&packet) {
+                    self.write_to_port(from, &rejection);
+                }
+            }
+        }
+    }
+
+    fn answer_query(&mut self, port: usize, packet: &Packet<'_>) {
+        let Some((server, sender)) = self.name_servers.get_mut(&port) else {
+            return;
+        };
+        let reply = match packet.udp_datagram() {
+            Some((DNS_PORT, query)) => {
+                (server.answer(query)).and_then(|reply| packet.build_udp_reply(&reply))
+            }
+            _ => build_rejection(packet),
+        };
+        if let Some(Err(e)) = reply.map(|reply| sender.send(&reply, packet.source())) {
+            tracing::warn!("the name server at port {port} cannot reply: {e}");
         }
     }
 
@@ -244,7 +272,7 @@ impl SwitchEngine {
         }
         if is_syn && traffic.rule.refuse {
             add_count(&tally.refused, 1);
-            let refusal = super::flows::build_refusal_reset(&packet)?;
+            let refusal = build_refusal_reset(&packet)?;
             self.write_to_port(from, &refusal);
             return None;
         }
@@ -469,6 +497,14 @@ impl SwitchEngine {
         for (port, bytes) in deliveries {
             self.write_to_port(port, &bytes);
         }
+    }
+}
+
+/// Builds the packet that tells the sender that nothing listens at the destination.
+fn build_rejection(packet: &Packet<'_>) -> Option<Vec<u8>> {
+    match packet.tcp_segment() {
+        Some(segment) if segment.is_syn() => build_refusal_reset(packet),
+        _ => packet.build_port_unreachable(),
     }
 }
 

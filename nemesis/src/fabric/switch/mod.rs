@@ -13,7 +13,9 @@
 //! | `refusal` | explains why a machine does not permit the switch |
 //! | `engine` | the thread that carries packets |
 //! | `device` | TUN devices |
-//! | `subnet` | addresses and routing |
+//! | `subnet` | the switch's own addresses |
+//! | `routing` | decides where a packet goes |
+//! | `names` | the name server of containers |
 //! | `packet` | reads and corrupts packets |
 //! | `flows` | tracks TCP connections, so that they can be reset |
 //!
@@ -25,8 +27,10 @@
 mod device;
 mod engine;
 mod flows;
+mod names;
 mod packet;
 mod refusal;
+mod routing;
 mod start;
 mod subnet;
 

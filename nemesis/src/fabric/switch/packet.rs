@@ -1,7 +1,7 @@
 //! IPv4 packets as TUN devices hand them over: a `virtio_net_hdr` of ten bytes, then the packet.
 //!
 //! This module supports only what the switch needs: reading and rewriting addresses, parsing and
-//! building TCP segments, and corrupting payloads.
+//! building TCP segments and UDP datagrams, and corrupting payloads.
 
 use std::net::Ipv4Addr;
 
@@ -20,6 +20,7 @@ const CSUM_OFFSET: usize = 8;
 const IP_BYTES: usize = 20;
 const TCP_BYTES: usize = 20;
 const UDP_BYTES: usize = 8;
+const ICMP: u8 = 1;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
@@ -96,10 +97,80 @@ impl<'a> Packet<'a> {
         self.address_at(16)
     }
 
-    /// Changes both addresses. The caller must choose them so that checksums stay valid.
+    /// Changes both addresses, and updates the checksums that cover them (RFC 1624).
     pub(super) fn set_addresses(&mut self, source: Ipv4Addr, destination: Ipv4Addr) {
-        self.bytes[PREFIX + 12..PREFIX + 16].copy_from_slice(&source.octets());
-        self.bytes[PREFIX + 16..PREFIX + 20].copy_from_slice(&destination.octets());
+        let addresses = &mut self.bytes[PREFIX + 12..PREFIX + 20];
+        let negated_old = internet_checksum(addresses);
+        addresses[..4].copy_from_slice(&source.octets());
+        addresses[4..].copy_from_slice(&destination.octets());
+        let new = !internet_checksum(addresses);
+        // Returns the complement of the sum after the change.
+        let update = |sum: u16| {
+            internet_checksum([sum, negated_old, new].map(u16::to_be_bytes).as_flattened())
+        };
+        self.update_u16(PREFIX + 10, |checksum| update(!checksum));
+        // Only the first fragment has the transport header.
+        if u16_at(self.bytes, PREFIX + 6).is_some_and(|fragment| fragment & 0x1fff != 0) {
+            return;
+        }
+        let (offset, is_udp) = match self.protocol() {
+            TCP => (16, false),
+            UDP => (6, true),
+            _ => return,
+        };
+        let is_incomplete = self.bytes[0] & NEEDS_CHECKSUM != 0;
+        self.update_u16(self.body + offset, |checksum| match checksum {
+            // The field holds the sum of the pseudo-header, not its complement.
+            sum if is_incomplete => !update(sum),
+            // The datagram has no checksum.
+            0 if is_udp => 0,
+            checksum => update(!checksum),
+        });
+    }
+
+    fn update_u16(&mut self, offset: usize, update: impl FnOnce(u16) -> u16) {
+        if let Some(value) = u16_at(self.bytes, offset) {
+            self.bytes[offset..offset + 2].copy_from_slice(&update(value).to_be_bytes());
+        }
+    }
+
+    /// The destination port and the payload, if the packet is a whole UDP datagram.
+    pub(super) fn udp_datagram(&self) -> Option<(u16, &[u8])> {
+        if self.protocol() != UDP || self.is_fragment() {
+            return None;
+        }
+        let payload = self.bytes.get(self.body + UDP_BYTES..)?;
+        Some((u16_at(self.bytes, self.body + 2)?, payload))
+    }
+
+    /// Builds the reply to a UDP datagram.
+    pub(super) fn build_udp_reply(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        let port = |offset| u16_at(self.bytes, self.body + offset);
+        let length = u16::try_from(UDP_BYTES + payload.len()).ok()?;
+        let header = [port(2)?, port(0)?, length, 0].map(u16::to_be_bytes);
+        let body = [header.as_flattened(), payload].concat();
+        Some(build_packet(
+            self.destination(),
+            self.source(),
+            UDP,
+            body,
+            6,
+        ))
+    }
+
+    /// Builds the ICMP message "port unreachable" for a UDP datagram (RFC 792). There is none for a
+    /// datagram to many receivers.
+    pub(super) fn build_port_unreachable(&self) -> Option<Vec<u8>> {
+        self.udp_datagram()?;
+        let destination = self.destination();
+        if destination.is_multicast() || destination.is_broadcast() {
+            return None;
+        }
+        let headers = self.bytes.get(PREFIX..self.body + UDP_BYTES)?;
+        let mut message = [&[3, 3, 0, 0, 0, 0, 0, 0][..], headers].concat();
+        let checksum = internet_checksum(&message);
+        message[2..4].copy_from_slice(&checksum.to_be_bytes());
+        Some(prepend_headers(destination, self.source(), ICMP, &message))
     }
 
     fn protocol(&self) -> u8 {
@@ -253,14 +324,19 @@ fn build_packet(
     mut body: Vec<u8>,
     checksum_offset: usize,
 ) -> Vec<u8> {
-    const TTL: u8 = 64;
     let length = (body.len() as u16).to_be_bytes();
-    let total = ((IP_BYTES + body.len()) as u16).to_be_bytes();
-    let (from, to) = (from.octets(), to.octets());
     // TCP and UDP checksums also cover a pseudo-header: addresses, protocol and length.
-    let pseudo = [&from[..], &to, &[0, protocol], &length, &body].concat();
+    let addresses = [from.octets(), to.octets()];
+    let pseudo = [addresses.as_flattened(), &[0, protocol], &length, &body].concat();
     body[checksum_offset..checksum_offset + 2]
         .copy_from_slice(&internet_checksum(&pseudo).to_be_bytes());
+    prepend_headers(from, to, protocol, &body)
+}
+
+fn prepend_headers(from: Ipv4Addr, to: Ipv4Addr, protocol: u8, body: &[u8]) -> Vec<u8> {
+    const TTL: u8 = 64;
+    let total = ((IP_BYTES + body.len()) as u16).to_be_bytes();
+    let (from, to) = (from.octets(), to.octets());
     // IPv4 without options, with "don't fragment" set and the checksum still zero.
     let start = [
         0x45, 0, total[0], total[1], 0, 0, 0x40, 0, TTL, protocol, 0, 0,
@@ -268,7 +344,7 @@ fn build_packet(
     let mut ip = [&start[..], &from, &to].concat();
     let sum = internet_checksum(&ip).to_be_bytes();
     ip[10..12].copy_from_slice(&sum);
-    [&[0; PREFIX][..], &ip, &body].concat()
+    [&[0; PREFIX][..], &ip, body].concat()
 }
 
 #[cfg(test)]
@@ -313,6 +389,16 @@ pub(super) mod tests {
         assert!(Packet::parse(&mut six).is_none());
         let mut cut = udp_packet(A, B, b"");
         assert!(Packet::parse(&mut cut[..PREFIX + IP_BYTES - 1]).is_none());
+    }
+
+    #[test]
+    fn changing_addresses_keeps_the_checksums_valid() {
+        let (from, to) = (Ipv4Addr::new(172, 18, 0, 9), Ipv4Addr::new(192, 168, 7, 1));
+        let mut datagram = udp_packet(A, B, b"hello");
+        Packet::parse(&mut datagram)
+            .unwrap()
+            .set_addresses(from, to);
+        assert_eq!(datagram, udp_packet(from, to, b"hello"));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -14,17 +14,26 @@ use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 use tribunal_results::NodeId;
+use tribunal_targets::node::service::network::NAME_SERVER;
+use tribunal_targets::node::service::network::layout::{NodeAddress, NodeLayout};
 
-use super::device::{Tun, loopback_up};
-use super::engine::SwitchEngine;
+use super::device::{
+    CONTAINER_INTERFACE, INTERFACE, LoopbackSender, Tun, has_route_to, loopback_up,
+};
+use super::engine::{NameServers, SwitchEngine};
+use super::names::NameServer;
 use super::refusal::{Refusal, SwitchSetupStep};
-use super::subnet::{NODES_MAX, Subnet};
+use super::routing::RoutingTable;
+use super::subnet::{NODES_MAX, PORT, Subnet};
 use crate::fabric::links::link::Link;
 use crate::lock_mutex;
 
 /// The maximum number of attempts to call `unshare`, which fails while the kernel still counts
 /// threads that have just exited. All attempts together take about a second.
 const UNSHARE_ATTEMPTS: u32 = 1_000_000;
+
+/// The netmask of a route to a single address.
+const HOST_MASK: Ipv4Addr = Ipv4Addr::BROADCAST;
 
 /// The network of a node behind a switch.
 #[derive(Clone, Debug)]
@@ -48,10 +57,12 @@ pub(in crate::fabric) struct Switch {
 
 impl Switch {
     /// Creates the nodes' networks and starts the switch thread. `link` returns the link from one
-    /// endpoint to another, where the endpoint `None` stands for the clients.
+    /// endpoint to another, where the endpoint `None` stands for the clients. `layouts` has one
+    /// entry for each node.
     pub(in crate::fabric) fn start(
         _: PrivateNetwork,
         nodes: &[NodeId],
+        layouts: &[NodeLayout],
         link: impl Fn(Option<&NodeId>, Option<&NodeId>) -> Option<Arc<Link>>,
     ) -> io::Result<Self> {
         if nodes.len() > NODES_MAX {
@@ -61,23 +72,45 @@ impl Switch {
             );
             return Err(io::Error::new(ErrorKind::InvalidInput, message));
         }
-        let subnet = Subnet::allocate();
-        let mut tuns =
-            vec![Tun::open(subnet.port_address(0), Subnet::netmask()).map_err(io::Error::other)?];
+        let subnet = Subnet::allocate_apart_from(layouts).ok_or_else(|| {
+            io::Error::other("the nodes' addresses leave no subnet for the switch")
+        })?;
+        // Port 0 belongs to the controller and its clients, and the next ports to the nodes that
+        // have their own namespace.
+        let owners = nodes.iter().zip(layouts);
+        let owners: Vec<_> = owners.filter(|(_, it)| it.owner.is_none()).collect();
+        let mut tuns = vec![open_controller_port(subnet, &owners)?];
         let mut networks = BTreeMap::new();
-        for (i, node) in (1..).zip(nodes) {
-            let (namespace, tun) = create_node_network(subnet, i).map_err(io::Error::other)?;
+        let mut name_servers = NameServers::new();
+        // Only Compose services share namespaces, and their zones have no switch addresses. So in a
+        // zone that has them, the node with index `i` is at port `i + 1`.
+        let resolve = |address| match address {
+            NodeAddress::Network(address) => address,
+            NodeAddress::Switch(index) => subnet.port_address(index + 1),
+        };
+        for (port, (node, layout)) in (1..).zip(&owners) {
+            let (namespace, tun, sender) =
+                create_node_network(subnet, port, layout).map_err(io::Error::other)?;
             tuns.push(tun);
+            if let Some((zone, sender)) = layout.zone.as_ref().zip(sender) {
+                name_servers.insert(port, (NameServer::new(zone, resolve), sender));
+            }
             let network = NodeNetwork {
-                listen: subnet.listen_address(i),
-                probe: subnet.probe_address(i),
+                listen: (subnet.listen_address(port, layout), PORT).into(),
+                probe: (subnet.probe_address(port), PORT).into(),
                 namespace: Arc::new(namespace),
             };
             networks.insert(Arc::clone(node), network);
         }
-        // Port 0 belongs to the controller and its clients, port `i` to node `i`.
-        let name = |port: usize| port.checked_sub(1).and_then(|i| nodes.get(i));
-        let engine = SwitchEngine::new(subnet, tuns, |from, to| {
+        for (node, layout) in nodes.iter().zip(layouts) {
+            let shared = layout.owner.and_then(|it| networks.get(nodes.get(it)?));
+            if let Some(network) = shared.cloned() {
+                networks.insert(Arc::clone(node), network);
+            }
+        }
+        let name = |port: usize| Some(owners.get(port.checked_sub(1)?)?.0);
+        let routes = RoutingTable::new(subnet, owners.iter().map(|it| it.1.clone()).collect());
+        let engine = SwitchEngine::new(routes, name_servers, tuns, |from, to| {
             (from != to).then(|| link(name(from), name(to)))?
         });
         let (waker, wake) = UnixStream::pair()?;
@@ -117,13 +150,64 @@ impl Switch {
     }
 }
 
+/// Creates the controller's TUN device, with a route to every address of the nodes. Clients need
+/// them all, because a node may redirect them to any address that it has.
+fn open_controller_port(subnet: Subnet, nodes: &[(&NodeId, &NodeLayout)]) -> io::Result<Tun> {
+    let tun = Tun::open(INTERFACE, subnet.port_address(0), Subnet::netmask());
+    let tun = tun.map_err(io::Error::other)?;
+    let addresses = nodes.iter().flat_map(|(_, layout)| &layout.addresses);
+    for address in addresses.map(|it| it.addr()) {
+        // A second route would send the clients of one run to the nodes of another.
+        if has_route_to(address)? {
+            let message = format!("another run in this process uses the address {address}");
+            return Err(io::Error::new(ErrorKind::AddrInUse, message));
+        }
+        tun.add_route(address, HOST_MASK)?;
+    }
+    Ok(tun)
+}
+
+/// Creates the TUN device of a node in this thread's namespace, with its addresses and routes.
+fn open_node_port(
+    subnet: Subnet,
+    port: usize,
+    layout: &NodeLayout,
+) -> Result<(Tun, Option<LoopbackSender>), Refusal> {
+    let first = layout.addresses.first();
+    let netmask = first.map_or(Subnet::netmask(), |address| address.netmask());
+    let address = subnet.listen_address(port, layout);
+    if layout.zone.is_none() {
+        return Ok((Tun::open(INTERFACE, address, netmask)?, None));
+    }
+    let tun = Tun::open(CONTAINER_INTERFACE, address, netmask)?;
+    let set_up = || {
+        for (number, address) in layout.addresses.iter().enumerate().skip(1) {
+            tun.add_address(number, address.addr(), address.netmask())?;
+        }
+        // Programs find their own address by the default route. It ends at the switch, which rejects
+        // every address outside the run.
+        tun.add_route(Ipv4Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED)?;
+        // Without policy rules, Linux (since 4.1) searches its local and main tables as one, so this
+        // route wins over the shorter prefix 127.0.0.0/8.
+        tun.add_route(NAME_SERVER, HOST_MASK)?;
+        LoopbackSender::open()
+    };
+    let sender = set_up().map_err(SwitchSetupStep::SetUpInterface.error_mapper())?;
+    Ok((tun, Some(sender)))
+}
+
 /// Creates the network namespace and the TUN device of a node. This runs on a temporary thread,
 /// because `unshare` moves the calling thread into the new namespace.
-fn create_node_network(subnet: Subnet, port: usize) -> Result<(NetworkNamespace, Tun), Refusal> {
+fn create_node_network(
+    subnet: Subnet,
+    port: usize,
+    layout: &NodeLayout,
+) -> Result<(NetworkNamespace, Tun, Option<LoopbackSender>), Refusal> {
+    let layout = layout.clone();
     let make = move || {
         let namespace = NetworkNamespace::create_for_this_thread()?;
-        let tun = Tun::open(subnet.port_address(port), Subnet::netmask())?;
-        Ok((namespace, tun))
+        let (tun, sender) = open_node_port(subnet, port, &layout)?;
+        Ok((namespace, tun, sender))
     };
     let result = thread::Builder::new()
         .name("network".into())
@@ -158,7 +242,7 @@ pub fn enter() -> Result<PrivateNetwork, Refusal> {
     .and_then(|()| loopback_up())
     .map_err(SwitchSetupStep::Enter.error_mapper())?;
     // Create a throwaway node network, so that a missing permission shows up now.
-    create_node_network(Subnet::allocate(), 1)?;
+    create_node_network(Subnet::allocate(), 1, &NodeLayout::default())?;
     Ok(PrivateNetwork(()))
 }
 

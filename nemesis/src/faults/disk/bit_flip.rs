@@ -13,6 +13,7 @@ use tribunal_results::options::OptionError;
 use walkdir::WalkDir;
 use wildmatch::WildMatch;
 
+use super::files::is_unchanged_copy;
 use crate::context::{FaultContext, NodeResults};
 use crate::fault::Injection;
 use crate::faults::aim::NodeSelector;
@@ -121,6 +122,7 @@ pub fn files(root: &Path, patterns: &[String]) -> io::Result<Vec<PathBuf>> {
         if entry.file_type().is_file()
             && patterns.iter().any(is_match)
             && entry.metadata()?.len() > 0
+            && !is_unchanged_copy(root, entry.path(), &entry.metadata()?)
         {
             paths.push(entry.into_path());
         }

@@ -20,6 +20,10 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of files in a node's directory. The fault is skipped on a node with more files.
 const FILES_MAX: usize = 10_000;
 
+/// The directory, in a node's data directory, with its copies of the host's files.
+#[doc(hidden)]
+pub const HOST_COPIES: &str = ".binds";
+
 /// The options of a fault that changes the end of a file.
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -205,6 +209,15 @@ fn change_file_length(
     }
 }
 
+/// Whether a file is a copy from the host that the node has not written. It may be the node's code
+/// or configuration, whose damage no system is expected to survive. Copies keep their modification
+/// time, so they are older than the directory that was made for them.
+pub(super) fn is_unchanged_copy(dir: &Path, file: &Path, metadata: &fs::Metadata) -> bool {
+    let copies = dir.join(HOST_COPIES);
+    let copied = || copies.symlink_metadata().and_then(|it| it.modified()).ok();
+    file.starts_with(&copies) && metadata.modified().ok() < copied()
+}
+
 struct RegularFile {
     path: PathBuf,
     bytes: u64,
@@ -219,6 +232,7 @@ fn list_regular_files(dir: &Path) -> Result<Vec<RegularFile>, String> {
         // `metadata` does not follow symbolic links here.
         if let Ok(metadata) = entry.metadata()
             && metadata.is_file()
+            && !is_unchanged_copy(dir, entry.path(), &metadata)
         {
             files.push(RegularFile {
                 path: entry.into_path(),

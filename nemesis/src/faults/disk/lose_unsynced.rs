@@ -2,10 +2,11 @@
 
 use serde_json::{Value as Json, json};
 
-use super::TIER;
-use crate::fault::FaultRequirement;
+use super::{TIER, files};
+use crate::context::{FaultContext, NodeResults};
+use crate::fault::{FaultRequirement, Injection};
 use crate::faults::NoOptions;
-use crate::faults::process::{AffectedNode, ProcessFault};
+use crate::faults::process::{AffectedNode, ProcessFault, replaced};
 
 /// The fault `lose-unsynced`.
 #[derive(Debug)]
@@ -27,5 +28,25 @@ impl ProcessFault for LoseUnsynced {
         disk.released().await?;
         let lost = disk.lose_unsynced().map_err(|e| e.to_string())?;
         Ok(json!({ "tier": TIER, "exit": exit, "lost": lost, "disk": disk.tally() }))
+    }
+
+    async fn heal(node: AffectedNode) -> Result<Json, String> {
+        let uses_disk = node.disk().is_ok_and(|disk| {
+            let has_files = || files::content(disk.root()).is_ok_and(|size| size.files > 0);
+            disk.tally().writes > 0 || has_files()
+        });
+        let pid = node.revive().await?;
+        Ok(json!({ "old_pid": node.chosen_pid, "pid": pid, "uses_disk": uses_disk }))
+    }
+
+    /// Whether a node was restarted that keeps files on its disk. For any other node, such as one
+    /// whose only volume is shared, the fault was no more than a kill.
+    fn took_effect(
+        injection: &Injection,
+        context: &FaultContext,
+        healed: &NodeResults<Json>,
+    ) -> bool {
+        let uses_disk = |proof: &Json| proof["uses_disk"] == true;
+        replaced(injection, context) && healed.values().flatten().any(uses_disk)
     }
 }

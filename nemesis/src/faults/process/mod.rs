@@ -25,7 +25,7 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
-use super::aim::{NodeSelector, running};
+use super::aim::{NodeSelector, restrict_to_writing_groups, running};
 use super::split_options;
 use crate::context::disk::Disk;
 use crate::context::{FaultContext, FaultTasks, NodeResults, Processes, on_each, revive};
@@ -197,7 +197,7 @@ pub trait ProcessFault: Send + Sync + 'static {
         Map::new()
     }
 
-    /// Chooses the target nodes.
+    /// Chooses the target nodes. A disk fault that may pick any node prefers those that use a disk.
     ///
     /// # Errors
     /// Explains why no node is eligible now.
@@ -207,7 +207,15 @@ pub trait ProcessFault: Send + Sync + 'static {
         context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
-        choose_running_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
+        let parameters = Self::draw(options, rng);
+        let picks_any = matches!(nodes, NodeSelector::One | NodeSelector::Random);
+        if Self::NEEDS == Some(FaultRequirement::Disk)
+            && picks_any
+            && let Some(writers) = restrict_to_writing_groups(context)
+        {
+            return choose_running_nodes(Self::NAME, nodes, parameters, &writers, rng);
+        }
+        choose_running_nodes(Self::NAME, nodes, parameters, context, rng)
     }
 
     /// Whether to inject into one node after another, instead of into all concurrently.

@@ -174,7 +174,8 @@ fn as_error_code(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::{example_operation, outcome_matches, table_rows};
+    use crate::node::table_rows;
+    use crate::target::{example_operation, outcome_matches};
 
     #[test]
     fn requests_are_lines_with_their_number() {

@@ -2,6 +2,8 @@
 //!
 //! A node of the group `store` is called `store.n1`, so a node's name identifies its group.
 
+use std::sync::Arc;
+
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
@@ -9,25 +11,15 @@ use tribunal_results::options::{OptionError, decode};
 
 pub use super::node_name::group_of;
 use super::options::Options;
-use super::template::{VARIABLE_PREFIXES, dummy_node_spec};
+use super::template::dummy_node_spec;
+use crate::node::service::Service;
 
+/// The option in which the target `compose` passes the resolved project.
+pub(crate) const COMPOSE_PROJECT: &str = "compose_project";
 /// Options that all groups share.
 const COMMON: [&str; 5] = ["advertises", "client", "groups", "install", "version"];
-/// Keywords that select nodes in a fault's configuration. They are reserved, so no group may have
-/// one of these names.
-const FAULT_KEYWORDS: [&str; 9] = [
-    "all",
-    "clients",
-    "followers",
-    "holder",
-    "leader",
-    "majority",
-    "minority",
-    "one",
-    "random",
-];
 /// The maximum number of nodes in a run.
-const NODES_MAX: usize = 50;
+pub(crate) const NODES_MAX: usize = 50;
 
 /// Nodes that run the same command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +36,8 @@ pub struct NodeGroup {
     pub options: Options,
     /// The names of the options that the group sets itself.
     own: Vec<String>,
+    /// The settings of the Compose service that the group stands for.
+    pub(super) service: Arc<Service>,
 }
 
 /// The options that describe a group itself, not its individual nodes.
@@ -77,6 +71,7 @@ impl NodeGroup {
                 needs: Vec::new(),
                 options: Options::read(options)?,
                 own: Vec::new(),
+                service: Arc::default(),
             }]);
         };
         let groups = groups.as_object().filter(|groups| !groups.is_empty());
@@ -86,15 +81,22 @@ impl NodeGroup {
         })?;
         let mut common = options.as_object().cloned().unwrap_or_default();
         common.remove("groups");
+        let project = common.remove(COMPOSE_PROJECT);
         let groups = groups.iter().map(|(name, own)| {
             let path = format!("groups.{name}");
             check_group_name(name).map_err(|message| OptionError::new(&path, message))?;
             let own = own.as_object();
             let own =
                 own.ok_or_else(|| OptionError::new(&path, "expected a mapping with `command`"))?;
-            Self::parse_group(name, own, &common)
+            let mut group = Self::parse_group(name, own, &common)?;
+            if let Some(project) = &project {
+                // The target `compose` has already reported refusals, with their lines.
+                let refused = |_| OptionError::new(&path, "the service is not supported");
+                group.service = Arc::new(Service::read(project, name).map_err(refused)?);
+            }
+            Ok(group)
         });
-        let groups = sort_by_dependencies(groups.collect::<Result<_, _>>()?)?;
+        let groups = sort_by_dependencies(groups.collect::<Result<_, OptionError>>()?)?;
         match groups.iter().map(|group| group.count).sum::<usize>() {
             ..=NODES_MAX => Ok(groups),
             count => {
@@ -146,6 +148,7 @@ impl NodeGroup {
             needs: size.needs,
             options: Options::read(&Json::Object(merged)).map_err(locate)?,
             own: group_options,
+            service: Arc::default(),
         })
     }
 
@@ -189,16 +192,12 @@ fn prefix_group_path(group: &str, own: &[String], error: OptionError) -> OptionE
     OptionError::new(path, error.message)
 }
 
+/// Accepts the names that Compose allows for services, except those that mean a directory.
 fn check_group_name(name: &str) -> Result<(), String> {
-    let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
-    if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.chars().all(is_word) {
-        return Err("a group name must start with a lower-case letter, and contain only a-z, 0-9, `-` and `_`".into());
-    }
-    match FAULT_KEYWORDS.contains(&name) || VARIABLE_PREFIXES.contains(&name) {
-        true => Err(format!(
-            "`{name}` is reserved in suites; choose another name"
-        )),
-        false => Ok(()),
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    match name.chars().all(is_allowed) && name.chars().any(|c| c != '.') {
+        true => Ok(()),
+        false => Err("a group name consists of letters, digits, `-`, `_` and `.`".into()),
     }
 }
 
@@ -247,7 +246,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::table_rows;
+    use crate::node::table_rows;
 
     fn read(groups: &Json) -> Result<Vec<NodeGroup>, OptionError> {
         let groups = NodeGroup::read_all(&json!({
@@ -287,8 +286,8 @@ mod tests {
             { "api": { "command": ["sh"], "client": {} } } | groups.api.client | all groups
             { "api": { "command": ["sh"], "needs": ["b"] } } | groups.api.needs | no group `b`
             { "api": { "command": ["sh"], "needs": ["api"] } } | groups.api.needs | each other
-            { "node": { "command": ["sh"] } } | groups.node | another name
-            { "A b": { "command": ["sh"] } } | groups.A b | lower-case"#;
+            { "..": { "command": ["sh"] } } | groups... | letters
+            { "A b": { "command": ["sh"] } } | groups.A b | letters"#;
         for [groups, path, words] in table_rows(table) {
             let error = read(&serde_json::from_str(groups).unwrap()).unwrap_err();
             assert_eq!(error.path, path, "{error:?}");

@@ -19,6 +19,9 @@ const EXPORT_SCRIPT: &str = r#"made=$("$0" create "$1" /) || exit
 "$0" export "$made"; ended=$?
 "$0" rm --force --volumes "$made" >/dev/null; exit "$ended""#;
 
+/// The `Config` object of each image that an engine has, by the image's name.
+static INSPECTED: Mutex<BTreeMap<String, Arc<serde_json::Value>>> = Mutex::new(BTreeMap::new());
+
 /// A container image and its metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
@@ -62,7 +65,7 @@ pub struct ImageHealthcheck {
 struct InspectedImage {
     id: String,
     #[serde(default)]
-    config: ImageConfig,
+    config: serde_json::Value,
 }
 
 impl Image {
@@ -79,6 +82,12 @@ impl Image {
         let image = Self::inspect_image(name).map(Arc::new);
         lock_mutex(&CACHE).insert(name.to_owned(), image.clone());
         image
+    }
+
+    /// The whole `Config` object from `docker image inspect`; `None` if no engine has the image.
+    pub(crate) fn inspected(name: &str) -> Option<Arc<serde_json::Value>> {
+        Self::find(name).ok()?;
+        lock_mutex(&INSPECTED).get(name).cloned()
     }
 
     fn inspect_image(name: &str) -> Result<Self, String> {
@@ -119,13 +128,15 @@ impl Image {
                 .next()
                 .and_then(Result::ok)
                 .and_then(|images| images.into_iter().next());
-            let InspectedImage { id, config } = first.ok_or_else(|| {
-                format!("cannot parse the output of `{engine} image inspect {name}`")
-            })?;
+            let unreadable =
+                || format!("cannot parse the output of `{engine} image inspect {name}`");
+            let InspectedImage { id, config: raw } = first.ok_or_else(unreadable)?;
+            let config = Option::<ImageConfig>::deserialize(&raw).map_err(|_| unreadable())?;
+            lock_mutex(&INSPECTED).insert(name.to_owned(), Arc::new(raw));
             return Ok(Self {
                 id: id.trim_start_matches("sha256:").to_owned(),
                 engine: Some(engine),
-                config,
+                config: config.unwrap_or_default(),
             });
         }
         let reason = match reasons.is_empty() {
@@ -192,7 +203,8 @@ impl Image {
         // create them here.
         let tar = Command::new("tar")
             .args(["--extract", "--preserve-permissions", "--numeric-owner"])
-            .args(["--exclude=dev/*", "--directory"])
+            .args(["--anchored", "--exclude=dev/*", "--exclude=./dev/*"])
+            .arg("--directory")
             .arg(into)
             .stdin(archive)
             .output()
@@ -260,7 +272,7 @@ mod tests {
         let InspectedImage { id, config } = serde_json::from_str(output).unwrap();
         let image = Image {
             id,
-            config,
+            config: serde_json::from_value(config).unwrap(),
             ..Image::default()
         };
         assert_eq!(image.single_exposed_port(), Some(6379));

@@ -561,7 +561,7 @@ fn check_relative_path(path: &str) -> Result<(), OptionError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::table_rows;
+    use crate::node::table_rows;
     use serde_json::json;
 
     fn check(options: Json) -> Result<(), OptionError> {

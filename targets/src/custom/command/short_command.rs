@@ -1,8 +1,12 @@
 //! Short commands that query or change a node.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Mutex;
+use std::time::Duration;
 
 #[cfg(target_os = "linux")]
 use nix::sched::{CloneFlags, setns, unshare};
@@ -11,15 +15,34 @@ use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 #[cfg(target_os = "linux")]
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use crate::target::lock_mutex;
 
 /// The name and value of an environment variable that is set for every short command. It identifies
 /// the process as acting for the controller, so that the process may connect to nodes directly,
 /// bypassing the network fabric and its faults.
 pub const MARK: (&str, &str) = ("TRIBUNAL_ERRAND", "1");
+/// How long a command in a container may go on after its caller has stopped waiting.
+const ABANDONED_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much of a command's output is kept, in bytes.
 const OUTPUT_MAX: usize = 64 << 10;
 /// The maximum number of characters of a command's output that an error message quotes.
 const QUOTED_MAX: usize = 300;
+
+type CommandSetup = Box<dyn Fn(&mut Command) + Send>;
+
+/// The setup of commands in each container, by the id of the container's first process.
+static CONTAINERS: Mutex<BTreeMap<u32, CommandSetup>> = Mutex::new(BTreeMap::new());
+
+/// Has `setup` give commands in the container of process `pid` that container's user, limits and
+/// working directory. Only the harness, which starts containers, knows these.
+#[doc(hidden)]
+pub fn register_container(pid: u32, setup: impl Fn(&mut Command) + Send + 'static) {
+    let mut containers = lock_mutex(&CONTAINERS);
+    containers.retain(|pid, _| Path::new(&format!("/proc/{pid}")).exists());
+    containers.insert(pid, Box::new(setup));
+}
 
 /// The process group of a running command, which is killed when this is dropped.
 struct ProcessGroupGuard(Option<i32>);
@@ -88,27 +111,48 @@ pub(super) async fn run_to_file(
 }
 
 /// Runs a command in the container of the process `pid`, with only the variables in `env`, and
-/// returns its output.
+/// returns its output. If the future is dropped, the command gets a minute to finish.
 ///
 /// # Errors
 /// The process has ended; otherwise as for [`run`].
 pub async fn run_within(pid: u32, argv: &[String], env: &[(String, String)]) -> io::Result<String> {
     let mut command = build_command(argv, &[])?;
     command.env_clear().envs(env.iter().cloned());
-    wait_for_output(spawn_in_container(pid, command).await?).await
+    // The children of a killed command are adopted by the container's first process, which sees
+    // them die of SIGKILL. PostgreSQL takes that for a crash of its own, and ends all sessions.
+    let (mut reply, answer) = oneshot::channel();
+    tokio::spawn(async move {
+        let abandoned = async {
+            reply.closed().await;
+            tokio::time::sleep(ABANDONED_TIMEOUT).await;
+        };
+        let run = async { wait_for_output(spawn_in_container(pid, command).await?).await };
+        let result = tokio::select! {
+            result = run => result,
+            () = abandoned => return,
+        };
+        // The caller may have stopped waiting.
+        let _ = reply.send(result);
+    });
+    answer.await.map_err(io::Error::other)?
 }
 
 #[cfg(target_os = "linux")]
 async fn spawn_in_container(pid: u32, mut command: Command) -> io::Result<(String, Child)> {
     let open = |namespace: &str| File::open(format!("/proc/{pid}/ns/{namespace}"));
-    let (network, files) = (open("net")?, open("mnt")?);
+    let namespaces = ["net", "uts", "ipc", "pid", "mnt"].map(open);
+    let namespaces: Vec<File> = namespaces.into_iter().collect::<io::Result<_>>()?;
+    if let Some(setup) = lock_mutex(&CONTAINERS).get(&pid) {
+        setup(&mut command);
+    }
     let runtime = Handle::current();
     // A child inherits the namespaces of the thread that spawns it, so a temporary thread enters
     // the container. `setns` into a mount namespace requires unshared filesystem attributes.
     let start = move || {
         unshare(CloneFlags::CLONE_FS)?;
-        setns(&network, CloneFlags::CLONE_NEWNET)?;
-        setns(&files, CloneFlags::CLONE_NEWNS)?;
+        for namespace in namespaces {
+            setns(namespace, CloneFlags::empty())?;
+        }
         let _entered = runtime.enter();
         spawn_with_name(&mut command)
     };

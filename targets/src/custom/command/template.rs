@@ -18,9 +18,11 @@ pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, n
     file)";
 
 /// The first segment of each variable's name.
-pub(super) const VARIABLE_PREFIXES: [&str; 9] = [
+const VARIABLE_PREFIXES: [&str; 9] = [
     "cluster", "data_dir", "member", "node", "nodes", "peer", "peers", "suite", "version",
 ];
+/// The variable whose value is `{`. It lets a text contain a literal `{{`.
+const BRACE: &str = "'{'";
 /// The fields of a node that a list format can contain.
 const NODE_FIELDS: [&str; 5] = ["id", "index", "addr", "host", "port"];
 
@@ -31,6 +33,24 @@ pub fn stray_variable(text: &str) -> Option<&str> {
         let first = name.split(['.', ':', '[']).next();
         first.is_some_and(|first| VARIABLE_PREFIXES.contains(&first))
     })
+}
+
+/// Escapes every `{{` that does not begin a variable of `node`, so that filling in the variables
+/// leaves the templates of other programs as they are.
+pub(crate) fn escape_foreign_templates(text: &str, node: &NodeId, nodes: &[NodeId]) -> String {
+    let mut parts = text.split("{{");
+    let mut escaped = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let spec = dummy_node_spec(node, nodes);
+        let variables = TemplateVariables::of_running(&spec, spec.listen, Some(""));
+        let name = part.split_once("}}").map(|(name, _)| name.trim());
+        match name.is_some_and(|it| it != BRACE && variables.lookup_variable(it).is_some()) {
+            true => escaped += "{{",
+            false => escaped += &["{{", BRACE, "}}"].concat().repeat(2),
+        }
+        escaped += part;
+    }
+    escaped
 }
 
 /// Substitutes `{{version}}`. Returns `None` if the text does not contain it.
@@ -90,6 +110,7 @@ impl<'a> TemplateVariables<'a> {
     fn lookup_variable(&self, name: &str) -> Option<String> {
         let spec = self.spec;
         Some(match name {
+            BRACE => "{".to_owned(),
             "data_dir" => spec.data.display().to_string(),
             "version" => self.version?.to_owned(),
             "nodes" => {
@@ -167,14 +188,15 @@ impl<'a> TemplateVariables<'a> {
     }
 
     /// Splits a variable's name into its leading group name and the rest; `None` if it starts with
-    /// no group.
+    /// no group. Built-in variables keep their meaning if a group has the same name.
     fn split_group_prefix<'n>(&self, name: &'n str) -> Option<(&'a str, &'n str)> {
-        let end = name.find(['.', ':', '[']).unwrap_or(name.len());
-        let (first, rest) = name.split_at(end);
-        let mut groups = self.spec.nodes.iter().filter_map(|id| group_of(id));
-        groups
-            .find(|group| *group == first)
-            .map(|group| (group, rest))
+        let groups = self.spec.nodes.iter().filter_map(|id| group_of(id));
+        let groups = groups.filter(|group| !VARIABLE_PREFIXES.contains(group));
+        let splits = groups.filter_map(|group| Some((group, name.strip_prefix(group)?)));
+        // Group names may contain dots, so `api.v2.addr` matches both `api` and `api.v2`.
+        splits
+            .filter(|(_, rest)| rest.is_empty() || rest.starts_with(['.', ':', '[']))
+            .max_by_key(|(group, _)| group.len())
     }
 
     /// Formats `nodes` as a list. `format` has the syntax `[SEPARATOR]:FORM`, where FORM is the
@@ -304,6 +326,27 @@ mod tests {
         };
         let filled = TemplateVariables::of(&advertised).fill("{{node.advertised}} {{node.addr}}");
         assert_eq!(filled.unwrap(), "127.64.0.1:21009 127.64.0.1:21000");
+    }
+
+    #[test]
+    fn foreign_templates_survive_and_groups_may_have_any_name() {
+        let nodes = ["node.n1", "API.n1", "API.v2.n1"].map(NodeId::from);
+        let spec = specimen(&nodes);
+        let filled = |text| {
+            let escaped = escape_foreign_templates(text, &spec.id, &nodes);
+            TemplateVariables::of(&spec).fill(&escaped).unwrap()
+        };
+        for text in [
+            "{{.Name}} {{ user }}",
+            "{{{a}}} {{",
+            "{{{{{",
+            "{{'{'}}",
+            "{{node}}",
+        ] {
+            assert_eq!(filled(text), text);
+        }
+        let text = "{{node.id}} {{API.id}} {{API.v2.id}} {{API.v2:$id}} {{peer.node.n1.id}}";
+        assert_eq!(filled(text), "node.n1 API.n1 API.v2.n1 API.v2.n1 node.n1");
     }
 
     #[test]

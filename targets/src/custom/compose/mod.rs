@@ -1,23 +1,34 @@
 //! `compose`: runs an unmodified Compose project, with a group of nodes for each service.
 //!
-//! The project becomes options of the target `command`: its services are groups whose nodes run in
-//! containers.
+//! Compose itself resolves the project, if it is installed. The *resolved project* has the format of
+//! `docker compose config --format json`. It becomes options of the target `command`: its services
+//! are groups whose nodes run in containers.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `translate` | reads a Compose file, and translates it to options |
-//! | `project` | the settings that services share, and errors that cite a line of the Compose file |
-//! | `service` | converts a service to a group |
-//! | `variables` | substitutes `${NAME}` |
+//! | `translate` | translates a resolved project to options, and describes it |
+//! | `project` | finds the files of a project, and resolves it once per process |
+//! | `installed` | has an installed Compose resolve the project |
+//! | `fallback` | resolves the project where no Compose is installed |
+//! | `variables` | reads environment files, and substitutes `${NAME}` |
+//! | `keys` | the table of all keys: supported, ignored or refused |
+//! | `locate` | finds the file and line of a key |
+//! | `client` | ranks the services that clients could access |
 
+mod client;
+mod fallback;
+mod installed;
+mod keys;
+mod locate;
 mod project;
-mod service;
 mod translate;
 mod variables;
 
 use super::translated::TranslatedTarget;
 
-pub use translate::{FILES, as_options};
+pub use client::client_candidates;
+pub use project::FILES;
+pub use translate::{as_options, describe, resolved_project};
 
 /// The target `compose`.
 pub static TARGET: TranslatedTarget = TranslatedTarget {

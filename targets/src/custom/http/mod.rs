@@ -202,7 +202,8 @@ impl HttpOperation {
 #[cfg(feature = "http")]
 mod tests {
     use super::*;
-    use crate::target::{example_operation, outcome_matches, table_rows};
+    use crate::node::table_rows;
+    use crate::target::{example_operation, outcome_matches};
     use serde_json::json;
     use tribunal_results::options::decode;
 

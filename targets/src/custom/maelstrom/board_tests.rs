@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::envelope::WireLogFilter;
 use super::*;
 use crate::custom::maelstrom::service;
-use crate::target::table_rows;
+use crate::node::table_rows;
 
 /// Links that apply a given list of delivery outcomes, and record what happens to lines.
 #[derive(Default)]

@@ -62,7 +62,7 @@ fn a_read_of_nothing_is_an_answer_and_a_refused_swap_a_failure() {
         cas k1 [1,2] | {"type":"error","code":22} | fail precondition-failed
         write k1 1 | {"type":"error","code":1000} | info error-1000
         write k1 1 | {"type":"cas_ok"} | info bad-answer"#;
-    for [operation, answer, expected] in crate::target::table_rows(table) {
+    for [operation, answer, expected] in crate::node::table_rows(table) {
         let outcome = MaelstromWorkload::LinKv.parse_outcome(&example_operation(operation), answer);
         assert!(outcome_matches(&outcome, expected), "{answer}: {outcome:?}");
     }

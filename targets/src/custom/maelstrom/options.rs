@@ -160,7 +160,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::table_rows;
+    use crate::node::table_rows;
 
     fn check(options: Json) -> Result<(), OptionError> {
         Options::read(&options)?.check()

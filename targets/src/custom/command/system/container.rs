@@ -1,6 +1,5 @@
 //! Nodes in containers: the command, environment and mounts of an image.
 
-use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,10 +7,10 @@ use std::sync::Arc;
 use tribunal_results::NodeId;
 
 use super::{CommandSystem, PID_FILE};
-use crate::custom::command::groups::group_of;
 use crate::custom::command::image::Image;
 use crate::custom::command::options::Options;
 use crate::custom::command::template::TemplateVariables;
+use crate::node::service::Service;
 use crate::node::{Container, ContainerMount, Launch};
 use crate::target::lock_mutex;
 
@@ -24,6 +23,7 @@ pub(super) fn containerize(
     launch: Launch,
     options: &Options,
     variables: &TemplateVariables<'_>,
+    service: &Service,
     hosts: String,
 ) -> Result<Launch, String> {
     let text = |text: &str| variables.fill(text).unwrap_or_default();
@@ -46,12 +46,12 @@ pub(super) fn containerize(
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let suite_volumes = options.volumes.iter().map(|volume| text(volume));
     let suite_volumes: Vec<String> = suite_volumes.collect();
-    // Volumes that the image declares are mounted, too, unless the suite mounts the same path.
+    // Volumes that the image declares are mounted, too, unless another mount has the same path.
     let image_volumes = config.volumes.iter().flat_map(|volumes| volumes.keys());
     let is_overridden = |path: &&String| {
-        suite_volumes
-            .iter()
-            .any(|volume| mount_point(volume) == path.as_str())
+        let of_suite = suite_volumes.iter().map(|it| Path::new(mount_point(it)));
+        let of_service = service.process.mounts.iter().map(|it| it.target.as_path());
+        of_suite.chain(of_service).any(|it| it == Path::new(path))
     };
     let image_volumes = image_volumes.filter(|path| !is_overridden(path)).cloned();
     let volumes = image_volumes.chain(suite_volumes.iter().cloned());
@@ -81,7 +81,7 @@ pub(super) fn containerize(
         container: Some(Container {
             mounts,
             hosts,
-            hostname: variables.spec.id.replace('.', "-"),
+            hostname: service.network.hostname(&variables.spec.id),
             user: or_else(&options.user, &config.user),
             cwd: or_else(&options.working_dir, &config.working_dir).into(),
             image: name,
@@ -120,18 +120,6 @@ impl CommandSystem {
     pub(super) fn container_image(&self, variables: &TemplateVariables<'_>) -> Option<Arc<Image>> {
         let name = self.node_options(&variables.spec.id).image.as_deref()?;
         Image::find(&variables.fill(name).ok()?).ok()
-    }
-
-    /// The content of `/etc/hosts` in a container: the group, name and aliases of each node.
-    pub(super) fn render_hosts_file(&self, variables: &TemplateVariables<'_>) -> String {
-        let mut hosts_file = "127.0.0.1 localhost\n".to_owned();
-        for (id, address) in variables.all_nodes() {
-            let group = group_of(id).unwrap_or(id);
-            let aliases = self.node_options(id).aliases.join(" ");
-            // Writing to a string cannot fail.
-            let _infallible = writeln!(hosts_file, "{} {group} {id} {aliases}", address.ip());
-        }
-        hosts_file
     }
 
     /// Returns the process id of the first process in a node's container; `None` if the node does

@@ -4,16 +4,20 @@
 //! | module | what it does |
 //! |---|---|
 //! | `container` | launches nodes in containers |
+//! | `hosts` | the host names that containers see |
 //! | `probe` | checks whether a node is ready |
+//! | `readiness` | chooses the readiness probe and the port of a node |
 //! | `status` | parses the output of status commands |
 //! | `test_template` | clients that run the commands of a project's own tests |
 
 mod container;
+mod hosts;
 mod probe;
+mod readiness;
 mod status;
 mod test_template;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -30,10 +34,12 @@ use self::status::{parse_status, parse_version};
 use self::test_template::ClientFiles;
 use super::groups::{NodeGroup, group_of};
 use super::image::Image;
-use super::options::{HttpQuery, Options, ReadinessProbe, StopOption};
+use super::options::{HttpQuery, Options, StopOption};
 use super::short_command;
 use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
+use crate::node::service::Service;
+use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
 use crate::target::{
     Client, ClientSpec, Configured, Facts, Pending, lock_mutex, numbered_node_names,
@@ -63,6 +69,8 @@ pub struct CommandSystem {
     groups: Vec<NodeGroup>,
     common: Options,
     nodes: Mutex<BTreeMap<NodeId, StartedNode>>,
+    /// For each Compose node that has listened, the index of the best port at which it did.
+    port_ranks: Mutex<BTreeMap<NodeId, usize>>,
     /// Variables for the environment of every process.
     mark: Mutex<Vec<(String, String)>>,
     client_files: Mutex<ClientFiles>,
@@ -88,6 +96,7 @@ impl CommandSystem {
             groups,
             common,
             nodes: Mutex::default(),
+            port_ranks: Mutex::default(),
             mark: Mutex::default(),
             client_files: Mutex::default(),
             adapters: Arc::new(AdapterPool::new(adapter, env)),
@@ -161,8 +170,12 @@ impl CommandSystem {
                 ..*variables
             },
         )?;
-        let pid = self.container_pid(&spec.id)?.unwrap_or_default();
-        short_command::run_within(pid, &argv, &self.container_env(&spec.id)).await
+        self.run_in_container(&spec.id, &argv).await
+    }
+
+    async fn run_in_container(&self, node: &NodeId, argv: &[String]) -> io::Result<String> {
+        let pid = self.container_pid(node)?.unwrap_or_default();
+        short_command::run_within(pid, argv, &self.container_env(node)).await
     }
 
     /// The address at which a node listens, given the address that the harness assigned to it.
@@ -185,13 +198,7 @@ impl CommandSystem {
                 .copied()
                 .unwrap_or(unspecified);
         }
-        let options = self.node_options(node);
-        let of_image = || {
-            Image::find(options.image.as_deref()?)
-                .ok()?
-                .single_exposed_port()
-        };
-        match options.port.or_else(of_image) {
+        match self.fixed_port(node) {
             Some(port) => SocketAddr::new(address.ip(), port),
             None => address,
         }
@@ -237,33 +244,6 @@ impl CommandSystem {
         )
         .await
         .map(Some)
-    }
-
-    async fn check_ready(&self, variables: &TemplateVariables<'_>) -> io::Result<()> {
-        let text = |text: &str| variables.fill(text).map_err(io::Error::other);
-        let ready = &self.node_options(&variables.spec.id).ready;
-        // Without an explicit probe, prefer the image's own health check.
-        if let Some(image) = self
-            .container_image(variables)
-            .filter(|_| *ready == ReadinessProbe::default())
-        {
-            return match (image.health_command(), variables.address.port()) {
-                (Some(argv), _) => self.run_for_node(&argv, variables).await.map(drop),
-                // The image declares no port, so there is nothing to probe.
-                (None, PLACEHOLDER_PORT) => Ok(()),
-                _ => probe::check_tcp(&variables.address.to_string()).await,
-            };
-        }
-        match ready {
-            ReadinessProbe::Started => Ok(()),
-            ReadinessProbe::Assertions => self.check_setup_complete(variables.spec),
-            ReadinessProbe::Tcp(address) => probe::check_tcp(&text(address)?).await,
-            ReadinessProbe::Http(url) => {
-                probe::check_http(&text(url)?, self.common.client.tls()).await
-            }
-            ReadinessProbe::Command(argv) => self.run_for_node(argv, variables).await.map(drop),
-            ReadinessProbe::Log(wanted) => self.check_log_contains(variables.spec, &text(wanted)?),
-        }
     }
 
     async fn query_status(&self, node: &NodeId, address: SocketAddr) -> io::Result<Status> {
@@ -332,6 +312,7 @@ impl CommandSystem {
                 launch,
                 options,
                 &variables,
+                &self.service(&spec.id),
                 self.render_hosts_file(&variables),
             )
             .unwrap_or_else(|error| Launch {
@@ -394,7 +375,7 @@ impl Configured for CommandSystem {
                 return Err(format!("cannot resolve the address of the node {name}"));
             }
         }
-        let images = self.images();
+        let images: BTreeSet<String> = self.images().into_iter().collect();
         let names = images
             .iter()
             .map(|name| Image::find(name).map(|image| image.display_name(name)));
@@ -456,6 +437,17 @@ impl Configured for CommandSystem {
             .map(|group| group.needs.as_slice())
             .unwrap_or_default();
         needs.iter().any(|needed| group_of(other) == Some(needed))
+    }
+
+    fn service(&self, node: &NodeId) -> Arc<Service> {
+        let group = self.groups.iter().find(|group| group.has(node));
+        let mut service = group.map_or_else(Arc::default, |group| Arc::clone(&group.service));
+        Arc::make_mut(&mut service).lifecycle = self.resolve_lifecycle(node);
+        service
+    }
+
+    fn network_layouts(&self, nodes: &[NodeId]) -> Result<Vec<NodeLayout>, String> {
+        self.lay_out_network(nodes)
     }
 
     fn mark(&self, name: &str, value: &str) {

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -250,29 +251,41 @@ impl TestCommandClient {
             Ok(Err(e)) => return not_run(e),
             Ok(Ok(status)) => status,
         };
-        let mut excerpt = String::new();
-        if status.success() {
-            // There may be thousands of successful commands, and their output is of no use.
-            let _ = std::fs::remove_file(&path);
-        } else {
-            let text = read_tail(&path).unwrap_or_default();
-            let text: Vec<char> = text.trim().chars().collect();
-            let from = text.len().saturating_sub(QUOTED_MAX);
-            excerpt = text.into_iter().skip(from).collect();
+        // A command dies with its container. The kernel takes the namespaces from the container's
+        // first process before it kills the others.
+        let has_exited = |pid| !Path::new(&format!("/proc/{pid}/ns/mnt")).exists();
+        if !status.success() && self.container.is_some_and(has_exited) {
+            let text = "the container exited while the command ran";
+            return Outcome::Info(Reason::new("container-exited", text));
         }
-        if let Some(signal) = status.signal() {
-            excerpt = format!("signal {signal}; {excerpt}");
-        }
-        // The command ran to its end, so the operation is `ok`; a checker judges the exit code.
-        let exit = status.code();
-        Outcome::Ok(
-            TestCommandEnd {
-                exit,
-                said: excerpt,
-            }
-            .answer(),
-        )
+        completed_outcome(status, &path)
     }
+}
+
+/// The outcome of a command that has exited. `path` is the file with its output.
+fn completed_outcome(status: ExitStatus, path: &Path) -> Outcome {
+    let mut excerpt = String::new();
+    if status.success() {
+        // There may be thousands of successful commands, and their output is of no use.
+        let _ = std::fs::remove_file(path);
+    } else {
+        let text = read_tail(path).unwrap_or_default();
+        let text: Vec<char> = text.trim().chars().collect();
+        let from = text.len().saturating_sub(QUOTED_MAX);
+        excerpt = text.into_iter().skip(from).collect();
+    }
+    if let Some(signal) = status.signal() {
+        excerpt = format!("signal {signal}; {excerpt}");
+    }
+    // The command ran to its end, so the operation is `ok`; a checker judges the exit code.
+    let exit = status.code();
+    Outcome::Ok(
+        TestCommandEnd {
+            exit,
+            said: excerpt,
+        }
+        .answer(),
+    )
 }
 
 impl Client for TestCommandClient {

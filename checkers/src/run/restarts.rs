@@ -1,0 +1,91 @@
+//! Services that exit by themselves and are restarted by their policy.
+//!
+//! Exiting when a dependency is unreachable, and leaving the retry to the restart policy, is a
+//! common and correct design. Such a service announces its exit in words that otherwise mean a
+//! crash. These lines are counted and shown instead of being reported.
+
+use std::collections::BTreeMap;
+
+use tribunal_results::history::fault::SelfExit;
+use tribunal_results::{History, NodeId};
+
+use crate::findings::explain;
+
+/// Crash patterns that are only the severity of a log message.
+const SEVERITIES: [&str; 2] = ["FATAL", "fatal:"];
+/// Crash patterns of an unhandled error, each with the number of lines that its message takes.
+const PANICS: [(&str, usize); 3] = [("panic:", 1), ("Fatal error", 1), ("panicked at", 2)];
+/// How common clients report that a server is unreachable, in lower case.
+const CONNECTION_ERRORS: [&str; 22] = [
+    "connection refused",
+    "connectionrefused",
+    "econnrefused",
+    "connection reset",
+    "connectionreset",
+    "connection closed",
+    "connection timed out",
+    "bad connection",
+    "broken pipe",
+    "brokenpipe",
+    "dial tcp",
+    "i/o timeout",
+    "pooltimedout",
+    "no route to host",
+    "failed to lookup address",
+    "failed to connect",
+    "could not connect",
+    "cannot connect",
+    "unable to connect",
+    "server has gone away",
+    "the database system is ",
+    "terminating connection ",
+];
+
+/// Whether a crash pattern in the first of `lines` only announces a deliberate exit, given that the
+/// node was restarted by its policy. A panic does so only if it names a connection error.
+pub(super) fn is_deliberate_exit(pattern: &str, lines: &[String]) -> bool {
+    let panic = PANICS.iter().find(|(known, _)| *known == pattern);
+    let names_connection_error = |line: &String| {
+        let line = line.to_lowercase();
+        CONNECTION_ERRORS.iter().any(|error| line.contains(error))
+    };
+    SEVERITIES.contains(&pattern)
+        || panic.is_some_and(|(_, length)| lines.iter().take(*length).any(names_connection_error))
+}
+
+/// Counts the exits of each node that `is_counted` selects.
+pub(super) fn count_exits(
+    history: &History,
+    is_counted: fn(SelfExit) -> bool,
+) -> BTreeMap<&NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    for (_, event) in history.node_events() {
+        if SelfExit::of(event).is_some_and(is_counted) {
+            *counts.entry(&event.node).or_default() += 1;
+        }
+    }
+    counts
+}
+
+/// Describes the restarts, the failures of optional services, and the services that completed after
+/// the first operation, for the claim of a pass.
+pub(super) fn describe_exits(history: &History) -> Vec<String> {
+    let restarted = count_exits(history, SelfExit::is_restarted).into_iter();
+    let restarted = restarted.map(|(node, count)| {
+        let times = explain::pluralize(count, "time");
+        format!("{node} exited and was restarted {times}")
+    });
+    let failed = count_exits(history, |exit| exit == SelfExit::OptionalFailure).into_keys();
+    let failed = failed.map(|node| format!("the optional service {node} failed"));
+    // A worker that gives up with code 0 cannot be told from a slow service that runs once.
+    let first_call = history.calls().iter().map(|call| call.invoked.time).min();
+    let late = history.node_events().iter().filter(|(time, event)| {
+        SelfExit::of(event) == Some(SelfExit::Completion)
+            && first_call.is_some_and(|first| *time > first)
+    });
+    let late = late.map(|(time, event)| {
+        let (node, at) = (&event.node, explain::format_seconds(*time));
+        format!("{node} exited with code 0 at {at} and stayed down, which counts as completed")
+    });
+    restarted.chain(failed).chain(late).collect()
+}

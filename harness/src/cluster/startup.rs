@@ -1,0 +1,198 @@
+//! Starts the nodes of a run in the order of their dependencies, and waits for them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tribunal_results::NodeId;
+use tribunal_targets::custom::command::groups::group_of;
+use tribunal_targets::node::service::lifecycle::{
+    RestartPolicy, ServiceDependency, StartCondition,
+};
+
+use super::error::ClusterError;
+use super::node::{ClusterNode, ClusterPhase};
+use super::processes::Cluster;
+
+/// How long a target may take to reset a node, which removes the data of earlier runs.
+const RESET_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most time that the settings of a Compose service add to a limit of the plan.
+const ALLOWANCE_MAX: Duration = Duration::from_secs(15 * 60);
+
+impl Cluster {
+    /// Removes the data of earlier runs, and starts each node once its dependencies allow it. Each
+    /// node waits in a task of its own, so that it delays only its dependents.
+    pub(super) async fn start_nodes(
+        &self,
+        ready: Duration,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<(), ClusterError> {
+        let target = &self.context.target;
+        for node in &self.nodes {
+            let reset = timeout(RESET_TIMEOUT, target.reset(&node.spec)).await;
+            let reset = reset.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            reset.map_err(|cause| ClusterError::Reset {
+                node: node.id().clone(),
+                cause,
+            })?;
+        }
+        let limit = self.startup_limit(ready);
+        let mut tasks = JoinSet::new();
+        for (index, node) in self.nodes.iter().enumerate() {
+            // A node waits only for nodes before it, so the waits cannot form a cycle.
+            let before = self.nodes.iter().take(index);
+            let needed = before.filter(|other| target.starts_after(node.id(), other.id()));
+            let needed: Vec<_> = needed.cloned().collect();
+            if needed.is_empty() {
+                node.start().await?;
+                continue;
+            }
+            let node = Arc::clone(node);
+            tasks.spawn(async move {
+                for other in needed {
+                    node.await_dependency(&other, limit).await?;
+                }
+                node.start().await.map(drop)
+            });
+        }
+        let all_started = async {
+            while let Some(done) = tasks.join_next().await {
+                done.map_err(|panic| ClusterError::Probe(panic.to_string()))??;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            result = all_started => result,
+            () = interrupted => Ok(()),
+        }
+    }
+
+    /// How long a node may take to become ready for the first time: the plan's limit `ready`, and
+    /// the time that Compose services declare. Any node may be waiting for the slowest one.
+    pub(crate) fn startup_limit(&self, ready: Duration) -> Duration {
+        let settings = || self.nodes.iter().map(|node| &node.settings);
+        let allowance = settings().map(|it| it.startup_allowance()).max();
+        let limit = ready.saturating_add(allowance.unwrap_or_default().min(ALLOWANCE_MAX));
+        // The back-off doubles, so a restart may come after twice the time at which it could succeed.
+        let has_restarts = settings().any(|it| it.restart != RestartPolicy::Never);
+        limit.saturating_mul(1 + u32::from(has_restarts))
+    }
+
+    /// Marks what the nodes have written so far as synced. Setup scripts rarely sync, and a real
+    /// machine writes their files back long before its first power failure.
+    ///
+    /// Must be called before clients connect. No operation has been acknowledged then, so this
+    /// cannot hide the loss of one.
+    pub(crate) fn sync_setup(&self) {
+        let disks = self.nodes.iter().filter_map(|node| node.disk.as_ref().ok());
+        disks.for_each(|disk| disk.settle());
+    }
+
+    /// Shortens the back-off of restarts, since all faults are healed. Returns how long nodes may
+    /// take to recover: the plan's limit, and the start period that health checks declare.
+    pub(crate) fn begin_settling(&self, recovery: Duration) -> Duration {
+        self.context.phase.send_replace(ClusterPhase::Settling);
+        let checks = self
+            .nodes
+            .iter()
+            .filter_map(|it| it.settings.health_check());
+        let start_period = checks.map(|check| check.start_period).max();
+        recovery.saturating_add(start_period.unwrap_or_default().min(ALLOWANCE_MAX))
+    }
+
+    /// Waits until each of `nodes` answers a fresh probe as ready, or has completed. An answer from
+    /// another process at the node's address does not count. Fails if a node dies.
+    ///
+    /// # Errors
+    /// The first node that died or cannot become ready, or all nodes that are not ready in time.
+    pub async fn wait_ready(&self, nodes: &[NodeId], within: Duration) -> Result<(), ClusterError> {
+        let confirm = |node: Arc<ClusterNode>| async move { node.confirm_ready().await };
+        self.wait_for_each(nodes, within, confirm).await
+    }
+
+    /// The longest time for which a restarted service must run to count as stable.
+    pub(crate) fn longest_probation(&self) -> Duration {
+        let probations = (self.nodes.iter()).map(|node| node.status.borrow().past.probation);
+        probations.max().unwrap_or_default()
+    }
+
+    /// Waits until each Compose service that was restarted stays up.
+    pub(crate) async fn wait_stable(&self, within: Duration) -> Result<(), ClusterError> {
+        let confirm = |node: Arc<ClusterNode>| async move { node.confirm_stable().await };
+        self.wait_for_each(self.ids(), within, confirm).await
+    }
+
+    async fn wait_for_each<W>(
+        &self,
+        nodes: &[NodeId],
+        within: Duration,
+        confirm: impl Fn(Arc<ClusterNode>) -> W,
+    ) -> Result<(), ClusterError>
+    where
+        W: Future<Output = Result<(), ClusterError>> + Send + 'static,
+    {
+        let mut waiting = BTreeSet::new();
+        let mut tasks = JoinSet::new();
+        for id in nodes {
+            let node = self.find_node(id).map_err(ClusterError::UnknownNode)?;
+            let (confirmed, id) = (confirm(Arc::clone(node)), id.clone());
+            waiting.insert(id.clone());
+            tasks.spawn(async move { confirmed.await.map(|()| id) });
+        }
+        let all_ready = async {
+            while let Some(done) = tasks.join_next().await {
+                let id = done.map_err(|panic| ClusterError::Probe(panic.to_string()))??;
+                waiting.remove(&id);
+            }
+            Ok(())
+        };
+        match timeout(within, all_ready).await {
+            Ok(result) => result,
+            Err(_) => Err(ClusterError::NotReady {
+                within,
+                nodes: self
+                    .nodes
+                    .iter()
+                    .filter(|node| waiting.contains(node.id()))
+                    .map(|node| node.describe_unready())
+                    .collect(),
+            }),
+        }
+    }
+}
+
+impl ClusterNode {
+    /// Waits until `other` meets the condition on which this node depends. `limit` counts from the
+    /// start of `other`, whose own waits are limited in the same way.
+    async fn await_dependency(&self, other: &Self, limit: Duration) -> Result<(), ClusterError> {
+        let declared = group_of(other.id()).and_then(|name| self.settings.dependencies.get(name));
+        let dependency: ServiceDependency = declared.copied().unwrap_or_default();
+        let mut status = other.status.subscribe();
+        let _ = status.wait_for(|status| status.past.starts > 0).await;
+        let within = match (dependency.condition, other.settings.health_check()) {
+            (StartCondition::Started, _) => return Ok(()),
+            (StartCondition::Healthy, Some(check)) if dependency.is_optional => {
+                check.time_until_unhealthy().saturating_add(check.interval)
+            }
+            _ => limit,
+        };
+        // A service that others await to complete never becomes ready, so this waits for its exit.
+        let result = timeout(within, other.confirm_ready()).await;
+        let result = result.unwrap_or_else(|_| {
+            let mut unready = other.describe_unready();
+            unready.detail = format!("{} waits for it; {}", self.id(), unready.detail);
+            let nodes = vec![unready];
+            Err(ClusterError::NotReady { within, nodes })
+        });
+        match result {
+            Err(error) if dependency.is_optional => {
+                tracing::warn!("{} starts without its dependency: {error}", self.id());
+                Ok(())
+            }
+            result => result,
+        }
+    }
+}
