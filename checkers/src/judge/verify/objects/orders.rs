@@ -1,6 +1,6 @@
 //! An exhaustive search over the orders of a few calls.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use tribunal_results::Assumptions;
 
@@ -9,6 +9,8 @@ use crate::judge::verify::VerificationError;
 
 /// The maximum number of states that the search visits before it gives up.
 const VISITS_MAX: usize = 200_000;
+/// The maximum number of earlier states with which the search compares a new one.
+const COMPARED_MAX: usize = 64;
 
 /// One of the anomaly's calls. Its effects must be applied in order.
 struct RequiredCall<'a> {
@@ -95,13 +97,23 @@ impl<'a> ObjectOrderSearch<'a> {
         };
         // Depth-first search with memoized states (Wing & Gong 1993; Lowe 2017).
         let mut seen = HashSet::from([start.clone()]);
+        let mut uses: HashMap<_, Vec<Vec<usize>>> = HashMap::new();
         let mut work = vec![start];
         while let Some(current) = work.pop() {
             let Some(due) = self.next_deadline(&current) else {
                 return Ok(true);
             };
             for next in self.successor_states(&current, due) {
-                if seen.insert(next.clone()) {
+                // Unused optional effects never hurt. So a state can be skipped if another one with
+                // the same progress and value has used no effect more often.
+                let earlier = uses.entry((next.done.clone(), next.state.clone()));
+                let earlier = earlier.or_default();
+                let uses_fewer =
+                    |used: &Vec<usize>| used.iter().zip(&next.used).all(|(a, b)| a <= b);
+                if !earlier.iter().any(uses_fewer) && seen.insert(next.clone()) {
+                    if earlier.len() < COMPARED_MAX {
+                        earlier.push(next.used.clone());
+                    }
                     work.push(next);
                 }
             }
