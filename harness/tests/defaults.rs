@@ -16,8 +16,9 @@ fn pass(run: &Run, runs: &[String]) {
 }
 
 /// Reference systems that understand the operations of these workloads, and promise less than they ask.
-const PROMISES_LESS: [(&str, &[&str]); 4] = [
+const PROMISES_LESS: [(&str, &[&str]); 5] = [
     ("cache", &["register", "causal", "convergence"]),
+    ("causal-kv", &["register"]),
     ("eventual-kv", &["register", "counter", "causal"]),
     ("lock-quorum", &["lock", "fenced-mutex"]),
     ("lock-ring", &["lock"]),

@@ -193,7 +193,7 @@ fn what_is_eventual_may_go_back_until_all_is_settled() {
 fn answers_that_are_refused_are_told_with_one_of_them() {
     let wrong = test("txn-list-append", "misnames", &[]);
     assert_eq!(wrong.code, Some(3), "{}", wrong.text);
-    let told = "× bad-answer: [\"append\",";
+    let told = "× bad-answer: got [\"append\",";
     assert!(wrong.text.contains(told), "{}", wrong.text);
     assert!(
         wrong.text.contains("as the answer to [\"r\","),

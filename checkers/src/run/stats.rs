@@ -130,8 +130,7 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
         let (Outcome::Fail(reason) | Outcome::Info(reason)) = &call.outcome else {
             return None;
         };
-        let is_unparsable = [BAD_ANSWER, ADAPTER_PROTOCOL].contains(&&*reason.code);
-        (is_unparsable && !overlaps_fault(call)).then_some((call, reason))
+        (is_unparsable(call) && !overlaps_fault(call)).then_some((call, reason))
     });
     let (call, reason) = unexplained.next()?;
     let answers = explain::pluralize(1 + unexplained.count(), "unparsable answer");
@@ -141,6 +140,12 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
         operation = call.operation,
         time = explain::format_seconds(call.invoked.time),
     ))
+}
+
+/// Whether a call got an answer that the client could not parse.
+pub(super) fn is_unparsable(call: &Call) -> bool {
+    matches!(&call.outcome, Outcome::Fail(reason) | Outcome::Info(reason)
+        if [BAD_ANSWER, ADAPTER_PROTOCOL].contains(&&*reason.code))
 }
 
 /// Maps each error code to its number of occurrences and to the first error with that code.

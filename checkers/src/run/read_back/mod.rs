@@ -15,6 +15,7 @@ use self::final_reads::{
     FinalRead, FinalReads, exceeds_recovery_limit, group_by_node, no_final_reads_verdict,
 };
 pub use self::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
+use super::stats::is_unparsable;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
@@ -74,6 +75,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             continue;
         };
         counts.failing += 1;
+        // The system did answer, so the client may be to blame. `stats` keeps such a run from passing.
+        if failures.last().is_some_and(|(call, _)| is_unparsable(call)) {
+            continue;
+        }
         if exceeds_recovery_limit(record, anomaly.span) {
             unreadable.push(anomaly);
         } else if failures.len() > 1 {
