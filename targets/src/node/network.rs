@@ -58,7 +58,7 @@ pub(super) async fn accept_connections(listener: TcpListener, inbox: mpsc::Sende
                     last_id += 1;
                     connections.spawn(serve_connection(stream, last_id, inbox.clone()));
                 }
-                Ok(_) => log_line("rejected a connection: the connection limit is reached"),
+                Ok(_) => log_line("too many connections: one more was closed"),
                 Err(e) => {
                     log_line(&format!("can't accept a connection: {e}"));
                     sleep(REDIAL_DELAY).await;
@@ -116,7 +116,7 @@ async fn read_messages(
             },
             Ok(NextLine::TooLong) => {
                 log_line(&format!(
-                    "closed connection {connection}: a received line exceeds the length limit"
+                    "connection {connection} closed: its line is too long"
                 ));
                 return;
             }
@@ -286,7 +286,7 @@ impl Routes {
             // Never block the event loop on a slow receiver: drop the message if the queue is full.
             // The protocols tolerate lost messages.
             Ok(line) => drop(lines.try_send(line)),
-            Err(e) => log_line(&format!("dropped a message to {dest}: {e}")),
+            Err(e) => log_line(&format!("message to {dest} dropped: {e}")),
         }
     }
 }

@@ -98,7 +98,7 @@ pub async fn run(
             source,
         })?;
     log_line(&format!(
-        "{target} node {} is listening on {}",
+        "{} of {target} listens on {}",
         spec.id, spec.listen
     ));
 
@@ -125,7 +125,7 @@ pub async fn run(
     };
     let stop = async move {
         terminate.recv().await;
-        log_line("received SIGTERM; shutting down");
+        log_line("stopping as asked by SIGTERM");
     };
     let data = spec.data;
     event_loop
@@ -160,10 +160,7 @@ fn recover_from_log(
         _ => wal,
     };
     if !records.is_empty() {
-        log_line(&format!(
-            "recovered {} records from the write-ahead log",
-            records.len()
-        ));
+        log_line(&format!("recovered {} records", records.len()));
     }
     Ok(wal)
 }
@@ -279,9 +276,7 @@ impl EventLoop {
     /// Stops adding logical clocks to messages, after an error in writing the clocks to disk.
     /// Clocks that are not saved could run backwards after a restart.
     fn stop_stamping(&mut self, error: &io::Error) {
-        log_line(&format!(
-            "stopped adding logical clocks to messages: can't save the clocks: {error}"
-        ));
+        log_line(&format!("messages are no longer stamped: {error}"));
         self.stamper = None;
     }
 

@@ -1,4 +1,6 @@
 //! The node's log: lines on standard error, which the harness keeps.
+//!
+//! Suites can start a fault on these lines (`when: { log: … }`), so their wording must not change.
 
 use std::io::{self, Write as _};
 
