@@ -256,9 +256,16 @@ impl ClusterNode {
 
     /// Kills all processes of the node, and returns their ids.
     fn kill_process_tree(&self, group: u32) -> BTreeSet<u32> {
-        let family = self.process_tree(group);
+        let mut family = self.process_tree(group);
         kill_group(group);
-        family.iter().copied().for_each(kill_process);
+        for &pid in &family {
+            // If the process leads a group, this also kills what it has forked since the scan.
+            kill_group(pid);
+            kill_process(pid);
+        }
+        let forked = self.process_tree(group);
+        forked.difference(&family).copied().for_each(kill_process);
+        family.extend(forked);
         family
     }
 
