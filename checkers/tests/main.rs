@@ -48,6 +48,7 @@ mod permit_oracle;
 mod phantoms;
 mod proofs;
 mod random;
+mod recovery;
 mod replica_model;
 mod serializable;
 #[path = "lock_model/service.rs"]

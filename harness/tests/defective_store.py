@@ -16,9 +16,12 @@ host, port, defect = sys.argv[1:]
 READS = ("read", "members", "count", "balances", "poll", "list-committed-offsets", "inspect", "echo", "subscribe", "receive")
 IDLE_SECONDS = 0.7
 EVERY = 7
+LATE_SECONDS = 12
+# These kinds recover late, as do reads, so that every workload has one.
+LATE_KINDS = ("release", "release-permits", "dequeue", "generate")
 
 is_restart = os.path.exists("state")
-last_used, count = {}, 0
+last_used, count, started = {}, 0, time.monotonic()
 if is_restart and defect != "restart-loses-all":
     with open("state", "rb") as file:
         saved, last_used = pickle.load(file)
@@ -64,6 +67,10 @@ def perform(f, key, value):
     if any(key in damaged for key in keys):
         return {"type": "info" if is_write else "fail", "error": "corrupt file"}
     now = time.monotonic()
+    if is_restart and defect == "restart-read-only" and is_write:
+        return {"type": "info", "error": "read-only file system"}
+    if is_restart and defect == "late-reads" and (not is_write or f in LATE_KINDS) and now - started < LATE_SECONDS:
+        return {"type": "fail", "error": "index is loading"}
     for name in keys:
         if defect == "idle-keys-vanish" and now - last_used.get(name, now) > IDLE_SECONDS:
             for family in ("object", "log", "bank", "lock"):

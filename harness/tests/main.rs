@@ -78,6 +78,7 @@ mod own_machine;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod posix;
 mod prove;
+mod recovery;
 mod replay;
 mod reports;
 #[cfg(target_os = "linux")]

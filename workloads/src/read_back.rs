@@ -10,10 +10,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tribunal_checkers::run::read_back::{ReadAttempt, ReadBackGoal, WriteLedger};
 use tribunal_results::Nanos;
 
-use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
+use crate::generator::{Any, Completion, Generator, GeneratorContext, Offer, Proposal, Seed};
+use crate::workload::retry_until_ok;
 
 /// Maximum number of objects to read. If there are more, an evenly spaced sample is read.
 pub const OBJECTS_MAX: usize = 10_000;
+/// How many registers are read before the workload may overwrite them.
+const RECENT_REGISTERS: usize = 16;
 /// The pause before the first retry. It doubles up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE: Nanos = 50_000_000;
 const RETRY_PAUSE_MAX: Nanos = 800_000_000;
@@ -30,6 +33,8 @@ const SLOW_FAILURES_MAX: u32 = 4;
 #[derive(Debug)]
 pub struct ReadBackTracker {
     ledger: WriteLedger,
+    /// Numbers the operations, so that the ledger knows which writes came last.
+    completions: u64,
     is_final: bool,
     /// The (object, node) pairs that need no read-back, because the workload's own final reads
     /// already satisfied the [`ReadBackGoal`].
@@ -41,6 +46,7 @@ impl ReadBackTracker {
     pub fn new(goal: ReadBackGoal) -> Self {
         Self {
             ledger: WriteLedger::new(goal),
+            completions: 0,
             is_final: false,
             complete: BTreeSet::new(),
         }
@@ -55,11 +61,10 @@ impl ReadBackTracker {
     /// Records an operation that completed at the node with this index.
     pub fn observe(&mut self, node: usize, completion: &Completion<'_>) {
         let (operation, outcome) = (completion.operation, completion.outcome);
-        // Pass a dummy operation id. Only the checkers need real ids, to name individual writes in
-        // their reports.
+        self.completions += 1;
         if self
             .ledger
-            .record(0, completion.process, operation, outcome)
+            .record(self.completions, completion.process, operation, outcome)
         {
             // A new write may make earlier reads outdated.
             self.complete.clear();
@@ -72,6 +77,25 @@ impl ReadBackTracker {
                 }
             }
         }
+    }
+
+    /// Returns a generator that reads the registers that were written last. If a fault has lost those
+    /// writes, further ones would hide it.
+    pub fn read_recent_registers(&self) -> impl Generator + use<> {
+        let mut registers: Vec<_> = self
+            .ledger
+            .objects()
+            .iter()
+            .filter(|object| object.is_register())
+            .collect();
+        registers.sort_unstable_by_key(|register| register.last_write());
+        let recent = registers.iter().rev().take(RECENT_REGISTERS);
+        Any::new(
+            Seed::new(0),
+            recent
+                .map(|register| retry_until_ok(register.read(0)))
+                .collect(),
+        )
     }
 
     /// Returns a generator of the reads that are still needed, in a cluster of `node_count` nodes.
@@ -201,6 +225,7 @@ impl ReadBackGenerator {
     pub fn again(self) -> Self {
         let tracker = ReadBackTracker {
             ledger: self.ledger,
+            completions: 0,
             is_final: true,
             complete: BTreeSet::new(),
         };

@@ -42,8 +42,8 @@ pub struct SystemFacts {
     pub names: ObjectNames,
     /// The names of the test commands that the tested project provides, if clients run such commands.
     pub test_commands: Vec<String>,
-    /// How long the main phase may continue after its time limit, if the system is slower than in the
-    /// run that is replayed. The workload's operations do not depend on this.
+    /// How long the main phase may continue after its time limit, while the system recovers or if it
+    /// is slower than in the run that is replayed. The workload's operations do not depend on this.
     pub overtime_max: Nanos,
 }
 
@@ -251,6 +251,12 @@ pub trait Workload: Send + Sync {
         0
     }
 
+    /// How long the system's background work may stand still, in nanoseconds, given the run's limit for
+    /// `recovery`. `None` if all work is done before an operation returns.
+    fn catch_up_time(&self, _options: &Json, _recovery: Nanos) -> Option<Nanos> {
+        None
+    }
+
     /// Returns what the read-back must verify on a cluster of this many nodes. The read-back reads
     /// all written objects after the workload's own final operations. The default, `None`, disables
     /// it.
@@ -329,6 +335,10 @@ pub(crate) trait TypedWorkload: Send + Sync {
         0
     }
 
+    fn catch_up_time(_options: &Self::Options, _recovery: Nanos) -> Option<Nanos> {
+        None
+    }
+
     fn read_back(_assumptions: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
         Some(ReadBackGoal::Readable)
     }
@@ -396,6 +406,10 @@ impl<L: TypedWorkload> Workload for L {
 
     fn moves_after(&self, options: &Json) -> Option<u64> {
         L::moves_after(&decode(options).ok()?)
+    }
+
+    fn catch_up_time(&self, options: &Json, recovery: Nanos) -> Option<Nanos> {
+        L::catch_up_time(&decode(options).ok()?, recovery).filter(|time| *time > 0)
     }
 
     fn extra_finale_time(&self, options: &Json) -> Nanos {

@@ -36,10 +36,7 @@ fn overtime_only_appends_operations() {
             !planned.is_empty() && longer.starts_with(&planned),
             "{name}"
         );
-        // Locks are not acquired after the planned end.
-        if !["lock", "mutex", "fenced-mutex"].contains(&name) {
-            let last = longer.last().unwrap().0;
-            assert!(last > TIME * 3 / 2, "{name} ends at {last}");
-        }
+        let last = longer.last().unwrap().0;
+        assert!(last > TIME * 3 / 2, "{name} ends at {last}");
     }
 }

@@ -1,13 +1,46 @@
-//! `recovery`: after all faults, every node becomes ready, and operations are acknowledged again.
+//! `recovery`: after each fault, every node becomes ready, and what worked before works again.
+//!
+//! The system is judged only in *quiet periods*, when no fault is active and all nodes are ready:
+//!
+//! ```text
+//!            quiet   kill  restart            quiet                 pause   quiet
+//!         ─────────┤█████░░░░░░░├─────────────────────────────────┤██████├────────
+//!  read    ✓ ✓ ✓ ✓   ✗  ✗   ✗     ✓  ✓  ✓  ✓  ✓  ✓  ✓  ✓  ✓  ✓  ✓    ✗      ✓  ✓
+//!  write    ✓ ✓ ✓     ✗   ✗        ✗  ✗  ✗  ✗  ✗  ✗  ✗  ✗  ✗  ✗       ✗      ✓  ✓
+//!                                  └─ longer than `recovery` ─┘
+//! ```
+//!
+//! | module | what it does |
+//! |---|---|
+//! | this one | the verdict; nodes that stay unready, and systems that answer nothing |
+//! | `tracker` | follows a history, during the run or after it |
+//! | `periods` | quiet periods, and stalls of the machine |
+//! | `attempt`, `streak`, `operations` | one call; a series of calls; one kind of operation at all nodes |
+//! | `background` | eventual counters, queues, logs and feeds |
+//! | `policy`, `outage` | what is demanded, and what was found |
+
+mod attempt;
+mod background;
+mod operations;
+mod outage;
+mod periods;
+mod policy;
+mod streak;
+mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::{
-    Anomaly, Call, History, Nanos, NodeEvent, NodeId, NodeState, OperationKind, Outcome, RunRecord,
-    Verdict,
+    Anomaly, Call, History, Nanos, NodeEvent, NodeId, NodeState, OperationKind, Outcome, Reason,
+    RunRecord, Verdict,
 };
 
+pub use self::operations::Waiter;
+use self::outage::{NOT_SERVING, Outage};
+use self::periods::QuietPeriod;
+pub use self::policy::RecoveryPolicy;
+pub use self::tracker::ProgressTracker;
 use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -17,10 +50,10 @@ earlier_names!(run::recovery);
 
 define_checker! {
     RecoveryChecker, "recovery";
-    about: "after all faults are healed, every node becomes ready and operations are acknowledged \
-        (liveness)",
-    anomalies: &["not-recovered", "not-serving"],
-    blind_to: "whether a node that did not recover in time would recover later",
+    about: "after each fault, every node becomes ready, and each kind of operation and background \
+        work succeeds again (liveness)",
+    anomalies: &["not-recovered", NOT_SERVING, Reason::NEVER_RETURNED],
+    blind_to: "whether the system would recover later, and operations that only fail more often than before",
     check: check_record,
 }
 
@@ -28,17 +61,46 @@ define_checker! {
 /// all nodes were ready, the anomaly also says when the next operation began.
 const IDLE_MENTION_MIN: Nanos = 100_000_000;
 
+/// The most anomalies that a verdict lists.
+const LISTED_MAX: usize = 8;
+
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
+    check_with_policy(
+        record,
+        &RecoveryPolicy::new(record.recovery.unwrap_or(Nanos::MAX)),
+    )
+}
+
+/// Judges a record like [`RecoveryChecker`], with the demands of its suite.
+pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict {
     let history = &record.history;
-    let late = find_late_recoveries(history, record.recovery);
-    let (excused, late): (Vec<LateRecovery>, Vec<LateRecovery>) = late
-        .into_iter()
-        .partition(|late| late.is_caused_by_stall(history, record.recovery));
-    if !late.is_empty() {
-        let total = late.len() as u64;
-        let anomalies = late.into_iter().map(|late| late.anomaly).collect();
+    let tracker = ProgressTracker::from_history(history, policy.clone());
+    let (mut excused, late): (Vec<LateRecovery>, Vec<LateRecovery>) =
+        find_late_recoveries(history, &tracker.periods, policy)
+            .into_iter()
+            .partition(|late| late.is_caused_by_stall(history, record.recovery));
+    let mut anomalies: Vec<Anomaly> = late.into_iter().map(|late| late.anomaly).collect();
+    // If the system answered nothing, there is no need to list each kind of operation.
+    let silences: Vec<_> = anomalies.iter().map(|anomaly| anomaly.span).collect();
+    let is_repeated = |outage: &Outage| {
+        outage.anomaly == NOT_SERVING
+            && silences
+                .iter()
+                .any(|(from, to)| (*from..*to).contains(&outage.span.0))
+    };
+    let outages = tracker
+        .outages
+        .iter()
+        .filter(|outage| outage.is_violation(&tracker.stalls) && !is_repeated(outage));
+    anomalies.extend(outages.map(Outage::to_anomaly));
+    if !anomalies.is_empty() {
+        let total = anomalies.len() as u64;
+        anomalies.truncate(LISTED_MAX);
         return Verdict::invalid(NAME, anomalies, total);
     }
+    // Earlier periods leave the verdict open only if an operation did not recover in them.
+    let healed = last_heal_time(history).flatten().unwrap_or(0);
+    excused.retain(|late| late.since >= healed);
     if let Some(first) = excused.first() {
         return Verdict::unknown(NAME, "machine-stood-still", first.describe_stall(history));
     }
@@ -61,11 +123,46 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if let Some(reason) = describe_final_outage(history, &last, record.recovery) {
         return Verdict::unknown(NAME, "not-answering", reason);
     }
-    let verdict = Verdict::valid(NAME, "every node was ready after all faults were healed");
-    match all_ready_time(history).and_then(|from| time_to_first_answer(history, from)) {
+    if let Some(outage) = tracker.outages.iter().find(|outage| !outage.has_recovered) {
+        return undecided_verdict(outage);
+    }
+    let verdict = Verdict::valid(NAME, describe_recovery(policy, &tracker.unconfirmed));
+    let last_calls = all_ready_time(history).map(|from| calls_between(history, from, Nanos::MAX));
+    match last_calls.and_then(|calls| time_to_first_answer(calls.iter(), Nanos::MAX)) {
         Some(latency) => verdict.figure("first-answer-ms", latency / 1_000_000),
         None => verdict,
     }
+}
+
+fn describe_recovery(policy: &RecoveryPolicy, unconfirmed: &[String]) -> String {
+    let ready = "every node was ready after all faults were healed";
+    match unconfirmed {
+        _ if !policy.demands_progress => ready.to_owned(),
+        [] => format!("{ready}, and every kind of operation was answered"),
+        kinds => format!(
+            "{ready}; invoked too rarely since then to be judged: {}",
+            kinds.join(", ")
+        ),
+    }
+}
+
+/// The verdict on an outage that neither ended nor is proven to exceed its limit.
+fn undecided_verdict(outage: &Outage) -> Verdict {
+    let (code, doubt) = match outage.proven {
+        Some((from, to)) if to.saturating_sub(from) >= outage.limit => (
+            "machine-stood-still",
+            "this machine stalled or was busy meanwhile; run the test on one whose disk and CPU are not busy",
+        ),
+        _ if !outage.period.follows_fault() => ("not-answering", "recovery cannot be judged"),
+        _ if outage.duration() < outage.limit => {
+            ("not-answering", "the workload ended before the limit")
+        }
+        _ => (
+            "not-answering",
+            "it was not tried often enough at every node; use more clients or a higher rate",
+        ),
+    };
+    Verdict::unknown(NAME, code, format!("{}; {doubt}", outage.describe()))
 }
 
 /// A node or system that did not recover in time.
@@ -102,8 +199,12 @@ impl LateRecovery {
 }
 
 /// Finds the nodes that did not become ready again. If all nodes did, checks instead whether the
-/// system acknowledged an operation within `limit`.
-fn find_late_recoveries(history: &History, limit: Option<Nanos>) -> Vec<LateRecovery> {
+/// system acknowledged any operation in time, in each quiet period.
+fn find_late_recoveries(
+    history: &History,
+    periods: &[QuietPeriod],
+    policy: &RecoveryPolicy,
+) -> Vec<LateRecovery> {
     let events = history.node_events();
     let healed = last_heal_time(history).flatten().unwrap_or(0);
     let late: Vec<LateRecovery> = events
@@ -117,10 +218,16 @@ fn find_late_recoveries(history: &History, limit: Option<Nanos>) -> Vec<LateReco
         .collect();
     // If a node has not recovered or has exited, the system is not expected to answer operations.
     let are_all_up = late.is_empty() && !events.iter().any(|(_, e)| e.state == NodeState::Died);
-    match limit.filter(|_| are_all_up) {
-        Some(limit) => find_not_serving(history, limit).into_iter().collect(),
-        None => late,
+    if !are_all_up {
+        return late;
     }
+    let is_judged = |period: &&QuietPeriod| {
+        period.follows_fault() && (policy.demands_progress || period.end.is_none())
+    };
+    let judged = periods.iter().filter(is_judged);
+    judged
+        .filter_map(|period| find_not_serving(history, period, policy))
+        .collect()
 }
 
 /// The time at which the last fault was healed. The result is `Some(None)` if there were no faults,
@@ -144,23 +251,41 @@ pub(super) fn all_ready_time(history: &History) -> Option<Nanos> {
     Some(healed.max(ready.unwrap_or(0)))
 }
 
-/// The time from the first invocation after `from` to the first answer to such a call. Idle time
-/// before that is excluded, because some workloads pause to let replicas converge.
-fn time_to_first_answer(history: &History, from: Nanos) -> Option<Nanos> {
-    let requests = history
-        .calls()
-        .iter()
-        .filter(|call| call.invoked.time >= from);
-    let since = requests.clone().map(|call| call.invoked.time).min()?;
-    let answers = requests.filter(|call| is_served(&call.outcome));
-    let first = answers
-        .filter_map(|call| Some(call.completed?.time))
-        .min()?;
-    Some(first - since)
+/// The calls that were invoked from `from` on, and before `to`.
+fn calls_between(history: &History, from: Nanos, to: Nanos) -> &[Call] {
+    let calls = history.calls();
+    let [first, end] =
+        [from, to].map(|time| calls.partition_point(|call| call.invoked.time < time));
+    calls.get(first..end).unwrap_or_default()
+}
+
+/// When a call ended, without the time beyond its `timeout`, which its client needed to start.
+fn end_within_timeout(call: &Call, timeout: Nanos) -> Option<Nanos> {
+    Some(
+        call.completed?
+            .time
+            .min(call.invoked.time.saturating_add(timeout)),
+    )
+}
+
+/// The time from the first invocation to the first answer. Idle time before that is excluded, because
+/// some workloads pause to let replicas converge.
+fn time_to_first_answer<'h>(
+    calls: impl Iterator<Item = &'h Call> + Clone,
+    timeout: Nanos,
+) -> Option<Nanos> {
+    let since = calls.clone().next()?.invoked.time;
+    let answers = calls.filter(|call| is_served(&call.outcome));
+    Some(
+        answers
+            .filter_map(|call| end_within_timeout(call, timeout))
+            .min()?
+            - since,
+    )
 }
 
 /// Whether it would indicate an outage if this call were not acknowledged. That is not so for an
-/// unsupported operation, which was never sent, or for a request for a busy lock, which a crashed
+/// operation that was never sent, or for a request for a busy lock, which a crashed
 /// client may still hold.
 fn indicates_outage(call: &Call) -> bool {
     let Outcome::Fail(reason) = &call.outcome else {
@@ -168,43 +293,43 @@ fn indicates_outage(call: &Call) -> bool {
     };
     let tried = call.operation.kind() == OperationKind::TryAcquire;
     let is_busy = tried && (reason.code == "failed" || reason.code.starts_with("status-"));
-    reason.code != "not-supported" && !is_busy
+    !attempt::NOT_SENT.contains(&reason.code.as_str()) && !is_busy
 }
 
-/// Reports a system that acknowledged no new operation within the limit, once all faults were
-/// healed and all nodes were ready.
-fn find_not_serving(history: &History, limit: Nanos) -> Option<LateRecovery> {
-    let from = all_ready_time(history)?;
-    let requests = history
-        .calls()
-        .iter()
-        .filter(|call| call.invoked.time >= from && indicates_outage(call));
-    let end = history.end().map_or(0, |end| end.time);
-    let last = requests
-        .clone()
-        .map(|call| call.completed.map_or(end, |stamp| stamp.time));
-    // The outage is measured until the end of the run, unless clients also made calls that cannot
-    // indicate an outage. In that case, it is measured only until the last call that can.
-    let end = match history.calls().iter().all(indicates_outage) {
-        true => end,
-        false => last.max().unwrap_or(end),
+/// Reports a system that acknowledged no new operation within the limit, from the start of a quiet
+/// period.
+fn find_not_serving(
+    history: &History,
+    period: &QuietPeriod,
+    policy: &RecoveryPolicy,
+) -> Option<LateRecovery> {
+    let (from, limit) = (period.start, policy.limit);
+    let until = period.end.or(history.end().map(|end| end.time))?;
+    let calls = calls_between(history, from, until.saturating_add(1)).iter();
+    // Before the last period, clients may still be waiting for the lease of one that crashed.
+    let is_excused = |call: &Call| {
+        period.end.is_some() && !call.is_ok() && attempt::is_acquisition(call.operation.kind())
     };
-    let since = requests.clone().map(|call| call.invoked.time).min()?;
-    // Malformed responses suggest a bug in the client rather than in the system.
-    let malformed = requests.clone().find_map(|call| match &call.outcome {
-        Outcome::Fail(reason) | Outcome::Info(reason) if reason.code == "bad-answer" => {
-            let chars = reason.text.chars();
-            let text: String = chars.take(explain::ERROR_LENGTH_MAX).collect();
-            Some(format!("; answers were malformed: {text}"))
-        }
-        _ => None,
-    });
-    let requests = requests.count();
-    let latency = time_to_first_answer(history, from);
+    let requests = calls.filter(|call| indicates_outage(call) && !is_excused(call));
+    let since = requests.clone().next()?.invoked.time;
+    let ends = requests
+        .clone()
+        .map(|call| end_within_timeout(call, policy.timeout).unwrap_or(until));
+    let end = ends.max()?.min(until);
+    let latency = time_to_first_answer(requests.clone(), policy.timeout)
+        .filter(|latency| since + latency <= until);
     let waited = latency.unwrap_or(end.saturating_sub(since));
     if waited < limit {
         return None;
     }
+    let failures = requests
+        .clone()
+        .take_while(|call| call.invoked.time < since + waited);
+    // The next fault may have caused the errors of the last calls.
+    let failures = failures.filter(|call| explain::end_time(call) <= until);
+    let last_error =
+        outage::describe_last_error(failures.filter_map(|call| call.outcome.reason()).last());
+    let (requests, fault) = (requests.count(), period.describe_start());
     let within = explain::format_seconds(limit);
     let ready = explain::format_seconds(from);
     // Mention when the next operation began only if clients did not invoke it immediately.
@@ -217,20 +342,19 @@ fn find_not_serving(history: &History, limit: Nanos) -> Option<LateRecovery> {
     };
     let sentence = match latency {
         Some(_) => format!(
-            "all faults were healed and all nodes ready at {ready}{idle}, but the first operation \
-             was acknowledged only {delay} later (limit {within})",
+            "{fault} and all nodes were ready at {ready}{idle}, but the first operation \
+             was acknowledged only {delay} later (limit {within}){last_error}",
             delay = explain::format_seconds(waited),
         ),
         None => format!(
-            "all faults were healed and all nodes ready at {ready}{idle}, but none of {operations} \
-             was acknowledged in the next {duration} (limit {within}){malformed_note}",
+            "{fault} and all nodes were ready at {ready}{idle}, but none of {operations} \
+             was acknowledged in the next {duration} (limit {within}){last_error}",
             operations = explain::pluralize(requests, "operation"),
             duration = explain::format_seconds(waited),
-            malformed_note = malformed.unwrap_or_default(),
         ),
     };
     let anomaly = Anomaly {
-        name: "not-serving".into(),
+        name: NOT_SERVING.into(),
         sentence,
         key: None,
         calls: Vec::new(),

@@ -91,13 +91,36 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if let Some(example) = errors.format_example(BAD_ANSWER) {
         verdict = verdict.figure("bad-answers", example);
     }
-    if let count @ 1.. = errors.count(BAD_ANSWER) + errors.count(ADAPTER_PROTOCOL) {
-        verdict = verdict.figure(
-            CAVEAT,
-            explain::pluralize(count as usize, "unparsable answer"),
-        );
-    }
+    let unparsable = errors.count(BAD_ANSWER) + errors.count(ADAPTER_PROTOCOL);
+    let verdict = add_client_problems(verdict, &record.history, unparsable as usize);
     add_outcome_figures(verdict, counts).figure("operations", total)
+}
+
+/// Mentions unparsable answers and killed adapters. The other checkers allow for their calls, which
+/// are indeterminate.
+fn add_client_problems(mut verdict: Verdict, history: &History, unparsable: usize) -> Verdict {
+    let mut problems = Vec::from_iter(
+        (unparsable > 0).then(|| explain::pluralize(unparsable, "unparsable answer")),
+    );
+    let reasons = history
+        .calls()
+        .iter()
+        .filter_map(|call| call.outcome.reason());
+    if let killed @ 1.. = reasons
+        .filter(|reason| reason.text.ends_with(Reason::ADAPTER_KILLED))
+        .count()
+    {
+        let adapters = explain::pluralize(killed, "adapter");
+        problems.push(format!(
+            "{adapters} had to be killed because a call did not return in time"
+        ));
+        verdict = verdict.figure("adapters-killed", killed as u64);
+    }
+    if problems.is_empty() {
+        verdict
+    } else {
+        verdict.figure(CAVEAT, problems.join("; "))
+    }
 }
 
 fn add_outcome_figures(

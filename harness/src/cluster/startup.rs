@@ -94,10 +94,14 @@ impl Cluster {
         disks.for_each(|disk| disk.settle());
     }
 
-    /// Shortens the back-off of restarts, since all faults are healed. Returns how long nodes may
-    /// take to recover: the plan's limit, and the start period that health checks declare.
-    pub(crate) fn begin_settling(&self, recovery: Duration) -> Duration {
+    /// Shortens the back-off of restarts, since all faults are healed.
+    pub(crate) fn begin_settling(&self) {
         self.context.phase.send_replace(ClusterPhase::Settling);
+    }
+
+    /// How long nodes may take to recover: the plan's limit, and the start period that health checks
+    /// declare.
+    pub(crate) fn recovery_limit(&self, recovery: Duration) -> Duration {
         let checks = self
             .nodes
             .iter()

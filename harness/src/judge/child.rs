@@ -13,7 +13,7 @@ use std::process::{ExitStatus, Stdio};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
-use tribunal_checkers::run::evidence;
+use tribunal_checkers::run::{evidence, recovery};
 use tribunal_checkers::{Budget, Checker, FaultsAndLeaders, custom};
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::journal::Journal;
@@ -84,7 +84,7 @@ impl JudgeMessage {
 /// The names of a plan's checkers, in the order in which they run.
 pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
     let workload = plan.parts.workload(&plan.workload.workload);
-    let workload_checkers = workload.map_or(&[][..], |w| w.judges(&plan.workload.options));
+    let workload_checkers = workload.map_or(&[][..], |w| w.judges(&plan.workload.own_options()));
     let assume = plan.assume();
     // The `wakeup` checker needs the configured waiting time to decide whether a request was woken
     // too late.
@@ -344,6 +344,15 @@ pub(super) fn judge_and_report(
         let mut message = match plan.parts.checker(name) {
             Some(checker) if trust == Trust::Trusted && custom::needs_program(checker) => {
                 run_program(name, dir, plan, &record)
+            }
+            Some(_)
+                if name == "recovery"
+                    && plan.parts.checkers.iter().all(|own| own.name() != name) =>
+            {
+                JudgeMessage::Verdict(Box::new(recovery::check_with_policy(
+                    &record,
+                    &plan.recovery_policy(),
+                )))
             }
             Some(checker) => run_checker(checker, &record, search_budget(&plan.judge)),
             None => JudgeMessage::Error(format!("unknown checker {name}")),

@@ -44,6 +44,8 @@ type WorkerRequest = (usize, u64, Operation);
 struct Worker {
     requests: mpsc::Sender<WorkerRequest>,
     invoked: u64,
+    /// The index and the name of the node that gets the current operation instead of the usual one.
+    detour: Option<(usize, NodeId)>,
     /// The outstanding operation, with its node and process.
     outstanding: Option<(Proposal, Option<NodeId>, u64)>,
 }
@@ -76,6 +78,8 @@ pub struct ClientDriver {
     /// The custom operations that go to other nodes than the clients' own. Each node has its index for
     /// the [`SessionFactory`].
     pub(super) routes: BTreeMap<String, Vec<(usize, NodeId)>>,
+    /// Whether an operation that keeps failing is also tried at nodes that no client sends it to.
+    pub(super) allows_detours: bool,
     /// Observes all completions, if the run reads back what it wrote.
     pub(super) tracker: Option<ReadBackTracker>,
 }
@@ -108,6 +112,7 @@ impl ClientDriver {
             recorder,
             first_node: 0,
             routes: BTreeMap::new(),
+            allows_detours: true,
             tracker: None,
         };
         for thread in 0..count {
@@ -115,6 +120,7 @@ impl ClientDriver {
             clients.workers.push(Worker {
                 requests,
                 invoked: 0,
+                detour: None,
                 outstanding: None,
             });
         }
@@ -227,14 +233,33 @@ impl ClientDriver {
         )
     }
 
-    /// The index and the name of the node that receives a proposed operation.
-    fn destination(&self, proposal: &Proposal) -> (usize, Option<NodeId>) {
-        let route = match &proposal.operation {
+    fn route_of(&self, operation: &Operation) -> Option<&Vec<(usize, NodeId)>> {
+        match operation {
             Operation::Custom { name, .. } => self.routes.get(name),
             _ => None,
+        }
+    }
+
+    /// Another node for the proposed operation, if the leader may have moved there.
+    fn find_detour(&self, proposal: &Proposal) -> Option<(usize, NodeId)> {
+        let monitor = self.recorder.progress().filter(|_| self.allows_detours)?;
+        let node = monitor.find_detour(&proposal.operation)?;
+        let index = match self.route_of(&proposal.operation) {
+            Some(route) => route.iter().find(|(_, routed)| *routed == node)?.0,
+            None => self.nodes.iter().position(|other| *other == node)?,
         };
+        (index != self.destination(proposal).0).then_some((index, node))
+    }
+
+    /// The index and the name of the node that receives a proposed operation.
+    fn destination(&self, proposal: &Proposal) -> (usize, Option<NodeId>) {
+        let detour = self
+            .workers
+            .get(proposal.thread)
+            .and_then(|worker| worker.detour.as_ref());
+        let route = self.route_of(&proposal.operation);
         let routed = route.and_then(|nodes| nodes.get(proposal.thread.checked_rem(nodes.len())?));
-        if let Some((index, node)) = routed {
+        if let Some((index, node)) = detour.or(routed) {
             return (*index, Some(node.clone()));
         }
         let index = self.next_node_index(proposal.thread);
@@ -242,6 +267,14 @@ impl ClientDriver {
     }
 
     async fn invoke_or_hold_back(&mut self, proposal: Proposal, generator: &mut dyn Generator) {
+        if let (Some(detour), Some(worker)) = (
+            self.find_detour(&proposal),
+            self.workers.get_mut(proposal.thread),
+        ) {
+            // A detour is a process of its own, because session guarantees may hold only at one node.
+            worker.detour = Some(detour);
+            self.threads.give_back(proposal.thread, true);
+        }
         let process = self.threads.process(proposal.thread);
         let is_held_back = self.sections.keeps(process, &proposal.operation);
         // A held-back operation is recorded when it is really sent, so that the pause does not
@@ -363,8 +396,14 @@ impl ClientDriver {
             tracker.observe(node_index.unwrap_or_default(), &completion);
         }
         generator.completed(&self.generator_context(now), &completion, &proposal.route);
-        self.threads
-            .give_back(thread, matches!(outcome, Outcome::Info(_)));
+        let detour = self
+            .workers
+            .get_mut(thread)
+            .and_then(|worker| worker.detour.take());
+        self.threads.give_back(
+            thread,
+            detour.is_some() || matches!(outcome, Outcome::Info(_)),
+        );
         if !has_worker {
             let requests = self.spawn_worker(thread, None);
             if let Some(worker) = self.workers.get_mut(thread) {
@@ -385,7 +424,7 @@ impl ClientDriver {
             (self.next_node_index(thread), self.threads.process(thread));
         let open = Arc::clone(&self.open);
         let mut session = open(current_node, process);
-        let report = self.report.clone();
+        let (report, recorder) = (self.report.clone(), Arc::clone(&self.recorder));
         tokio::spawn(async move {
             if let Some(connect_errors) = connect_errors {
                 if let Err(reason) = connect_with_retries(&mut session).await {
@@ -408,7 +447,10 @@ impl ClientDriver {
                     report: report.clone(),
                     outcome: None,
                 };
-                reply.outcome = Some(session.perform(&operation).await);
+                let deadline = recorder
+                    .progress()
+                    .and_then(|monitor| monitor.deadline_of_call(&operation));
+                reply.outcome = Some(session.perform_until(&operation, deadline).await);
             }
         });
         requests

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tribunal_nemesis::schedule::StepTriggers;
 use tribunal_nemesis::{FaultContext, schedule};
 use tribunal_results::run::{RunDir, RunInfo};
@@ -16,12 +16,13 @@ use super::context::{ActiveRun, PhaseTimer, RunContext, RunOutcome};
 use super::critical_sections::CriticalSections;
 use super::directory::{self, DiskReserve};
 use super::drive::ClientDriver;
-use super::finale::{ok_and_total_counts, run_finale};
+use super::finale::{continue_until_recovered, ok_and_total_counts, run_finale};
 use super::leftovers::LeftoverRegister;
 use super::load::{
     build_generators, build_preparation, build_triggers, open_clients, overtime_max, system_facts,
 };
 use super::monitor::{self, FailFastMonitor, NodeMonitors};
+use super::progress::ProgressMonitor;
 use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
 use super::status::StatusDisplay;
 use super::{deterministic, logging, redact};
@@ -38,8 +39,9 @@ use crate::suite::seed;
 /// 2. **start**: `RunResources::start` opens the record and the network, and starts the nodes;
 /// 3. **drive**: `prepare_load` connects the clients, and `drive_clients` invokes operations;
 /// 4. **inject**: `spawn_nemesis` meanwhile injects and heals faults;
-/// 5. **settle**: `heal_and_wait_ready` heals all faults, `run_finale` invokes the final
-///    operations and reads back what was written, and `tear_down` stops everything;
+/// 5. **settle**: `heal_and_wait_ready` heals all faults, `continue_until_recovered` waits for
+///    operations to succeed, `run_finale` invokes the final ones and reads back what was written, and
+///    `tear_down` stops everything;
 /// 6. **judge**: `judge::in_child` runs the checkers on the record, in a child process;
 /// 7. **report**: `write_report` writes the verdict and renders the reports.
 ///
@@ -210,6 +212,7 @@ pub(super) async fn run_load(
     let live_check = live_check.transpose()?;
     let workload = async {
         let (time_is_up, finished) = watch::channel(false);
+        let _recovery_tasks = monitor_recovery(run, system, &triggers, &time_is_up);
         let nemesis = spawn_nemesis(
             plan,
             context,
@@ -239,13 +242,44 @@ pub(super) async fn run_load(
 
     status.phase("settling");
     let settled = heal_and_wait_ready(plan, system, context, &mut stop);
-    if !phases.measure("settle", settled).await? {
+    if phases.measure("settle", settled).await? {
+        let continued =
+            continue_until_recovered(system, clients, &mut *load.generators.main, &mut stop);
+        phases.measure("recovery", continued).await;
+    } else {
         // With a node missing, failed reads prove nothing, so skip the read-back.
         clients.tracker = None;
     }
     let generator = (load.generators.finale, &load.facts);
     let finale = run_finale(plan, system, clients, generator, &mut stop);
     phases.measure("finale", finale).await
+}
+
+/// Makes random faults wait for the system to recover. Dropping the result stops the tasks that
+/// enforce the time limits.
+fn monitor_recovery(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    triggers: &Arc<StepTriggers>,
+    time_is_up: &watch::Sender<bool>,
+) -> JoinSet<()> {
+    let (plan, mut tasks) = (run.plan, JoinSet::new());
+    let monitor = ProgressMonitor::new(plan, *system.recorder.clock(), run.context.stop.clone());
+    system.recorder.track_progress(Arc::clone(&monitor));
+    triggers.await_progress_of(Arc::clone(&monitor) as _);
+    tasks.spawn(monitor.report_late_nodes(Arc::clone(system.cluster), plan.recovery.0));
+    if plan.recovery_policy().demands_returns {
+        // Faults usually last until the last call has ended, but now that call waits for their end.
+        let (time, time_is_up) = (
+            plan.time.0.saturating_add(overtime_max(plan)),
+            time_is_up.clone(),
+        );
+        tasks.spawn(async move {
+            tokio::time::sleep(time).await;
+            time_is_up.send_replace(true);
+        });
+    }
+    tasks
 }
 
 fn start_live_check(dir: &RunDir, status: &StatusDisplay) -> anyhow::Result<LiveCheckProcess> {

@@ -1,10 +1,11 @@
-//! Runs the operations that follow the last heal: the workload's final operations, then a read-back
-//! of everything that it wrote.
+//! Runs the operations that follow the last heal: more of the workload until the system has recovered,
+//! its final operations, and a read-back of everything that it wrote.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tribunal_checkers::run::recovery::Waiter;
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
 use tribunal_workloads::read_back::{ReadBackGenerator, ReadBackTracker};
@@ -29,6 +30,51 @@ const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
 /// restart with a node, so the first read may come too early to see their effect.
 const IDLE_TIME: Duration = Duration::from_millis(1500);
 
+/// The time limit of the reads that precede the continued workload.
+const RECENT_READS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the continued workload checks whether it can end, if no operation completes.
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Continues the workload until each kind of operation has succeeded since the last fault, or has
+/// exceeded its time limit. The final operations cannot show that, since they only read.
+pub(super) async fn continue_until_recovered(
+    system: &RunningSystem<'_>,
+    clients: &mut ClientDriver,
+    generator: &mut dyn Generator,
+    stop: &mut watch::Receiver<bool>,
+) {
+    let is_recovering = |waited| {
+        system
+            .recorder
+            .progress()
+            .is_some_and(|monitor| monitor.is_recovering(Waiter::EndOfLoad, waited))
+    };
+    if !is_recovering(Duration::ZERO) {
+        return;
+    }
+    if let Some(mut reads) = clients
+        .tracker
+        .as_ref()
+        .map(ReadBackTracker::read_recent_registers)
+    {
+        clients
+            .run_for(RECENT_READS_TIMEOUT, &mut reads, stop)
+            .await;
+    }
+    let since = system.stalls.now();
+    let overtime = || {
+        let waited = Duration::from_nanos(system.stalls.now() - since);
+        if is_recovering(waited) {
+            waited + PROGRESS_POLL_INTERVAL
+        } else {
+            Duration::ZERO
+        }
+    };
+    clients
+        .run_for_at_least(Duration::ZERO, overtime, generator, stop)
+        .await;
+}
+
 /// Invokes the workload's final operations, then reads back all writes. If no final operation
 /// succeeds, retries until the recovery time has passed.
 pub(super) async fn run_finale(
@@ -40,9 +86,10 @@ pub(super) async fn run_finale(
 ) -> anyhow::Result<()> {
     let since = system.stalls.now();
     let workload = plan.parts.workload(&plan.workload.workload);
-    let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.options));
+    let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.own_options()));
     let settle = Duration::from_millis(plan.assume().settle_ms);
     let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra);
+    clients.allows_detours = false;
     if let Some(tracker) = &mut clients.tracker {
         tracker.begin_final_phase();
     }
@@ -52,7 +99,7 @@ pub(super) async fn run_finale(
         let (new_ok, new_total) = ok_and_total_counts(system.recorder);
         // Done if an operation succeeded, or if the generator had none.
         let is_done = new_ok > ok || new_total == total;
-        let remaining = system.stalls.left(since, plan.recovery.0);
+        let remaining = system.stalls.left(since, plan.recovery.0 + RECOVERY_MARGIN);
         if is_done || *stop.borrow() || remaining.is_zero() {
             break;
         }

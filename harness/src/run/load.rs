@@ -71,7 +71,7 @@ pub(super) fn open_clients(
         )
     };
     let workload = plan.parts.workload(&plan.workload.workload);
-    let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.options));
+    let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
     let mut clients = ClientDriver::start(
         plan.clients,
         nodes,
@@ -97,7 +97,8 @@ pub(super) fn system_facts(
     let names = key_suffix.map(ObjectNames::ending_in).unwrap_or_default();
     let mut facts = planned_facts(plan, names);
     facts.test_commands = target.test_commands()?;
-    facts.overtime_max = nanos(overtime_max(plan));
+    // The driver ends the main phase, and continues it while the system recovers.
+    facts.overtime_max = u64::MAX;
     Ok(facts)
 }
 
@@ -138,7 +139,11 @@ pub(super) fn build_generators(
     let name = &plan.workload.workload;
     let workload = find_workload(plan)?;
     workload
-        .program_for(&plan.workload.options, &workload_context(plan), system)
+        .program_for(
+            &plan.workload.own_options(),
+            &workload_context(plan),
+            system,
+        )
         .map_err(|e| anyhow::anyhow!("invalid options of workload {name}: {}: {e}", e.path))
 }
 
@@ -148,7 +153,7 @@ pub(super) fn build_preparation(
     plan: &Plan,
     system: &SystemFacts,
 ) -> anyhow::Result<Option<Box<dyn Generator>>> {
-    let options = &plan.workload.options;
+    let options = &plan.workload.own_options();
     Ok(find_workload(plan)?.preparation(options, &workload_context(plan), system))
 }
 

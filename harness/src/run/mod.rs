@@ -16,6 +16,7 @@
 //! | `resources` | opens the record and the network, starts the nodes, and releases them all |
 //! | `network` | links between nodes and clients, and their addresses |
 //! | `load`, [`drive`] | clients and generators; invokes operations and records their completions |
+//! | `progress` | waits until the system works again after a fault |
 //! | `finale` | the operations after all faults are healed |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
 //! | [`recorder`] | timestamps events and writes the history |
@@ -47,6 +48,7 @@ pub mod logging;
 pub mod messages;
 mod monitor;
 mod network;
+mod progress;
 pub mod recorder;
 mod redact;
 mod resources;

@@ -22,6 +22,7 @@ use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
 };
 
+use super::progress::ProgressMonitor;
 use super::{breakpoint, redact};
 use crate::program::clock::RunClock;
 use crate::program::lock;
@@ -46,6 +47,7 @@ pub struct OperationTotals {
 pub struct Recorder {
     clock: RunClock,
     shared: Arc<SharedRecorderState>,
+    progress: OnceLock<Arc<ProgressMonitor>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -107,6 +109,7 @@ impl Recorder {
         Ok(Self {
             clock,
             shared,
+            progress: OnceLock::new(),
             threads: Mutex::new(vec![writer, syncer]),
         })
     }
@@ -119,6 +122,15 @@ impl Recorder {
     /// effect.
     pub fn subscribe(&self, triggers: Arc<StepTriggers>) {
         let _ = self.shared.triggers.set(triggers);
+    }
+
+    /// Passes every event from now on to the monitor. Only the first call has an effect.
+    pub(super) fn track_progress(&self, monitor: Arc<ProgressMonitor>) {
+        let _ = self.progress.set(monitor);
+    }
+
+    pub(super) fn progress(&self) -> Option<&Arc<ProgressMonitor>> {
+        self.progress.get()
     }
 
     pub fn totals(&self) -> &OperationTotals {
@@ -162,6 +174,9 @@ impl Recorder {
             node,
             body,
         };
+        if let Some(monitor) = self.progress() {
+            monitor.observe(&event);
+        }
         if state.error.is_some() {
             return time;
         }

@@ -255,7 +255,8 @@ pub(super) async fn wait_recovered(
     stalls: &StallMonitor,
     recovery: Duration,
 ) -> Result<(), ClusterError> {
-    let within = cluster.begin_settling(recovery);
+    cluster.begin_settling();
+    let within = cluster.recovery_limit(recovery);
     wait_ready(cluster, stalls, within).await?;
     let within = within.saturating_add(cluster.longest_probation());
     let since = stalls.now();

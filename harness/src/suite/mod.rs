@@ -27,7 +27,7 @@
 //! | `resolve` | draft → plan, checked |
 //! | `naming`, [`seed`] | names, selection and seeds |
 //! | `overrides` | options of the command line that replace those of the suite |
-//! | [`plan`], [`topology`] | the fields of a run |
+//! | [`plan`], [`topology`], `liveness` | the fields of a run |
 //! | [`catalogue`] | the names that suites may use |
 //! | `compose` | the Compose project of a plan, without its secrets |
 //! | `versions` | two versions of the system |
@@ -44,6 +44,7 @@ mod environment;
 mod error;
 mod expand;
 pub mod known;
+mod liveness;
 mod load;
 mod locate;
 mod naming;

@@ -7,6 +7,7 @@ use anyhow::anyhow;
 use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value as Json};
+use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
@@ -22,8 +23,10 @@ use tribunal_workloads::ReadBackGoal;
 use tribunal_workloads::custom::CustomOptions;
 
 use super::catalogue::PlanParts;
+use super::liveness::Liveness;
 use super::size::MemoryFormat;
 use super::topology::Topology;
+use crate::program::clock::nanos;
 
 earlier_names!(suite::plan);
 
@@ -67,7 +70,7 @@ pub struct Plan {
     /// How long nodes may take to become ready at the start.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub ready: HumanDuration,
-    /// How long nodes may take to become ready again after all faults are healed.
+    /// How long nodes may take to become ready after a fault, and operations to succeed again.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub recovery: HumanDuration,
     /// `valid`, or the anomalies of which at least one must be found.
@@ -187,6 +190,13 @@ pub struct WorkloadPlan {
     )]
     #[schemars(skip)]
     pub options: Json,
+}
+
+impl WorkloadPlan {
+    /// The options without those that all workloads have.
+    pub(crate) fn own_options(&self) -> Json {
+        Liveness::remove_from(&self.options)
+    }
 }
 
 /// A published finding about a system, which a run reproduces.
@@ -462,7 +472,7 @@ impl Plan {
     /// The options of the workload `custom`; `None` for another workload, or if they are invalid.
     pub(crate) fn custom_options(&self) -> Option<CustomOptions> {
         let is_custom = self.workload.workload == tribunal_workloads::custom::NAME;
-        is_custom.then(|| decode(&self.workload.options).ok())?
+        is_custom.then(|| decode(&self.workload.own_options()).ok())?
     }
 
     /// What checkers may assume about the target and the workload.
@@ -475,13 +485,36 @@ impl Plan {
         };
         self.with_target(|target, options| target.assume(options, &mut assume));
         if let Some(workload) = self.parts.workload(&self.workload.workload) {
-            workload.assume(&self.workload.options, &mut assume);
+            workload.assume(&self.workload.own_options(), &mut assume);
         }
         assume.initial.clone_from(&self.judge.initial);
         // If messages are recorded with logical clocks, every event of a node is recorded, so the
         // clocks are exact.
         assume.clocks_exact |= self.messages;
         assume
+    }
+
+    /// What the system must do after each fault.
+    pub(crate) fn recovery_policy(&self) -> RecoveryPolicy {
+        let liveness = Liveness::parse(&self.workload.options).unwrap_or_default();
+        let workload = self.parts.workload(&self.workload.workload);
+        // Test commands have their own time limits, and their own checker judges their failures.
+        let has_operations = self.workload.workload != "test-template";
+        let mut policy = RecoveryPolicy::new(nanos(self.recovery.0));
+        policy.demands_progress = liveness.progress && has_operations;
+        policy.demands_returns = liveness.calls_return;
+        policy.catch_up = workload.and_then(|workload| {
+            workload.catch_up_time(&self.workload.own_options(), policy.limit)
+        });
+        policy.timeout = nanos(self.timeout.0);
+        policy.has_read_back = self.read_back_goal().is_some();
+        policy.nodes = client_nodes(self);
+        for (operation, group) in self.custom_options().iter().flat_map(CustomOptions::groups) {
+            policy
+                .routes
+                .insert(operation.to_owned(), nodes_of_group(self, group));
+        }
+        policy
     }
 
     /// What the final reads at the end of the run must establish; `None` if the run requires no

@@ -16,6 +16,7 @@ use super::Overrides;
 use super::catalogue::{Catalogue, PlanParts, TargetEntry, WorkloadEntry};
 use super::error::{SuiteProblem, SuiteProblems};
 use super::expand::{self, PlanDraft};
+use super::liveness::Liveness;
 use super::locate::{PathSegment, ValuePath};
 use super::plan::{Plan, client_nodes, node_names};
 
@@ -272,9 +273,11 @@ impl<'a> Resolver<'a> {
         supported: Vec<OperationKind>,
         workload: &WorkloadEntry,
     ) {
-        if let Err(error) =
-            (workload.check)(&plan.workload.options, &workload_context(plan, supported))
-        {
+        let checked = (workload.check)(
+            &plan.workload.own_options(),
+            &workload_context(plan, supported),
+        );
+        if let Err(error) = checked.and(Liveness::parse(&plan.workload.options)) {
             self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
         let faults = plan.nemesis.faults.iter().enumerate();

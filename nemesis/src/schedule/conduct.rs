@@ -237,6 +237,7 @@ impl NemesisRunner {
                 let waiting_since = Instant::now();
                 self.recovering.wait_for_recovery(&self.context).await;
                 let mut recovery = waiting_since.elapsed();
+                self.triggers.wait_for_progress().await;
                 if mix.plan.overlap > 1 && turn.entry.fault.as_aimed().is_some() {
                     // An aimed fault would wait with its nodes claimed, and block the other faults.
                     sleep(std::mem::take(&mut recovery).min(SERVING_TIME_MAX)).await;

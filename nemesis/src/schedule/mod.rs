@@ -35,4 +35,4 @@ pub use conduct::conduct;
 pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check, check_step};
 pub use rehearse::Conditions;
 pub use step::{CUES, FaultPlan, ScheduleStep, StepAction, StepStart, StepTrigger, TriggerEvent};
-pub use triggers::{NemesisChange, StepTriggers};
+pub use triggers::{NemesisChange, ProgressSource, StepTriggers};

@@ -1,14 +1,24 @@
 //! Run-time control of a schedule: fires triggers, suspends faults, and changes the plan.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::plan::NemesisPlan;
 use super::step::{StepStart, StepTrigger, TriggerEvent};
 use super::timeline::Timeline;
+
+/// How often a random fault that is due asks whether the system has recovered.
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Knows whether the system serves its clients again.
+pub trait ProgressSource: std::fmt::Debug + Send + Sync {
+    /// Whether the next random fault should go on waiting, after it has waited for this long.
+    fn delays_next_fault(&self, waited: Duration) -> bool;
+}
 
 /// The run-time state of the triggers of a plan's steps. The harness reports events to it with
 /// [`observe`](Self::observe).
@@ -20,6 +30,7 @@ pub struct StepTriggers {
     armed: Vec<Option<ArmedTrigger>>,
     change: watch::Sender<Option<NemesisChange>>,
     quiet: watch::Sender<QuietPeriod>,
+    progress: OnceLock<Arc<dyn ProgressSource>>,
     pub(super) timeline: Timeline,
 }
 
@@ -78,6 +89,7 @@ impl StepTriggers {
             armed: plan.schedule.iter().map(|step| arm(&step.start)).collect(),
             change: watch::Sender::default(),
             quiet: watch::Sender::default(),
+            progress: OnceLock::new(),
             timeline: Timeline::default(),
         }
     }
@@ -92,6 +104,23 @@ impl StepTriggers {
     /// How much longer than planned the workload should last, as far as is known now.
     pub fn overtime(&self) -> Duration {
         self.timeline.overtime()
+    }
+
+    /// Makes random faults wait until the system has recovered. Only the first call has an effect.
+    pub fn await_progress_of(&self, source: Arc<dyn ProgressSource>) {
+        let _ = self.progress.set(source);
+    }
+
+    /// Waits until the system has recovered, so that the next fault cannot hide or cure what the last
+    /// one broke. Returns at once while another fault is active.
+    pub(super) async fn wait_for_progress(&self) {
+        let Some(source) = self.progress.get() else {
+            return;
+        };
+        let since = Instant::now();
+        while self.quiet.borrow().active_faults == 0 && source.delays_next_fault(since.elapsed()) {
+            sleep(PROGRESS_POLL_INTERVAL).await;
+        }
     }
 
     /// Applies a new seed, and optionally a new plan, to all future faults.

@@ -93,6 +93,12 @@ impl Reason {
     /// with the HTTP status 409. Unlike other failures, a refusal is a result that a model judges.
     pub const REFUSAL: &str = "refusal";
 
+    /// The code of a call that was awaited beyond its timeout, and still did not return.
+    pub const NEVER_RETURNED: &str = "never-returned";
+
+    /// The end of the text of a timeout after which the client's adapter was killed.
+    pub const ADAPTER_KILLED: &str = "the adapter was killed";
+
     /// Creates the reason of a [refusal](Self::REFUSAL), with the application's answer.
     pub fn refusal(answer: &Json) -> Self {
         match answer {

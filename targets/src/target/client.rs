@@ -60,6 +60,11 @@ pub trait Client: Send {
         None
     }
 
+    /// Adds what only the client knows to the reason of an operation that timed out.
+    fn explain_timeout(&self, reason: Reason) -> Reason {
+        reason
+    }
+
     /// Whether the connection can carry another operation. It cannot after a failure or a missing
     /// answer, nor after the node has closed it.
     fn is_usable(&mut self) -> bool {

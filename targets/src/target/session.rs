@@ -1,7 +1,7 @@
 //! A worker's session with its node, which spans a sequence of connections.
 
 use serde_json::Value as Json;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::{Client, ClientSpec, System, Target, unknown};
@@ -57,6 +57,17 @@ impl Session {
     /// Performs an operation and returns its outcome. Takes at most the operation's timeout, plus
     /// the connection timeout if there is no connection yet.
     pub async fn perform(&mut self, operation: &Operation) -> Outcome {
+        self.perform_until(operation, None::<std::future::Ready<()>>)
+            .await
+    }
+
+    /// Like [`perform`](Self::perform). With a `deadline`, the call is awaited beyond its timeout,
+    /// until that future ends.
+    pub async fn perform_until(
+        &mut self,
+        operation: &Operation,
+        deadline: Option<impl Future<Output = ()>>,
+    ) -> Outcome {
         // Taken out of `self`, so that the connection is closed if this future is dropped.
         let mut client = match self.client.take().and_then(keep_if_usable) {
             Some(client) => client,
@@ -70,10 +81,20 @@ impl Session {
             },
         };
         let limit = client.time_for(operation).unwrap_or(self.spec.timeout);
-        let Ok(outcome) = timeout(limit, client.invoke(operation)).await else {
+        let node = &self.spec.node;
+        let expired = async {
+            sleep(limit).await;
+            let Some(deadline) = deadline else {
+                return Reason::new("timeout", format!("no answer from {node} within {limit:?}"));
+            };
+            deadline.await;
+            Reason::new(Reason::NEVER_RETURNED, format!("no answer from {node}"))
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = client.invoke(operation) => outcome,
             // The request may still be in flight. Returning drops the client and its connection.
-            let text = format!("no answer from {} within {limit:?}", self.spec.node);
-            return unknown(operation, Reason::new("timeout", text));
+            reason = expired => return unknown(operation, client.explain_timeout(reason)),
         };
         if let Some(context) = client.context() {
             self.context = Some(context.clone());
@@ -97,15 +118,14 @@ async fn open_with_timeout(
     target: &dyn Target,
     spec: &ClientSpec,
 ) -> Result<Box<dyn Client>, Reason> {
-    timeout(target.opens_within(spec.timeout), target.open(spec))
-        .await
-        .unwrap_or_else(|_| {
-            let text = format!(
-                "{} did not complete the handshake within {:?}",
-                spec.node, spec.timeout
-            );
-            Err(Reason::new("no-connection", text))
-        })
+    let limit = target.opens_within(spec.timeout);
+    timeout(limit, target.open(spec)).await.unwrap_or_else(|_| {
+        let text = format!(
+            "{} did not complete the handshake within {limit:?}",
+            spec.node
+        );
+        Err(Reason::new("no-connection", text))
+    })
 }
 
 fn keep_if_usable(mut client: Box<dyn Client>) -> Option<Box<dyn Client>> {

@@ -36,6 +36,10 @@ impl TypedWorkload for CounterWorkload {
         options.catch_up_nanos()
     }
 
+    fn catch_up_time(options: &Options, _: Nanos) -> Option<Nanos> {
+        Some(options.catch_up_nanos()).filter(|_| !options.may_lose_updates())
+    }
+
     fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let seed = Seed::new(context.seed).named("counter");
         let families = vec![ObjectLoadKind::Counter { falls: true }];

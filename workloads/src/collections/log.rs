@@ -9,7 +9,7 @@ use rand::RngExt;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
-use tribunal_results::{Answer, Assumptions, Operation, OperationKind, Outcome};
+use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome};
 
 use crate::ReadBackGoal;
 use crate::generator::{
@@ -68,6 +68,10 @@ impl TypedWorkload for LogWorkload {
 
     fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
         Some(ReadBackGoal::Visible)
+    }
+
+    fn catch_up_time(_: &Options, recovery: Nanos) -> Option<Nanos> {
+        Some(recovery)
     }
 
     fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {

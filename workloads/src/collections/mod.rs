@@ -2,6 +2,7 @@
 
 pub mod cache;
 pub mod counter;
+mod counter_sums;
 pub mod log;
 pub(crate) mod objects;
 pub(crate) mod queue;

@@ -2,18 +2,15 @@
 //! a time, and finally read all objects at every node. A *turn* is the sequence number of an
 //! operation within its generator.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use tribunal_results::options::OptionError;
-use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
+use tribunal_results::{Assumptions, Nanos, Operation, OperationKind, Scalar};
 
+use super::counter_sums::{CounterSums, RereadLagging, UntilSummedUp, WithSums};
 use crate::generator::{
-    Any, Completion, EachThread, FromFn, Generator, GeneratorContext, Offer, Proposal, Reserve,
-    Seed, Sequence, Stagger, StartDelay, TimeLimit,
+    Any, EachThread, FromFn, Generator, Reserve, Seed, Sequence, Stagger, StartDelay, TimeLimit,
 };
 use crate::skew::KeySkew;
 use crate::workload::{
@@ -111,6 +108,10 @@ impl Options {
         self.eventual
     }
 
+    pub(crate) const fn may_lose_updates(&self) -> bool {
+        self.may_lose_ms.is_some()
+    }
+
     /// How long the final reads may wait for late updates.
     pub(crate) const fn catch_up_nanos(&self) -> Nanos {
         match self.eventual {
@@ -159,14 +160,18 @@ impl ObjectLoad {
         let reads = objects
             .clone()
             .into_read_generator(seed.named("reads"), turns_of(share));
+        let sums = CounterSums::default();
+        let reads: Box<dyn Generator> = match options.catch_up_nanos() {
+            0 => Box::new(reads),
+            _ => Box::new(RereadLagging::new(reads, sums.clone())),
+        };
         let main = Reserve::new(
             seed.named("reserve"),
             vec![(context.clients - readers, Box::new(updates))],
-            Box::new(reads),
+            reads,
         );
         let main = Stagger::new(seed.named("rate"), context.rate, main);
         let main = context.limit_main_phase(main);
-        let sums = CounterSums::default();
         let main = WithSums {
             child: main,
             sums: sums.clone(),
@@ -341,129 +346,4 @@ const fn unique_value(turn: u64) -> Scalar {
 
 pub(crate) fn supports_operation(context: &LoadContext<'_>, kind: OperationKind) -> bool {
     context.available.contains(&kind)
-}
-
-/// The pause between two reads of a counter that has not caught up.
-const READ_PAUSE: Nanos = 500_000_000;
-
-/// How many consecutive reads of a counter must include all acknowledged increments before the
-/// counter is considered up to date.
-const MATCHING_READS_NEEDED: u32 = 2;
-
-/// The range of values that a counter may have. It is a range because an indeterminate increment
-/// may or may not have taken effect.
-#[derive(Clone, Copy, Debug, Default)]
-struct SumRange {
-    min: i128,
-    max: i128,
-}
-
-/// The range of possible values of each counter in a run. Clones share the same data.
-#[derive(Clone, Debug, Default)]
-pub(super) struct CounterSums(Arc<Mutex<BTreeMap<Scalar, SumRange>>>);
-
-impl CounterSums {
-    fn record_increment(&self, completion: &Completion<'_>) {
-        let Operation::Increment { key, by } = completion.operation else {
-            return;
-        };
-        let by = i128::from(*by);
-        // An indeterminate increment widens the range; an acknowledged one shifts it.
-        let (min, max) = match completion.outcome {
-            Outcome::Ok(_) => (by, by),
-            Outcome::Info(_) => (by.min(0), by.max(0)),
-            Outcome::Fail(_) => return,
-        };
-        let mut sums = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let sum = sums.entry(key.clone()).or_default();
-        sum.min += min;
-        sum.max += max;
-    }
-
-    /// Whether a read returned a sum in the possible range.
-    fn is_possible_read(&self, completion: &Completion<'_>) -> bool {
-        let (Operation::Count { key }, Outcome::Ok(Answer::Value(Some(Scalar::Int(count))))) =
-            (completion.operation, completion.outcome)
-        else {
-            return false;
-        };
-        let sums = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let sum = sums.get(key).copied().unwrap_or_default();
-        (sum.min..=sum.max).contains(&i128::from(*count))
-    }
-}
-
-/// Wraps a generator, and adds the increments that it completes to the expected sums of the counters.
-pub(super) struct WithSums<G> {
-    pub(super) child: G,
-    pub(super) sums: CounterSums,
-}
-
-impl<G: Generator> Generator for WithSums<G> {
-    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
-        self.child.offer(context)
-    }
-
-    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.child.taken(context, proposal, route);
-    }
-
-    fn completed(
-        &mut self,
-        context: &GeneratorContext<'_>,
-        completion: &Completion<'_>,
-        route: &[u32],
-    ) {
-        self.sums.record_increment(completion);
-        self.child.completed(context, completion, route);
-    }
-}
-
-/// Repeats the read of a counter until several consecutive reads show all acknowledged increments.
-/// One read is not enough: a counter that is still changing may pass through the right sum.
-pub(super) struct UntilSummedUp<G> {
-    child: G,
-    sums: CounterSums,
-    /// The number of consecutive reads that returned a value within the range that the increments
-    /// allow.
-    matching_reads: u32,
-    not_before: Nanos,
-}
-
-impl<G: Generator> UntilSummedUp<G> {
-    pub(super) const fn new(child: G, sums: CounterSums) -> Self {
-        Self {
-            child,
-            sums,
-            matching_reads: 0,
-            not_before: 0,
-        }
-    }
-}
-
-impl<G: Generator> Generator for UntilSummedUp<G> {
-    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
-        if self.matching_reads >= MATCHING_READS_NEEDED {
-            return Offer::Exhausted;
-        }
-        self.child.offer(context).delayed_until(self.not_before)
-    }
-
-    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.child.taken(context, proposal, route);
-    }
-
-    fn completed(
-        &mut self,
-        context: &GeneratorContext<'_>,
-        completion: &Completion<'_>,
-        route: &[u32],
-    ) {
-        self.matching_reads = match self.sums.is_possible_read(completion) {
-            true => self.matching_reads + 1,
-            false => 0,
-        };
-        self.not_before = context.time + READ_PAUSE;
-        self.child.completed(context, completion, route);
-    }
 }

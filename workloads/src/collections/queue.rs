@@ -91,6 +91,10 @@ impl TypedWorkload for QueueWorkload {
         None
     }
 
+    fn catch_up_time(options: &Options, _: Nanos) -> Option<Nanos> {
+        Some(options.catch_up_ms * 1_000_000)
+    }
+
     fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let seed = Seed::new(context.seed).named("queue");
         let keys: Vec<Scalar> = (0..options.keys)

@@ -255,12 +255,15 @@ impl Workload for LockWorkload {
         let seed = Seed::new(context.seed).named("lock");
         let limit = context.time_limit;
         let probes = probe_each_lock(&parameters, context.clients);
-        let rounds = SharedLockRounds::new(LockRounds::new(
-            seed.named("rounds"),
-            context.clients,
-            parameters,
-            limit - (limit / 10).min(WRAP_UP_MAX),
-        ));
+        let rounds = SharedLockRounds::new(
+            LockRounds::new(
+                seed.named("rounds"),
+                context.clients,
+                parameters,
+                limit - (limit / 10).min(WRAP_UP_MAX),
+            )
+            .with_overtime_after((system.overtime_max > 0).then_some(limit)),
+        );
         // First release the locks that are still held after the main phase. They would otherwise
         // block the final check of each lock.
         let finale = Sequence::new(vec![Box::new(rounds.final_releases()), Box::new(probes)]);

@@ -125,11 +125,21 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "not-serving",
-        what: "No operation was acknowledged within the allowed time, although all faults were \
-               healed and all nodes were ready. This is a liveness failure, not a wrong result.",
+        what: "The system, one kind of operation, or background work stood still for longer than \
+               allowed, although no fault was active and all nodes were ready. This is a liveness \
+               failure, not a wrong result.",
         cause: "Elections that never end; a lock or transaction that is never released; \
-                connections that are not re-established.",
+                connections that are not re-established; a store that stays read-only. If the \
+                system needs an operator, give the workload `liveness: { progress: false }`.",
         example: example!("recovery", "not-serving-though-all-are-ready"),
+    },
+    AnomalyEntry {
+        name: "never-returned",
+        what: "A call neither succeeded nor failed within the allowed time, although no fault was \
+               active any more. It is reported if the workload has `liveness: { calls_return: true }`.",
+        cause: "A client library that forgets its pending requests when it reconnects, or waits \
+                without a timeout for a reply that was lost.",
+        example: example!("recovery", "never-returned-after-partition"),
     },
     AnomalyEntry {
         name: "unreadable",

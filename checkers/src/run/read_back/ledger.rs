@@ -103,6 +103,14 @@ impl WrittenObject {
         )
     }
 
+    /// Whether the next write replaces the object's content, and so hides the loss of the last one.
+    pub const fn is_register(&self) -> bool {
+        matches!(
+            self.kind,
+            ObjectKind::Register | ObjectKind::TransactionalRegister
+        )
+    }
+
     /// The operation that reads this object. If the object is a log, the operation polls it from
     /// `offset`.
     pub fn read(&self, offset: u64) -> Operation {

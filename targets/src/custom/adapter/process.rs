@@ -137,6 +137,45 @@ impl Adapter {
         Ok(response)
     }
 
+    /// Sends `open`, and waits for the response. A new adapter may first take `start_limit` to read
+    /// the request. That delay is its own, and is never blamed on the node.
+    async fn open(
+        &mut self,
+        spec: &ClientSpec,
+        limit: Duration,
+        start_limit: Duration,
+    ) -> Result<AdapterResponse, Reason> {
+        let id = self.write_request(&AdapterRequest::open(spec)).await?;
+        if !start_limit.is_zero()
+            && timeout(start_limit, self.wait_until_input_is_read())
+                .await
+                .is_err()
+        {
+            let text = format!(
+                "the adapter did not start to read its standard input within {start_limit:?}"
+            );
+            return Err(Reason::new("no-adapter", text));
+        }
+        let response = timeout(limit, self.read_response_to(id))
+            .await
+            .unwrap_or_else(|_| {
+                let text = format!(
+                    "the adapter did not respond to `open` within {limit:?}; {}",
+                    Reason::ADAPTER_KILLED
+                );
+                Err(Reason::new("no-connection", text))
+            })?;
+        self.is_broken = false;
+        Ok(response)
+    }
+
+    async fn wait_until_input_is_read(&self) {
+        let unread_bytes = || self.stdin.as_ref().map(rustix::io::ioctl_fionread);
+        while matches!(unread_bytes(), Some(Ok(1..))) && !self.life.has_ended() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Pipelines the requests, and checks that the responses arrive in order.
     ///
     /// # Errors
@@ -248,13 +287,15 @@ async fn collect_stderr_tail(mut stderr: impl AsyncRead + Unpin, stderr_tail: Ar
 }
 
 /// How many times to check whether killed adapters have exited, at intervals of
-/// [`EXIT_POLL_INTERVAL`].
+/// [`POLL_INTERVAL`].
 const EXIT_POLLS: usize = 1000;
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The extra time that a newly started adapter gets to respond to `open`, in addition to the
 /// operation timeout. Some runtimes, such as a JVM, take seconds to start.
 pub const START_WITHIN: Duration = Duration::from_secs(10);
+/// How long a new adapter may take to read its first request, as on a busy machine.
+const FIRST_READ_WITHIN: Duration = Duration::from_secs(30);
 
 /// The adapters of one run. They are started on demand, reused, and killed when the run ends.
 #[derive(Debug)]
@@ -296,6 +337,11 @@ impl AdapterPool {
         lock_mutex(&self.state).assertions = Some(directory.to_owned());
     }
 
+    /// An upper bound on the time that [`open`](Self::open) takes to succeed or to explain its failure.
+    pub(crate) fn opens_within(timeout: Duration) -> Duration {
+        3 * timeout + FIRST_READ_WITHIN + START_WITHIN
+    }
+
     /// Opens a connection through an idle adapter or a new one.
     ///
     /// # Errors
@@ -308,15 +354,15 @@ impl AdapterPool {
             Some(idle) => close_connection(idle, spec.timeout).await,
             None => None,
         };
-        let (mut adapter, limit) = match reused {
-            Some(adapter) => (adapter, spec.timeout),
-            None => (self.start_adapter()?, spec.timeout + START_WITHIN),
+        let (mut adapter, limit, start_limit) = match reused {
+            Some(adapter) => (adapter, spec.timeout, Duration::ZERO),
+            None => (
+                self.start_adapter()?,
+                spec.timeout + START_WITHIN,
+                FIRST_READ_WITHIN,
+            ),
         };
-        let response = timeout(limit, adapter.call(&AdapterRequest::open(spec))).await;
-        let response = response.unwrap_or_else(|_| {
-            let text = format!("the adapter did not respond to `open` within {limit:?}");
-            Err(Reason::new("no-connection", text))
-        })?;
+        let response = adapter.open(spec, limit, start_limit).await?;
         if response.ending != AdapterOutcome::Ok {
             let Reason { code, text } = response.reason();
             self.return_to_pool(adapter);
@@ -370,7 +416,7 @@ impl AdapterPool {
             if alive.iter().all(|process| process.has_ended()) {
                 return;
             }
-            sleep(EXIT_POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -425,6 +471,13 @@ impl AdapterClient {
 impl Client for AdapterClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
         Box::pin(self.execute_operation(operation))
+    }
+
+    fn explain_timeout(&self, reason: Reason) -> Reason {
+        Reason::new(
+            reason.code,
+            format!("{}; {}", reason.text, Reason::ADAPTER_KILLED),
+        )
     }
 
     fn is_usable(&mut self) -> bool {

@@ -124,6 +124,10 @@ impl TypedWorkload for WatchWorkload {
         None
     }
 
+    fn catch_up_time(options: &Options, _: Nanos) -> Option<Nanos> {
+        Some(options.catch_up_ms * 1_000_000)
+    }
+
     fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let seed = Seed::new(context.seed).named("watch");
         let count = options

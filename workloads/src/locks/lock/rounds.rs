@@ -24,10 +24,12 @@ const LULL_PERIOD: Nanos = 600_000_000;
 const LULL: Nanos = 150_000_000;
 
 /// Generates the lock rounds (acquire, hold, release) of all threads. After `window` nanoseconds,
-/// threads only release their locks and start no new rounds.
+/// threads only release their locks and start no new rounds, until the overtime begins.
 pub(super) struct LockRounds {
     parameters: LockRoundParameters,
     window: Nanos,
+    /// The planned length of the main phase, if it may be extended.
+    overtime_after: Option<Nanos>,
     started_at: Option<Nanos>,
     workers: Vec<LockWorker>,
     /// The number of guarded writes so far. Their values are consecutive numbers.
@@ -150,6 +152,7 @@ impl LockRounds {
             workers: (0..threads).map(worker).collect(),
             parameters,
             window,
+            overtime_after: None,
             started_at: None,
             written: 0,
             last_lock_holds: 0,
@@ -157,8 +160,20 @@ impl LockRounds {
         }
     }
 
+    pub(super) const fn with_overtime_after(mut self, time: Option<Nanos>) -> Self {
+        self.overtime_after = time;
+        self
+    }
+
+    fn overtime_start(&self) -> Option<Nanos> {
+        Some(self.started_at?.saturating_add(self.overtime_after?)).filter(|_| !self.is_over)
+    }
+
     /// Whether the time for new rounds is over, so that threads only finish their current one.
     fn is_past_round_deadline(&self, now: Nanos) -> bool {
+        if self.overtime_start().is_some_and(|start| now >= start) {
+            return false;
+        }
         let ends = |started_at: Nanos| started_at.saturating_add(self.window);
         self.is_over
             || self
@@ -171,7 +186,7 @@ impl LockRounds {
         let closing = self.is_past_round_deadline(now);
         let due = match &worker.stage {
             // At the end of the main phase no new round starts, but rounds in progress finish.
-            LockRoundStage::Outside if closing => return None,
+            LockRoundStage::Outside if closing => self.overtime_start()?,
             LockRoundStage::Outside => {
                 self.round_start_time(&worker.plan, worker.not_before.max(now))
             }

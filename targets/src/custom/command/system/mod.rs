@@ -471,7 +471,11 @@ impl Configured for CommandSystem {
     }
 
     fn opens_within(&self, timeout: Duration) -> Duration {
-        timeout + START_WITHIN
+        if self.common.client.adapter.is_none() {
+            timeout + START_WITHIN
+        } else {
+            AdapterPool::opens_within(timeout)
+        }
     }
 
     async fn close(&self) {

@@ -1,0 +1,97 @@
+//! What one call says about the health of the system.
+
+use tribunal_results::operation::micro::MicroOp;
+use tribunal_results::operation::table::TableStep;
+use tribunal_results::{Operation, OperationKind, Outcome, Reason};
+
+use crate::run::evidence::availability::is_served;
+
+/// The codes of failures in the client, which did not send the operation.
+pub(super) const NOT_SENT: [&str; 3] = ["not-supported", "no-adapter", "no-worker"];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Attempt<'a> {
+    Succeeded,
+    /// The system declined the operation because of its data, as when a lock is busy.
+    Declined,
+    Failed(&'a Reason),
+    /// The outcome says nothing about the system.
+    Uninformative,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn of(operation: &Operation, outcome: &'a Outcome) -> Self {
+        let Some(reason) = outcome.reason() else {
+            return Self::Succeeded;
+        };
+        let (code, kind) = (reason.code.as_str(), operation.kind());
+        let is_outage =
+            ["no-connection", "not-sent"].contains(&code) || code.starts_with("status-5");
+        match outcome {
+            _ if NOT_SENT.contains(&code) || ["bad-answer", "adapter-protocol"].contains(&code) => {
+                Self::Uninformative
+            }
+            // One conflict is normal, but transactions that do nothing else are stuck.
+            _ if code == "txn-conflict" => Self::Failed(reason),
+            _ if is_served(outcome) => Self::Declined,
+            // A client that crashed may hold a lock for ever, and adapters have their own words for
+            // "busy". The read-back decides whether locks can still be acquired.
+            Outcome::Fail(_) if is_acquisition(kind) && !is_outage => Self::Declined,
+            Outcome::Info(_) if may_block(kind) && !is_outage => Self::Uninformative,
+            _ => Self::Failed(reason),
+        }
+    }
+}
+
+/// Whether a correct system may keep such an operation waiting.
+pub(super) const fn may_block(kind: OperationKind) -> bool {
+    matches!(kind, OperationKind::Acquire | OperationKind::AcquirePermits)
+}
+
+pub(super) const fn is_acquisition(kind: OperationKind) -> bool {
+    may_block(kind) || matches!(kind, OperationKind::TryAcquire)
+}
+
+/// The name of the operation's kind. Transactions that only read are a kind of their own, because a
+/// read-only store still serves them.
+pub(super) fn kind_name(operation: &Operation) -> &str {
+    match operation {
+        Operation::Custom { name, .. } => name,
+        Operation::Txn { .. } | Operation::TableTxn { .. } if is_read_only(operation) => {
+            "read-only txn"
+        }
+        Operation::Txn { .. } | Operation::TableTxn { .. } => "writing txn",
+        _ => operation.kind().name(),
+    }
+}
+
+fn is_read_only(operation: &Operation) -> bool {
+    match operation {
+        Operation::Txn { micros } => micros
+            .iter()
+            .all(|step| matches!(step, MicroOp::Read { .. })),
+        Operation::TableTxn { steps } => steps
+            .iter()
+            .all(|step| matches!(step, TableStep::Select { .. })),
+        _ => !operation.kind().mutates(),
+    }
+}
+
+/// Whether the read-back at the end of a run uses operations like this one.
+pub(super) fn is_used_by_read_back(operation: &Operation) -> bool {
+    is_read_only(operation)
+        || is_acquisition(operation.kind())
+        || ["request", "poll"].contains(&kind_name(operation))
+}
+
+/// Whether the operation belongs to a lock or a subscription, and so to its client's connection.
+pub(super) fn is_tied_to_session(operation: &Operation) -> bool {
+    use OperationKind::{GuardedWrite, Release, ReleasePermits, Renew, Request};
+    let kind = operation.kind();
+    is_acquisition(kind)
+        || matches!(
+            kind,
+            Request | Renew | Release | ReleasePermits | GuardedWrite
+        )
+        || ["subscribe", "receive"].contains(&kind_name(operation))
+}

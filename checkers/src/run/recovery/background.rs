@@ -1,0 +1,246 @@
+//! Follows the work that a system does after it has answered: applying the increments of an eventual
+//! counter, and delivering the elements of a queue, a log or a feed.
+//!
+//! A standstill is reported here only if the work was done in the end, for example after the next
+//! fault. Work that is never done is a loss, which the workload's own checker reports.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+use tribunal_results::operation::watch::Notice;
+use tribunal_results::{Answer, Nanos, NodeId, Operation, Outcome, Scalar};
+
+use super::outage::{NOT_SERVING, Outage};
+use super::periods::QuietPeriod;
+
+/// Work counts as stuck again if none was done for this long. A worker may finish the job in its
+/// hands after a fault, and never fetch another.
+const SILENCE_MAX: Nanos = 500_000_000;
+
+/// Where work becomes visible.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Output {
+    Counter(Scalar, NodeId),
+    Queue(Scalar),
+    Log,
+    Feed,
+}
+
+#[derive(Debug, Default)]
+struct Counter {
+    /// The bounds of the sum, given the acknowledged and the indeterminate increments.
+    min: i128,
+    max: i128,
+    first_used: Nanos,
+    /// The last value that each node returned, and when.
+    reads: BTreeMap<NodeId, (i64, Nanos)>,
+}
+
+/// Work that was accepted, while no work was done.
+#[derive(Clone, Copy, Debug)]
+struct Backlog {
+    since: Nanos,
+    last_accepted: Nanos,
+    /// The invocation of the last read that found the work undone.
+    last_missed: Nanos,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct BackgroundWork {
+    limit: Nanos,
+    counters: BTreeMap<Scalar, Counter>,
+    /// The backlogs of the current quiet period.
+    backlogs: BTreeMap<Output, Backlog>,
+    /// Standstills of earlier periods whose work is still undone.
+    unfinished: BTreeMap<Output, Outage>,
+    /// When work was last done in this period.
+    last_done: Option<Nanos>,
+    /// When work was first accepted after that.
+    waiting_since: Option<Nanos>,
+}
+
+impl BackgroundWork {
+    pub(super) fn new(limit: Nanos) -> Self {
+        Self {
+            limit,
+            ..Self::default()
+        }
+    }
+
+    /// Records a completion, and returns the standstill that it ends. `period` is `None` unless the
+    /// whole call lies in the current quiet period.
+    pub(super) fn observe(
+        &mut self,
+        (operation, outcome): (&Operation, &Outcome),
+        node: &NodeId,
+        span: (Nanos, Nanos),
+        period: Option<&QuietPeriod>,
+    ) -> Option<Outage> {
+        if let Operation::Increment { key, by } = operation {
+            self.add_increment(key, *by, outcome, span.0);
+        }
+        let Outcome::Ok(answer) = outcome else {
+            return None;
+        };
+        let (output, is_delivery) = match (operation, answer) {
+            (Operation::Count { key }, Answer::Value(Some(Scalar::Int(value)))) => {
+                return self.observe_count(key, node, *value, span, period);
+            }
+            (Operation::Enqueue { key, .. }, _) => (Output::Queue(key.clone()), None),
+            (Operation::Dequeue { key }, Answer::Value(element)) => {
+                (Output::Queue(key.clone()), Some(element.is_some()))
+            }
+            (Operation::Custom { name, .. }, answer) => match (name.as_str(), answer) {
+                ("send", _) => (Output::Log, None),
+                ("poll", Answer::Custom(answer)) => (Output::Log, Some(has_messages(answer))),
+                ("put", _) => (Output::Feed, None),
+                ("receive", Answer::Custom(answer)) => (Output::Feed, Some(has_events(answer))),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        match is_delivery {
+            Some(true) => {
+                self.record_work(period.map(|_| span.1));
+                return self.end_backlog(&output, period);
+            }
+            Some(false) => self.backlogs.get_mut(&output)?.last_missed = span.0,
+            None if period.is_some() => self.extend_backlog(output, span.1).last_accepted = span.1,
+            None => {}
+        }
+        None
+    }
+
+    fn add_increment(&mut self, key: &Scalar, by: i64, outcome: &Outcome, invoked: Nanos) {
+        let (min, max) = match outcome {
+            Outcome::Ok(_) => (by, by),
+            Outcome::Info(_) => (by.min(0), by.max(0)),
+            Outcome::Fail(_) => return,
+        };
+        let counter = self.counters.entry(key.clone()).or_insert(Counter {
+            first_used: invoked,
+            ..Counter::default()
+        });
+        counter.min += i128::from(min);
+        counter.max += i128::from(max);
+    }
+
+    fn observe_count(
+        &mut self,
+        key: &Scalar,
+        node: &NodeId,
+        value: i64,
+        (invoked, completed): (Nanos, Nanos),
+        period: Option<&QuietPeriod>,
+    ) -> Option<Outage> {
+        let counter = self.counters.get_mut(key)?;
+        let is_behind = !(counter.min..=counter.max).contains(&i128::from(value));
+        let previous = counter.reads.insert(node.clone(), (value, invoked));
+        let (previous, previous_time) = previous.unwrap_or((0, counter.first_used));
+        let output = Output::Counter(key.clone(), node.clone());
+        if value != previous {
+            // A change since a read before the fault does not show that the system still works.
+            self.record_work(
+                period
+                    .filter(|period| previous_time >= period.start)
+                    .map(|_| completed),
+            );
+            return self.end_backlog(&output, period);
+        }
+        if is_behind && period.is_some() {
+            let backlog = self.extend_backlog(output, completed);
+            (backlog.last_accepted, backlog.last_missed) = (invoked, invoked);
+        } else {
+            self.backlogs.remove(&output);
+        }
+        None
+    }
+
+    const fn record_work(&mut self, time: Option<Nanos>) {
+        if time.is_some() {
+            (self.last_done, self.waiting_since) = (time, None);
+        }
+    }
+
+    fn extend_backlog(&mut self, output: Output, since: Nanos) -> &mut Backlog {
+        self.waiting_since.get_or_insert(since);
+        self.backlogs.entry(output).or_insert(Backlog {
+            since,
+            last_accepted: since,
+            last_missed: since,
+        })
+    }
+
+    fn end_backlog(&mut self, output: &Output, period: Option<&QuietPeriod>) -> Option<Outage> {
+        let backlog = self.backlogs.remove(output);
+        self.unfinished.remove(output).or_else(|| {
+            let outage = self.find_outage(output, backlog?, period?)?;
+            Some(Outage {
+                has_recovered: true,
+                ..outage
+            })
+        })
+    }
+
+    pub(super) fn end_period(&mut self, period: &QuietPeriod) {
+        for (output, backlog) in std::mem::take(&mut self.backlogs) {
+            if let Some(outage) = self.find_outage(&output, backlog, period) {
+                self.unfinished.entry(output).or_insert(outage);
+            }
+        }
+        (self.last_done, self.waiting_since) = (None, None);
+    }
+
+    fn find_outage(
+        &self,
+        output: &Output,
+        backlog: Backlog,
+        period: &QuietPeriod,
+    ) -> Option<Outage> {
+        // A single element may have gone to a dequeue that timed out, so new ones must keep arriving.
+        let span = (
+            backlog.since,
+            backlog.last_accepted.min(backlog.last_missed),
+        );
+        if span.1.saturating_sub(span.0) < self.limit || !period.follows_fault() {
+            return None;
+        }
+        let symptom = match output {
+            Output::Counter(key, node) => {
+                format!("counter {key} at {node} lacked acknowledged increments and did not change")
+            }
+            Output::Queue(key) => format!("queue {key} accepted elements but delivered none"),
+            Output::Log => "the logs accepted messages but delivered none".to_owned(),
+            // The checker `watch` judges each subscriber.
+            Output::Feed => return None,
+        };
+        Some(Outage {
+            anomaly: NOT_SERVING,
+            symptom: format!("background work stopped: {symptom}"),
+            last_error: None,
+            span,
+            proven: Some(span),
+            limit: self.limit,
+            period: period.clone(),
+            has_recovered: false,
+        })
+    }
+
+    /// Since when accepted work has been waiting, if the system shows no sign of doing it.
+    pub(super) fn stuck_since(&self, now: Nanos) -> Option<Nanos> {
+        let is_working = self.last_done.is_some_and(|time| now < time + SILENCE_MAX);
+        self.waiting_since.filter(|_| !is_working)
+    }
+}
+
+fn has_messages(poll_answer: &Json) -> bool {
+    let mut logs = poll_answer["msgs"].as_object().into_iter().flatten();
+    logs.any(|(_, messages)| messages.get(0).is_some())
+}
+
+fn has_events(receive_answer: &Json) -> bool {
+    let notices = Notice::parse_all(receive_answer).unwrap_or_default();
+    notices
+        .iter()
+        .any(|notice| matches!(notice, Notice::Event { .. }))
+}

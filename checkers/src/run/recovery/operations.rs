@@ -1,0 +1,274 @@
+//! Decides whether one kind of operation works again.
+//!
+//! It must succeed at some node. Followers may refuse it, and the leader may have moved, so an outage
+//! is proven only for as long as it was tried at every node. But if all nodes served it side by side
+//! before the first fault, each of them must do so again.
+
+use std::collections::BTreeMap;
+
+use tribunal_results::{Nanos, NodeId};
+
+use super::attempt::Attempt;
+use super::outage::{NOT_SERVING, Outage};
+use super::periods::{QuietPeriod, Stalls};
+use super::streak::AttemptSeries;
+use crate::findings::explain::pluralize;
+
+const MILLISECOND: Nanos = 1_000_000;
+const SECOND: Nanos = 1_000 * MILLISECOND;
+/// How often a failing operation is tried at a node to which no client sends it.
+const DETOUR_INTERVAL: Nanos = 250 * MILLISECOND;
+/// A run waits for an operation at each node only if the node usually answers it this often.
+const NODE_INTERVAL_MAX: Nanos = 250 * MILLISECOND;
+/// Failures at the end of a record leave the verdict open if they have lasted this long.
+const UNDECIDED_MIN: Nanos = SECOND;
+
+/// What waits for the system to recover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Waiter {
+    /// The next random fault. It does not wait for rare operations, unless they keep failing.
+    NextFault,
+    /// The end of the workload, which is the last chance to see each operation work.
+    EndOfLoad,
+}
+
+/// One wait for recovery, at the time `now`.
+pub(super) struct Wait<'a> {
+    pub(super) waiter: Waiter,
+    pub(super) period: &'a QuietPeriod,
+    /// Since when clients could have invoked the awaited operations.
+    pub(super) since: Nanos,
+    pub(super) now: Nanos,
+    /// How long the workload had run before the wait.
+    pub(super) load_time: Nanos,
+}
+
+#[derive(Debug)]
+pub(super) struct OperationProgress {
+    name: String,
+    limit: Nanos,
+    may_block: bool,
+    overall: AttemptSeries,
+    nodes: BTreeMap<NodeId, AttemptSeries>,
+    is_served_by_each_node: bool,
+}
+
+impl OperationProgress {
+    pub(super) fn new(name: &str, nodes: &[NodeId], limit: Nanos, may_block: bool) -> Self {
+        Self {
+            name: name.to_owned(),
+            limit,
+            may_block,
+            overall: AttemptSeries::default(),
+            nodes: nodes
+                .iter()
+                .map(|node| (node.clone(), AttemptSeries::default()))
+                .collect(),
+            is_served_by_each_node: false,
+        }
+    }
+
+    pub(super) fn begin_attempt(&mut self, node: &NodeId, time: Nanos) {
+        self.overall.begin_attempt(time);
+        self.nodes
+            .entry(node.clone())
+            .or_default()
+            .begin_attempt(time);
+    }
+
+    /// Records a completion, and returns the outage that it ends. `period` is `None` unless the whole
+    /// call lies in the current quiet period.
+    pub(super) fn end_attempt(
+        &mut self,
+        node: &NodeId,
+        (invoked, completed): (Nanos, Nanos),
+        attempt: Attempt<'_>,
+        period: Option<&QuietPeriod>,
+    ) -> Option<Outage> {
+        let ended = period.and_then(|period| {
+            let candidates = self
+                .judged_series()
+                .filter(|(at, _)| at.is_none_or(|at| at == node));
+            let mut ended = candidates.filter(|(_, series)| series.is_recovered_by(attempt));
+            ended.find_map(|(at, series)| self.find_outage(at, series, period, self.limit))
+        });
+        let invoked = period.map(|_| invoked);
+        self.overall.end_attempt(invoked, completed, attempt);
+        self.nodes
+            .get_mut(node)?
+            .end_attempt(invoked, completed, attempt);
+        ended.map(|outage| Outage {
+            has_recovered: true,
+            ..outage
+        })
+    }
+
+    /// Returns the outages that last until the end of the period.
+    pub(super) fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
+        let duration_min = period
+            .end
+            .map_or(UNDECIDED_MIN.min(self.limit), |_| self.limit);
+        // An outage at all nodes makes those at single nodes redundant.
+        let outages = match self.find_outage(None, &self.overall, period, self.limit) {
+            Some(outage) => vec![outage],
+            None => (self.judged_series())
+                .filter_map(|(node, series)| self.find_outage(node, series, period, duration_min))
+                .collect(),
+        };
+        if !period.follows_fault() {
+            self.is_served_by_each_node = self.have_nodes_served_together();
+        }
+        self.overall.end_period();
+        self.nodes.values_mut().for_each(AttemptSeries::end_period);
+        outages
+    }
+
+    fn have_nodes_served_together(&self) -> bool {
+        let asked = self
+            .nodes
+            .values()
+            .filter(|series| series.last_invocation.is_some());
+        let spans = asked.clone().filter_map(|series| series.answered);
+        // The spans must overlap. Otherwise the nodes may have been leaders one after another.
+        let (last_start, first_end) = (
+            spans.clone().map(|span| span.0).max(),
+            spans.map(|span| span.1).min(),
+        );
+        asked.clone().count() > 1
+            && asked.clone().all(AttemptSeries::is_reliable)
+            && last_start < first_end
+    }
+
+    /// The series that must recover, each with its node; `None` stands for any node.
+    fn judged_series(&self) -> impl Iterator<Item = (Option<&NodeId>, &AttemptSeries)> {
+        let nodes = self
+            .nodes
+            .iter()
+            .take_while(|_| self.is_served_by_each_node);
+        [(None, &self.overall)]
+            .into_iter()
+            .chain(nodes.map(|(node, series)| (Some(node), series)))
+    }
+
+    /// The part of a series' streak that neither bad luck nor a move of the leader can explain.
+    fn proven_span(&self, node: Option<&NodeId>, series: &AttemptSeries) -> Option<(Nanos, Nanos)> {
+        let span = series.streak.as_ref().filter(|_| series.is_failing())?.span;
+        if node.is_some() || self.is_served_by_each_node {
+            return Some(span);
+        }
+        let last_failures = self
+            .nodes
+            .values()
+            .map(|series| Some(series.streak.as_ref()?.span.1));
+        Some((span.0, last_failures.min()??))
+    }
+
+    fn find_outage(
+        &self,
+        node: Option<&NodeId>,
+        series: &AttemptSeries,
+        period: &QuietPeriod,
+        duration_min: Nanos,
+    ) -> Option<Outage> {
+        let streak = series
+            .streak
+            .as_ref()
+            .filter(|streak| streak.span.1 - streak.span.0 >= duration_min)?;
+        let is_unusual = series.is_failing() || (series.is_suspect() && series.answered.is_none());
+        if !is_unusual {
+            return None;
+        }
+        let tried = self
+            .nodes
+            .iter()
+            .filter(|(at, series)| series.streak.is_some() && node.is_none_or(|node| node == *at));
+        let tried: Vec<&str> = tried.map(|(at, _)| &**at).collect();
+        Some(Outage {
+            anomaly: NOT_SERVING,
+            symptom: format!(
+                "`{}` stopped working at {}: {} failed",
+                self.name,
+                tried.join(", "),
+                pluralize(streak.failures as usize, "attempt")
+            ),
+            last_error: Some(streak.last_error.clone()),
+            span: streak.span,
+            // Without a fault there is nothing to recover from, and the workload may have used something up.
+            proven: self
+                .proven_span(node, series)
+                .filter(|_| period.follows_fault()),
+            limit: self.limit,
+            period: period.clone(),
+            has_recovered: false,
+        })
+    }
+
+    /// Whether an outage is already proven for this long.
+    pub(super) fn has_failed_for(&self, duration: Nanos, stalls: &Stalls) -> bool {
+        let mut spans = self
+            .judged_series()
+            .filter_map(|(node, series)| self.proven_span(node, series));
+        spans.any(|span| stalls.running_time(span) >= duration)
+    }
+
+    /// Whether the operation has worked at some time, but not in the current quiet period.
+    pub(super) const fn is_unconfirmed(&self) -> bool {
+        self.overall.answers > 0 && self.overall.answered.is_none()
+    }
+
+    /// A node at which the operation should be tried next, because it keeps failing at the others.
+    pub(super) fn find_detour(&self, now: Nanos) -> Option<&NodeId> {
+        let streak = self.overall.streak.as_ref()?;
+        let is_old = |time: Nanos| now.saturating_sub(time) >= DETOUR_INTERVAL;
+        if self.is_served_by_each_node
+            || self.overall.answers == 0
+            || streak.failures < 3
+            || !is_old(streak.span.0)
+        {
+            return None;
+        }
+        let idle = self
+            .nodes
+            .iter()
+            .filter(|(_, series)| series.outstanding == 0);
+        let (node, series) = idle.min_by_key(|(_, series)| series.last_invocation)?;
+        series.last_invocation.is_none_or(is_old).then_some(node)
+    }
+
+    /// Whether waiting can still show that the operation works, or that it does not.
+    pub(super) fn is_awaited(&self, wait: &Wait<'_>) -> bool {
+        self.judged_series()
+            .any(|(node, series)| self.is_series_awaited(node.is_some(), series, wait))
+    }
+
+    fn is_series_awaited(
+        &self,
+        is_one_node: bool,
+        series: &AttemptSeries,
+        wait: &Wait<'_>,
+    ) -> bool {
+        // The usual time between two answers.
+        let Some(interval) = wait.load_time.checked_div(series.answers) else {
+            return false;
+        };
+        let is_last_chance = wait.waiter == Waiter::EndOfLoad;
+        let is_in_flight = series.outstanding > 0 && !self.may_block;
+        let has_failed = series.streak.is_some() || (is_last_chance && series.has_failed_last);
+        let is_expected = if is_one_node {
+            let is_asked = is_in_flight && series.last_invocation >= Some(wait.period.start);
+            interval <= NODE_INTERVAL_MAX && (is_last_chance || has_failed || is_asked)
+        } else {
+            let is_frequent = interval <= if is_last_chance { SECOND } else { SECOND / 10 };
+            is_frequent || ((has_failed || is_in_flight) && series.usual_failure_rate() < 0.5)
+        };
+        // The workload may have stopped invoking the operation, so the wait for the next attempt is limited.
+        let patience = match series.answered {
+            _ if series.is_suspect() => (10 * interval).min(self.limit).max(SECOND),
+            None if is_expected && is_last_chance => (8 * interval).clamp(SECOND / 2, 3 * SECOND),
+            None if is_expected => SECOND / 2,
+            _ => return false,
+        };
+        is_in_flight || wait.now < wait.since.max(series.last_completion) + patience
+    }
+}

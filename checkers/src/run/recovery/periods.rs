@@ -1,0 +1,137 @@
+//! Finds the *quiet periods* of a run: no fault is active, and every node is ready.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_results::history::fault::{SelfExit, covered};
+use tribunal_results::{FaultEvent, FaultPhase, MachineStall, Nanos, NodeEvent, NodeId, NodeState};
+
+use crate::findings::explain::format_seconds;
+
+/// The state of faults and nodes, after the events so far.
+#[derive(Debug, Default)]
+pub(super) struct Disruptions {
+    active_faults: BTreeSet<u64>,
+    /// The nodes that are not ready, with their state and the time at which they entered it.
+    unready: BTreeMap<NodeId, (NodeState, Nanos)>,
+    /// Services that have done their work. They need not become ready when they run again.
+    completed: BTreeSet<NodeId>,
+    /// The fault that was healed last, and when.
+    last_heal: Option<(String, Nanos)>,
+}
+
+impl Disruptions {
+    pub(super) fn observe_fault(&mut self, time: Nanos, event: &FaultEvent) {
+        match event.phase {
+            FaultPhase::Injected if event.skipped.is_some() => {
+                self.active_faults.remove(&event.id);
+            }
+            FaultPhase::Inject | FaultPhase::Injected => {
+                self.active_faults.insert(event.id);
+            }
+            FaultPhase::Healed if self.active_faults.remove(&event.id) => {
+                self.last_heal = Some((event.description().to_owned(), time));
+            }
+            FaultPhase::Heal | FaultPhase::Healed => {}
+        }
+    }
+
+    pub(super) fn observe_node(&mut self, time: Nanos, event: &NodeEvent) {
+        let node = &event.node;
+        match (SelfExit::of(event), event.state) {
+            // The teardown, which comes after all operations.
+            (None, NodeState::Stopped) => return,
+            (None, NodeState::Starting) => {}
+            (None | Some(SelfExit::Restart), _) => {
+                self.completed.remove(node);
+            }
+            (Some(_), _) => {
+                self.completed.insert(node.clone());
+            }
+        }
+        if event.state == NodeState::Ready || self.completed.contains(node) {
+            self.unready.remove(node);
+        } else {
+            self.unready.insert(node.clone(), (event.state, time));
+        }
+    }
+
+    pub(super) fn has_active_fault(&self) -> bool {
+        !self.active_faults.is_empty()
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.active_faults.is_empty() && self.unready.is_empty()
+    }
+
+    /// The nodes that are starting while nothing hinders them, and since when.
+    pub(super) fn starting_nodes(&self) -> Vec<(NodeId, Nanos)> {
+        let is_starting = |(state, _): &(NodeState, Nanos)| *state == NodeState::Starting;
+        match &self.last_heal {
+            Some((_, healed))
+                if !self.has_active_fault() && self.unready.values().all(is_starting) =>
+            {
+                let nodes = self.unready.iter();
+                nodes
+                    .map(|(node, (_, since))| (node.clone(), *since.max(healed)))
+                    .collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The quiet period that begins at `start`.
+    pub(super) fn begin_period(&self, start: Nanos) -> QuietPeriod {
+        QuietPeriod {
+            start,
+            last_heal: self.last_heal.clone(),
+            ..QuietPeriod::default()
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct QuietPeriod {
+    pub(super) start: Nanos,
+    /// `None` if the period lasts until the end of the record.
+    pub(super) end: Option<Nanos>,
+    pub(super) first_invocation: Option<Nanos>,
+    /// The last fault before this period, and when it was healed.
+    pub(super) last_heal: Option<(String, Nanos)>,
+}
+
+impl QuietPeriod {
+    pub(super) const fn follows_fault(&self) -> bool {
+        self.last_heal.is_some()
+    }
+
+    /// Names the last fault, without claiming that it is the cause of anything.
+    pub(super) fn describe_start(&self) -> String {
+        match &self.last_heal {
+            Some((fault, time)) => format!(
+                "the last fault ({fault}) was healed at {}",
+                format_seconds(*time)
+            ),
+            None => "no fault had been injected".to_owned(),
+        }
+    }
+}
+
+/// The periods in which the machine stalled, or was too busy to run the nodes.
+#[derive(Debug, Default)]
+pub(super) struct Stalls(Vec<(Nanos, Nanos)>);
+
+impl Stalls {
+    /// Adds a stall. They must be added in the order of their ends.
+    pub(super) fn add(&mut self, end: Nanos, stall: &MachineStall) {
+        self.0.push((end.saturating_sub(stall.lasted), end));
+    }
+
+    /// The length of a span, without the stalls in it.
+    pub(super) fn running_time(&self, (from, to): (Nanos, Nanos)) -> Nanos {
+        let (_, later) = self
+            .0
+            .split_at(self.0.partition_point(|(_, end)| *end <= from));
+        to.saturating_sub(from)
+            .saturating_sub(covered(later.to_vec(), from, to))
+    }
+}

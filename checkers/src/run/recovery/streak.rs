@@ -1,0 +1,133 @@
+//! Follows a series of attempts, and tells a *streak* of failures from bad luck.
+
+use tribunal_results::{Nanos, Reason};
+
+use super::attempt::Attempt;
+
+/// This many refusals in a row end a streak. One is not enough: a store that cannot write still
+/// refuses the requests that need no write.
+const DECLINES_MIN: u32 = 10;
+
+/// The failed attempts since the last success, all within one quiet period.
+#[derive(Clone, Debug)]
+pub(super) struct Streak {
+    /// The first and the last invocation. A late completion proves nothing, since the request may have
+    /// been lost just before the system recovered.
+    pub(super) span: (Nanos, Nanos),
+    pub(super) failures: u64,
+    pub(super) last_error: Reason,
+    declines: u32,
+    /// Whether the operation had already worked in this period.
+    follows_answer: bool,
+}
+
+/// The attempts of one kind of operation, at one node or at all of them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AttemptSeries {
+    pub(super) answers: u64,
+    /// The failures between two answers of one quiet period, which are normal for this system.
+    usual_failures: u64,
+    pub(super) outstanding: u32,
+    pub(super) last_invocation: Option<Nanos>,
+    pub(super) last_completion: Nanos,
+    pub(super) has_failed_last: bool,
+    /// The first and the last answer in this quiet period.
+    pub(super) answered: Option<(Nanos, Nanos)>,
+    pub(super) streak: Option<Streak>,
+}
+
+impl AttemptSeries {
+    pub(super) const fn begin_attempt(&mut self, time: Nanos) {
+        self.outstanding += 1;
+        self.last_invocation = Some(time);
+    }
+
+    /// Whether this attempt would end the current streak, if it was made in a quiet period.
+    pub(super) fn is_recovered_by(&self, attempt: Attempt<'_>) -> bool {
+        self.streak.as_ref().is_some_and(|streak| match attempt {
+            Attempt::Succeeded => true,
+            Attempt::Declined => streak.declines + 1 >= DECLINES_MIN,
+            Attempt::Failed(_) | Attempt::Uninformative => false,
+        })
+    }
+
+    /// Records a completion. `invoked` is `None` unless the whole call lies in the current quiet period.
+    pub(super) fn end_attempt(
+        &mut self,
+        invoked: Option<Nanos>,
+        time: Nanos,
+        attempt: Attempt<'_>,
+    ) {
+        self.outstanding = self.outstanding.saturating_sub(1);
+        if matches!(attempt, Attempt::Uninformative) {
+            return;
+        }
+        self.last_completion = time;
+        self.has_failed_last = matches!(attempt, Attempt::Failed(_));
+        self.answers += u64::from(!self.has_failed_last);
+        match (invoked, attempt) {
+            (None, _) => {}
+            (Some(invoked), Attempt::Failed(reason)) => self.extend_streak(invoked, reason),
+            (Some(_), _) => {
+                if self.is_recovered_by(attempt) {
+                    let ended = self.streak.take().filter(|streak| streak.follows_answer);
+                    self.usual_failures += ended.map_or(0, |streak| streak.failures);
+                } else if let Some(streak) = &mut self.streak {
+                    streak.declines += 1;
+                }
+                self.answered.get_or_insert((time, time)).1 = time;
+            }
+        }
+    }
+
+    fn extend_streak(&mut self, invoked: Nanos, reason: &Reason) {
+        // A slow failure may have been invoked before the last answer.
+        let start = self.answered.map_or(invoked, |(_, last)| invoked.max(last));
+        let streak = self.streak.get_or_insert_with(|| Streak {
+            span: (start, start),
+            failures: 0,
+            last_error: reason.clone(),
+            declines: 0,
+            follows_answer: self.answered.is_some(),
+        });
+        streak.span.1 = streak.span.1.max(invoked);
+        streak.failures += 1;
+        streak.declines = 0;
+        streak.last_error.clone_from(reason);
+    }
+
+    pub(super) fn end_period(&mut self) {
+        (self.answered, self.streak) = (None, None);
+    }
+
+    /// Estimates how often an attempt fails while the system is healthy, as at a follower or in a
+    /// conflict. The estimate is never 0 or 1.
+    pub(super) fn usual_failure_rate(&self) -> f64 {
+        (self.usual_failures as f64 + 0.5) / (self.usual_failures + self.answers + 1) as f64
+    }
+
+    /// Whether the operation has worked in this period, with hardly any failure since.
+    pub(super) fn is_reliable(&self) -> bool {
+        let failures =
+            self.usual_failures + self.streak.as_ref().map_or(0, |streak| streak.failures);
+        self.answered.is_some() && failures * 10 <= self.answers
+    }
+
+    /// Whether the streak is unusual enough to wait for its end.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.has_unlikely_streak(2, 1e-2)
+    }
+
+    /// Whether the streak is too unusual to be bad luck.
+    pub(super) fn is_failing(&self) -> bool {
+        self.has_unlikely_streak(3, 1e-4)
+    }
+
+    fn has_unlikely_streak(&self, failures_min: u64, probability_max: f64) -> bool {
+        self.answers > 0
+            && self.streak.as_ref().is_some_and(|streak| {
+                streak.failures >= failures_min
+                    && self.usual_failure_rate().powf(streak.failures as f64) < probability_max
+            })
+    }
+}

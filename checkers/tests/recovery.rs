@@ -1,0 +1,245 @@
+//! The checker `recovery` against simulated systems whose outages are known.
+
+use proptest::prelude::*;
+use tribunal_checkers::run::recovery::{
+    ProgressTracker, RecoveryPolicy, Waiter, check_with_policy,
+};
+use tribunal_results::{
+    Answer, EventBody, FaultEvent, FaultPhase, History, HistoryEvent, MachineStall, Operation,
+    Outcome, Process, Reason, RunRecord, Scalar, Validity, Verdict,
+};
+
+const MS: u64 = 1_000_000;
+const LIMIT_MS: u64 = 2_000;
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+/// The start and the end of each fault, in milliseconds.
+const FAULTS: [(u64, u64); 2] = [(2_000, 2_500), (8_000, 8_500)];
+const END_MS: u64 = 14_000;
+
+fn policy() -> RecoveryPolicy {
+    let mut policy = RecoveryPolicy::new(LIMIT_MS * MS);
+    policy.catch_up = Some(LIMIT_MS * MS);
+    policy.nodes = NODES.map(Into::into).to_vec();
+    policy
+}
+
+/// Makes a call every 10 ms. `system` gets the time, whether to write, and the node's index.
+fn simulate(
+    stall_ms: u64,
+    mut system: impl FnMut(u64, bool, usize) -> (Operation, Outcome),
+) -> Vec<HistoryEvent> {
+    let mut events = Vec::new();
+    for turn in 0..END_MS / 10 {
+        let (ms, node) = (turn * 10, turn as usize % 3);
+        let mut push = |process, node: Option<&str>, body| {
+            events.push(HistoryEvent {
+                index: events.len() as u64,
+                time: ms * MS,
+                process,
+                node: node.map(Into::into),
+                body,
+            });
+        };
+        for (id, (from, to)) in (0..).zip(FAULTS) {
+            for (_, phase) in [(from, FaultPhase::Inject), (to, FaultPhase::Healed)]
+                .into_iter()
+                .filter(|step| step.0 == ms)
+            {
+                push(
+                    Process::Nemesis,
+                    None,
+                    EventBody::Fault(FaultEvent {
+                        fault: "pause".into(),
+                        id,
+                        phase,
+                        ..FaultEvent::default()
+                    }),
+                );
+            }
+        }
+        if ms == 7_000 && stall_ms > 0 {
+            push(
+                Process::Nemesis,
+                None,
+                EventBody::Machine(MachineStall {
+                    what: "disk".into(),
+                    lasted: stall_ms * MS,
+                }),
+            );
+        }
+        let (operation, outcome) = system(ms, turn % 2 == 0, node);
+        push(
+            Process::Client(turn),
+            Some(NODES[node]),
+            EventBody::Invoke(operation.clone()),
+        );
+        push(
+            Process::Client(turn),
+            Some(NODES[node]),
+            EventBody::Complete(operation, outcome),
+        );
+    }
+    events
+}
+
+fn judge(events: Vec<HistoryEvent>, policy: &RecoveryPolicy) -> Verdict {
+    let history = History::from_events(events).unwrap();
+    check_with_policy(
+        &RunRecord {
+            history,
+            recovery: Some(policy.limit),
+            is_run: true,
+            ..RunRecord::default()
+        },
+        policy,
+    )
+}
+
+fn register_call(is_write: bool, error: Option<&str>) -> (Operation, Outcome) {
+    let (key, value) = (Scalar::Int(1), Scalar::Int(1));
+    let (operation, answer) = if is_write {
+        (Operation::Write { key, value }, Answer::Done)
+    } else {
+        (Operation::Read { key }, Answer::Value(None))
+    };
+    (
+        operation,
+        error.map_or(Outcome::Ok(answer), |code| {
+            Outcome::Fail(Reason::new(code, ""))
+        }),
+    )
+}
+
+fn writes_fail_between_faults(stall_ms: u64, code: &str) -> Vec<HistoryEvent> {
+    simulate(stall_ms, |ms, is_write, _| {
+        register_call(
+            is_write,
+            (is_write && (2_000..8_000).contains(&ms)).then_some(code),
+        )
+    })
+}
+
+/// The plain definition: the longest part of an outage that follows a fault and overlaps none.
+fn longest_quiet_part(from: u64, to: u64) -> u64 {
+    let periods = [(FAULTS[0].1, FAULTS[1].0), (FAULTS[1].1, END_MS)];
+    periods
+        .map(|(start, end)| to.min(end).saturating_sub(from.max(start)))
+        .into_iter()
+        .max()
+        .unwrap()
+}
+
+fn expected_validity(quiet_ms: u64) -> Validity {
+    if quiet_ms > LIMIT_MS {
+        Validity::Invalid
+    } else {
+        Validity::Valid
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_outage_is_a_violation_if_it_outlasts_the_limit_without_faults(
+        from in 2_000..9_000_u64, length in 0..4_500_u64, hits_writes: bool, has_leader: bool, node in proptest::option::of(0..3_usize),
+    ) {
+        let quiet_ms = longest_quiet_part(from, from + length);
+        prop_assume!(quiet_ms.abs_diff(LIMIT_MS) > 200);
+        let node = node.filter(|_| !has_leader);
+        let events = simulate(0, |ms, is_write, at| {
+            let leader = FAULTS.iter().filter(|fault| fault.0 <= ms).count();
+            let is_out = is_write == hits_writes && (from..from + length).contains(&ms) && node.is_none_or(|node| node == at);
+            register_call(is_write, (is_out || (has_leader && is_write && at != leader)).then_some("broken"))
+        });
+        let verdict = judge(events, &policy());
+        prop_assert_eq!(verdict.validity, expected_validity(quiet_ms), "{}", verdict.summary);
+    }
+
+    #[test]
+    fn so_is_a_standstill_of_background_work(from in 2_000..9_000_u64, length in 0..4_500_u64, is_queue: bool) {
+        let quiet_ms = longest_quiet_part(from, from + length);
+        prop_assume!(quiet_ms.abs_diff(LIMIT_MS) > 200);
+        let (mut accepted, mut done) = (0, 0);
+        let events = simulate(0, |ms, is_write, _| {
+            let (key, works) = (Scalar::Int(1), !(from..from + length).contains(&ms));
+            accepted += i64::from(is_write);
+            done += i64::from(!is_write && works);
+            let (operation, answer) = match (is_queue, is_write) {
+                (true, true) => (Operation::Enqueue { key, value: Scalar::Int(accepted) }, Answer::Done),
+                (true, false) => (Operation::Dequeue { key }, Answer::Value(works.then_some(Scalar::Int(done)))),
+                (false, true) => (Operation::Increment { key, by: 1 }, Answer::Done),
+                (false, false) => (Operation::Count { key }, Answer::Value(Some(Scalar::Int(done)))),
+            };
+            (operation, Outcome::Ok(answer))
+        });
+        let verdict = judge(events, &policy());
+        prop_assert_eq!(verdict.validity, expected_validity(quiet_ms), "{}", verdict.summary);
+    }
+}
+
+#[test]
+fn the_violation_names_the_operation_the_fault_and_the_error() {
+    let verdict = judge(writes_fail_between_faults(0, "read-only"), &policy());
+    assert_eq!(
+        verdict.anomalies[0].sentence,
+        "`write` stopped working at n1, n2, n3: 275 attempts failed from 2.500 s to 7.980 s (limit 2.000 s), although the \
+         last fault (pause) was healed at 2.500 s; last error: read-only"
+    );
+}
+
+#[test]
+fn refusals_stalls_and_the_policy_excuse_an_outage() {
+    let validity = |stall_ms, code, policy| {
+        judge(writes_fail_between_faults(stall_ms, code), &policy).validity
+    };
+    assert_eq!(validity(0, Reason::REFUSAL, policy()), Validity::Valid);
+    assert_eq!(validity(3_000, "broken", policy()), Validity::Invalid);
+    assert_eq!(validity(4_000, "broken", policy()), Validity::Unknown);
+    let mut lenient = policy();
+    lenient.demands_progress = false;
+    assert_eq!(validity(0, "broken", lenient), Validity::Valid);
+}
+
+#[test]
+fn an_outage_is_undecided_if_the_record_ends_early_or_a_node_was_not_asked() {
+    let cut_short = simulate(0, |ms, is_write, _| {
+        register_call(is_write, (is_write && ms > 12_500).then_some("broken"))
+    });
+    assert_eq!(judge(cut_short, &policy()).validity, Validity::Unknown);
+    let moved_away = simulate(0, |ms, is_write, node| {
+        register_call(
+            is_write,
+            (is_write && (ms > 2_000 || node > 0)).then_some("not-leader"),
+        )
+    });
+    assert_eq!(
+        judge(moved_away.clone(), &policy()).validity,
+        Validity::Invalid
+    );
+    let mut larger = policy();
+    larger.nodes.push("n4".into());
+    assert_eq!(judge(moved_away, &larger).validity, Validity::Unknown);
+}
+
+#[test]
+fn the_next_fault_waits_until_the_system_works_or_the_limit_has_expired() {
+    let end_of_wait_ms = |outage_end| {
+        let events = simulate(0, |ms, is_write, _| {
+            register_call(
+                is_write,
+                (is_write && (2_000..outage_end).contains(&ms)).then_some("broken"),
+            )
+        });
+        let (mut tracker, healed) = (ProgressTracker::new(policy()), FAULTS[0].1 * MS);
+        let last = events.iter().find(|event| {
+            tracker.observe(event);
+            event.time >= healed && !tracker.is_recovering(Waiter::NextFault, healed, event.time)
+        });
+        last.unwrap().time / MS
+    };
+    assert_eq!(
+        [2_500, 3_500, END_MS].map(end_of_wait_ms),
+        [2_510, 3_540, 5_500]
+    );
+}

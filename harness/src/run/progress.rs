@@ -1,0 +1,117 @@
+//! Gives the system time to recover, so that the checker `recovery` can decide whether it does.
+//!
+//! The next random fault waits until operations and background work succeed again, and so does the
+//! end of the workload. Either wait ends as soon as they do, or once their time limit has expired.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tribunal_checkers::run::recovery::{ProgressTracker, Waiter};
+use tribunal_nemesis::schedule::ProgressSource;
+use tribunal_results::{HistoryEvent, Nanos, NodeId, Operation, OperationKind};
+
+use crate::cluster::Cluster;
+use crate::program::clock::{RunClock, nanos};
+use crate::program::lock;
+use crate::suite::plan::Plan;
+
+/// How often the time limits of calls and starting nodes are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The longest wait for recovery, however long this machine stalls.
+fn recovery_wait_max(plan: &Plan) -> Duration {
+    let catch_up = Duration::from_nanos(plan.recovery_policy().catch_up.unwrap_or(0));
+    let limit = plan.recovery.0.max(catch_up).saturating_add(plan.timeout.0);
+    limit
+        .saturating_add(Duration::from_secs(1))
+        .saturating_mul(4)
+}
+
+/// Follows the history while it is recorded.
+#[derive(Debug)]
+pub(super) struct ProgressMonitor {
+    tracker: Mutex<ProgressTracker>,
+    clock: RunClock,
+    wait_max: Duration,
+    /// The longest wait for a call, if the suite demands that calls return.
+    call_wait_max: Option<Duration>,
+    stop: watch::Receiver<bool>,
+}
+
+impl ProgressMonitor {
+    pub(super) fn new(plan: &Plan, clock: RunClock, stop: watch::Receiver<bool>) -> Arc<Self> {
+        let (policy, wait_max) = (plan.recovery_policy(), recovery_wait_max(plan));
+        Arc::new(Self {
+            call_wait_max: policy
+                .demands_returns
+                .then(|| wait_max.saturating_add(plan.time.0)),
+            tracker: Mutex::new(ProgressTracker::new(policy)),
+            clock,
+            wait_max,
+            stop,
+        })
+    }
+
+    pub(super) fn observe(&self, event: &HistoryEvent) {
+        lock(&self.tracker).observe(event);
+    }
+
+    /// Whether `waiter` should go on waiting, after it has waited for this long.
+    pub(super) fn is_recovering(&self, waiter: Waiter, waited: Duration) -> bool {
+        let now = self.clock.now();
+        waited < self.wait_max
+            && lock(&self.tracker).is_recovering(waiter, now.saturating_sub(nanos(waited)), now)
+    }
+
+    pub(super) fn find_detour(&self, operation: &Operation) -> Option<NodeId> {
+        lock(&self.tracker)
+            .find_detour(operation, self.clock.now())
+            .cloned()
+    }
+
+    /// If this operation must return, gives the future that ends when it has had enough time for that.
+    pub(super) fn deadline_of_call(
+        &self,
+        operation: &Operation,
+    ) -> Option<impl Future<Output = ()>> {
+        // A client that crashed may hold a lock for ever.
+        let may_block = matches!(
+            operation.kind(),
+            OperationKind::Acquire | OperationKind::AcquirePermits
+        );
+        let wait_max = self.call_wait_max.filter(|_| !may_block)?;
+        let invoked = self.clock.now();
+        let is_overdue = move |now: Nanos| {
+            now - invoked >= nanos(wait_max) || lock(&self.tracker).is_call_overdue(invoked, now)
+        };
+        Some(async move {
+            while !is_overdue(self.clock.now()) && !*self.stop.borrow() {
+                sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    /// Records each node that does not become ready in time, before another fault can cure it.
+    pub(super) async fn report_late_nodes(
+        self: Arc<Self>,
+        cluster: Arc<Cluster>,
+        recovery: Duration,
+    ) {
+        let limit = nanos(cluster.recovery_limit(recovery));
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let late = lock(&self.tracker).find_late_nodes(limit, self.clock.now());
+            for (node, waited) in late {
+                cluster.mark_unresponsive(&node, Duration::from_nanos(waited));
+            }
+        }
+    }
+}
+
+impl ProgressSource for ProgressMonitor {
+    fn delays_next_fault(&self, waited: Duration) -> bool {
+        self.is_recovering(Waiter::NextFault, waited)
+    }
+}

@@ -1,0 +1,45 @@
+#!/usr/bin/env python3
+"""A register store in which the first restart changes something.
+
+`half_dead.py DIRECTORY MODE HOST PORT` is a node, which counts its starts and listens.
+`half_dead.py DIRECTORY MODE` is the adapter, which keeps each register in a file.
+"""
+import json
+import os
+import pathlib
+import signal
+import socket
+import sys
+
+directory, mode = pathlib.Path(sys.argv[1]), sys.argv[2]
+restarts = directory / "restarts"
+restarts.touch()
+
+if sys.argv[3:]:
+    if os.path.exists("started"):
+        restarts.write_text(restarts.read_text() + ".")
+    pathlib.Path("started").touch()
+    if mode == "unready" and restarts.read_text() == ".":
+        signal.pause()
+    server = socket.create_server((sys.argv[3], int(sys.argv[4])))
+    while True:
+        server.accept()[0].close()
+
+for line in sys.stdin:
+    request, answer, count = json.loads(line), {"type": "ok"}, len(restarts.read_text())
+    register = directory / str(request.get("key"))
+    if request["type"] == "open":
+        node, process = request["node"], request["process"]
+    elif mode == "hangs" and count and process == 0:
+        signal.pause()
+    elif request.get("f") == "read":
+        answer["value"] = json.loads(register.read_text()) if register.exists() else None
+    elif mode == "read-only" and count == 1 and request["type"] == "invoke":
+        answer = {"type": "fail", "error": "read-only"}
+    elif mode == "leader-moves" and node != ("n4" if count else "n1") and request["type"] == "invoke":
+        answer = {"type": "fail", "error": "not-leader"}
+    elif request["type"] == "invoke":
+        new = directory / f"new-{os.getpid()}"
+        new.write_text(json.dumps(request["value"]))
+        new.rename(register)
+    print(json.dumps({"id": request["id"], **answer}), flush=True)

@@ -1,0 +1,87 @@
+//! Systems that recover only in part, or only through the next fault.
+
+use crate::common::{Run, text_of};
+
+const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/half_dead.py");
+const RANDOM_KILLS: &str = "{ faults: [kill], quiet: 700ms, hold: 50ms }";
+const KILL_AT_THE_END: &str = "{ schedule: [{ at: 1500ms, hold: 1m, type: kill, nodes: [n1] }] }";
+
+/// Runs the store in this mode, and checks the exit code and a part of the output.
+fn assert_result(mode: &str, liveness: &str, nemesis: &str, (code, expected): (i32, &str)) {
+    let run = Run::new();
+    let (folder, file) = (run.folder().display(), run.folder().join("suite.yaml"));
+    let nodes = if mode == "leader-moves" { 4 } else { 1 };
+    let suite = format!(
+        r#"
+runs:
+  - target:
+      type: command
+      options:
+        command: [python3, {STORE}, {folder}, {mode}, "{{{{node.host}}}}", "{{{{node.port}}}}"]
+        client: {{ adapter: [python3, {STORE}, {folder}, {mode}], operations: [read, write] }}
+    workload: {{ type: register, readers_share: 0, liveness: {{ {liveness} }} }}
+    nodes: {nodes}
+    clients: 3
+    time: 3s
+    recovery: 2s
+    evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1 }}
+    nemesis: {nemesis}
+"#
+    );
+    std::fs::write(&file, suite).unwrap();
+    let output = run.until_evidence(file.to_str().unwrap(), &[]);
+    let text = text_of(&output)
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn the_next_random_fault_does_not_cure_an_outage() {
+    assert_result(
+        "read-only",
+        "",
+        RANDOM_KILLS,
+        (1, "`write` stopped working at n1"),
+    );
+    assert_result(
+        "unready",
+        "",
+        RANDOM_KILLS,
+        (1, "n1 did not become ready again"),
+    );
+}
+
+#[test]
+fn writes_are_tried_after_the_last_fault_unless_the_system_needs_an_operator() {
+    assert_result(
+        "read-only",
+        "",
+        KILL_AT_THE_END,
+        (1, "last error: read-only"),
+    );
+    assert_result(
+        "read-only",
+        "progress: false",
+        KILL_AT_THE_END,
+        (0, "nothing wrong"),
+    );
+}
+
+#[test]
+fn a_leader_may_move_to_a_node_without_clients() {
+    assert_result("leader-moves", "", KILL_AT_THE_END, (0, "nothing wrong"));
+}
+
+#[test]
+fn a_call_that_hangs_is_mentioned_or_on_request_a_violation() {
+    assert_result("hangs", "", RANDOM_KILLS, (0, "had to be killed"));
+    assert_result(
+        "hangs",
+        "calls_return: true",
+        RANDOM_KILLS,
+        (1, "at n1 did not return"),
+    );
+}
