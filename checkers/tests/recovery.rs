@@ -243,3 +243,29 @@ fn the_next_fault_waits_until_the_system_works_or_the_limit_has_expired() {
         [2_510, 3_540, 5_500]
     );
 }
+
+#[test]
+fn refusals_hide_no_errors_of_the_same_node_but_excuse_those_of_followers() {
+    let validity = |code_of: fn(u64, usize) -> Option<&'static str>| {
+        let events = simulate(0, |ms, is_write, node| {
+            register_call(is_write, code_of(ms, node).filter(|_| is_write))
+        });
+        judge(events, &policy()).validity
+    };
+    let cannot_write = |ms, _| {
+        if ms % 100 > 0 {
+            Some(Reason::REFUSAL)
+        } else {
+            (ms > 2_000).then_some("broken")
+        }
+    };
+    assert_eq!(validity(cannot_write), Validity::Invalid);
+    let sold_out = |ms, node| {
+        if node > 0 {
+            Some("not-leader")
+        } else {
+            (ms > 2_000).then_some(Reason::REFUSAL)
+        }
+    };
+    assert_eq!(validity(sold_out), Validity::Valid);
+}

@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tribunal_checkers::run::read_back::{ReadAttempt, ReadBackGoal, WriteLedger};
 use tribunal_results::Nanos;
 
-use crate::generator::{Any, Completion, Generator, GeneratorContext, Offer, Proposal, Seed};
-use crate::workload::retry_until_ok;
+use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
 /// Maximum number of objects to read. If there are more, an evenly spaced sample is read.
 pub const OBJECTS_MAX: usize = 10_000;
@@ -79,23 +78,19 @@ impl ReadBackTracker {
         }
     }
 
-    /// Returns a generator that reads the registers that were written last. If a fault has lost those
-    /// writes, further ones would hide it.
-    pub fn read_recent_registers(&self) -> impl Generator + use<> {
-        let mut registers: Vec<_> = self
-            .ledger
-            .objects()
-            .iter()
-            .filter(|object| object.is_register())
-            .collect();
-        registers.sort_unstable_by_key(|register| register.last_write());
+    /// Like [`into_reads`](Self::into_reads), but only for the registers that were written last.
+    pub fn into_recent_reads(self, node_count: usize, limit: Nanos) -> ReadBackGenerator {
+        let objects = self.ledger.objects().iter().zip(0..);
+        let mut registers: Vec<_> = objects.filter(|(object, _)| object.is_register()).collect();
+        registers.sort_unstable_by_key(|(register, _)| register.last_write());
         let recent = registers.iter().rev().take(RECENT_REGISTERS);
-        Any::new(
-            Seed::new(0),
-            recent
-                .map(|register| retry_until_ok(register.read(0)))
-                .collect(),
-        )
+        let recent: VecDeque<_> = recent.map(|(_, index)| DueRead::new(*index)).collect();
+        let mut reads = self.into_reads(node_count, limit);
+        reads
+            .queues
+            .iter_mut()
+            .for_each(|queue| queue.fresh.clone_from(&recent));
+        reads
     }
 
     /// Returns a generator of the reads that are still needed, in a cluster of `node_count` nodes.
@@ -223,13 +218,23 @@ impl ReadBackGenerator {
     /// outstanding reads have completed.
     #[must_use]
     pub fn again(self) -> Self {
-        let tracker = ReadBackTracker {
+        let (node_count, limit) = (self.queues.len(), self.limit);
+        self.into_tracker().into_reads(node_count, limit)
+    }
+
+    /// Ends the reads, to observe further operations.
+    pub fn into_tracker(self) -> ReadBackTracker {
+        let writes = self
+            .ledger
+            .objects()
+            .iter()
+            .map(|object| object.last_write());
+        ReadBackTracker {
+            completions: writes.max().unwrap_or(0),
             ledger: self.ledger,
-            completions: 0,
-            is_final: true,
+            is_final: false,
             complete: BTreeSet::new(),
-        };
-        tracker.into_reads(self.queues.len(), self.limit)
+        }
     }
 
     /// Starts the same reads over for threads that have moved to other nodes. Reads of objects that

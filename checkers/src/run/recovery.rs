@@ -79,20 +79,23 @@ pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict
         find_late_recoveries(history, &tracker.periods, policy)
             .into_iter()
             .partition(|late| late.is_caused_by_stall(history, record.recovery));
-    let mut anomalies: Vec<Anomaly> = late.into_iter().map(|late| late.anomaly).collect();
-    // If the system answered nothing, there is no need to list each kind of operation.
-    let silences: Vec<_> = anomalies.iter().map(|anomaly| anomaly.span).collect();
-    let is_repeated = |outage: &Outage| {
-        outage.anomaly == NOT_SERVING
-            && silences
-                .iter()
-                .any(|(from, to)| (*from..*to).contains(&outage.span.0))
-    };
     let outages = tracker
         .outages
         .iter()
-        .filter(|outage| outage.is_violation(&tracker.stalls) && !is_repeated(outage));
-    anomalies.extend(outages.map(Outage::to_anomaly));
+        .filter(|outage| outage.is_violation(&tracker.stalls));
+    // An outage of a named operation says more than the silence of the whole system at that time.
+    let is_repeated = |anomaly: &Anomaly| {
+        outages
+            .clone()
+            .any(|outage| (anomaly.span.0..anomaly.span.1).contains(&outage.span.0))
+    };
+    let late = late
+        .into_iter()
+        .map(|late| late.anomaly)
+        .filter(|anomaly| !is_repeated(anomaly));
+    let mut anomalies: Vec<Anomaly> = late
+        .chain(outages.clone().map(Outage::to_anomaly))
+        .collect();
     if !anomalies.is_empty() {
         let total = anomalies.len() as u64;
         anomalies.truncate(LISTED_MAX);
@@ -293,7 +296,7 @@ fn indicates_outage(call: &Call) -> bool {
     };
     let tried = call.operation.kind() == OperationKind::TryAcquire;
     let is_busy = tried && (reason.code == "failed" || reason.code.starts_with("status-"));
-    !attempt::NOT_SENT.contains(&reason.code.as_str()) && !is_busy
+    reason.code != "not-supported" && !attempt::NOT_SENT.contains(&reason.code.as_str()) && !is_busy
 }
 
 /// Reports a system that acknowledged no new operation within the limit, from the start of a quiet

@@ -29,6 +29,17 @@ const BAD_ANSWER: &str = "bad-answer";
 const ADAPTER_PROTOCOL: &str = "adapter-protocol";
 /// The error code for operations that the client does not support.
 const UNSUPPORTED: &str = "not-supported";
+/// The faults that only delay answers or shift clocks, and so cannot explain a damaged answer.
+const FAULTS_WITHOUT_DAMAGE: [&str; 8] = [
+    "pause",
+    "slow-cpu",
+    "slow-fsync",
+    "delay",
+    "throttle",
+    "clock-jump",
+    "clock-drift",
+    "clock-strobe",
+];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let counts = counts(&record.history);
@@ -139,14 +150,15 @@ fn add_outcome_figures(
     verdict
 }
 
-/// Describes the unparsable answers that arrived while no fault was active; `None` if there are
-/// none. During a fault, a truncated or corrupt answer is expected. At other times, such an answer
-/// may hide a violation.
+/// Describes the unparsable answers that may hide a violation; `None` if there are none. While a
+/// fault can truncate or corrupt answers, they say no more than a timeout does.
 fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
     let faults = record.history.fault_spans();
     let overlaps_fault = |call: &Call| {
         let end = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-        let mut injected = faults.iter().filter(|span| span.skipped.is_none());
+        let mut injected = faults.iter().filter(|span| {
+            span.skipped.is_none() && !FAULTS_WITHOUT_DAMAGE.contains(&span.fault.as_str())
+        });
         injected.any(|span| span.from <= end && span.to.is_none_or(|to| call.invoked.time <= to))
     };
     let mut unexplained = record.history.calls().iter().filter_map(|call| {
@@ -159,7 +171,7 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
     let answers = explain::pluralize(1 + unexplained.count(), "unparsable answer");
     let text: String = reason.to_string().chars().take(REASON_LENGTH_MAX).collect();
     Some(format!(
-        "{answers} while no fault was active; the first was for {operation} at {time}: {text}",
+        "{answers} that no fault explains; the first was for {operation} at {time}: {text}",
         operation = call.operation,
         time = explain::format_seconds(call.invoked.time),
     ))

@@ -182,6 +182,9 @@ impl ClientDriver {
                 // Resume all paused clients, since a paused client would otherwise keep the loop
                 // waiting forever.
                 self.sections.release_all();
+                if let Some(monitor) = self.recorder.progress().filter(|_| *stop.borrow()) {
+                    monitor.halt();
+                }
             }
             self.invoke_released(generator).await;
             let offer = if is_invoking {

@@ -212,7 +212,7 @@ pub(super) async fn run_load(
     let live_check = live_check.transpose()?;
     let workload = async {
         let (time_is_up, finished) = watch::channel(false);
-        let _recovery_tasks = monitor_recovery(run, system, &triggers, &time_is_up);
+        let _recovery_tasks = monitor_recovery(plan, system, &triggers, &time_is_up);
         let nemesis = spawn_nemesis(
             plan,
             context,
@@ -244,7 +244,7 @@ pub(super) async fn run_load(
     let settled = heal_and_wait_ready(plan, system, context, &mut stop);
     if phases.measure("settle", settled).await? {
         let continued =
-            continue_until_recovered(system, clients, &mut *load.generators.main, &mut stop);
+            continue_until_recovered(plan, system, clients, &mut *load.generators.main, &mut stop);
         phases.measure("recovery", continued).await;
     } else {
         // With a node missing, failed reads prove nothing, so skip the read-back.
@@ -258,13 +258,13 @@ pub(super) async fn run_load(
 /// Makes random faults wait for the system to recover. Dropping the result stops the tasks that
 /// enforce the time limits.
 fn monitor_recovery(
-    run: ActiveRun<'_>,
+    plan: &Plan,
     system: &RunningSystem<'_>,
     triggers: &Arc<StepTriggers>,
     time_is_up: &watch::Sender<bool>,
 ) -> JoinSet<()> {
-    let (plan, mut tasks) = (run.plan, JoinSet::new());
-    let monitor = ProgressMonitor::new(plan, *system.recorder.clock(), run.context.stop.clone());
+    let mut tasks = JoinSet::new();
+    let monitor = ProgressMonitor::new(plan, *system.recorder.clock());
     system.recorder.track_progress(Arc::clone(&monitor));
     triggers.await_progress_of(Arc::clone(&monitor) as _);
     tasks.spawn(monitor.report_late_nodes(Arc::clone(system.cluster), plan.recovery.0));

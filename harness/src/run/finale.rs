@@ -30,14 +30,13 @@ const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
 /// restart with a node, so the first read may come too early to see their effect.
 const IDLE_TIME: Duration = Duration::from_millis(1500);
 
-/// The time limit of the reads that precede the continued workload.
-const RECENT_READS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the continued workload checks whether it can end, if no operation completes.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Continues the workload until each kind of operation has succeeded since the last fault, or has
 /// exceeded its time limit. The final operations cannot show that, since they only read.
 pub(super) async fn continue_until_recovered(
+    plan: &Plan,
     system: &RunningSystem<'_>,
     clients: &mut ClientDriver,
     generator: &mut dyn Generator,
@@ -49,17 +48,8 @@ pub(super) async fn continue_until_recovered(
             .progress()
             .is_some_and(|monitor| monitor.is_recovering(Waiter::EndOfLoad, waited))
     };
-    if !is_recovering(Duration::ZERO) {
+    if !is_recovering(Duration::ZERO) || !read_recent_registers(plan, system, clients, stop).await {
         return;
-    }
-    if let Some(mut reads) = clients
-        .tracker
-        .as_ref()
-        .map(ReadBackTracker::read_recent_registers)
-    {
-        clients
-            .run_for(RECENT_READS_TIMEOUT, &mut reads, stop)
-            .await;
     }
     let since = system.stalls.now();
     let overtime = || {
@@ -73,6 +63,25 @@ pub(super) async fn continue_until_recovered(
     clients
         .run_for_at_least(Duration::ZERO, overtime, generator, stop)
         .await;
+}
+
+/// Reads the registers that were written last, before further writes can hide that a fault has lost
+/// them. Returns false if one stays unreadable or stale, which the read-back must then find as it is.
+async fn read_recent_registers(
+    plan: &Plan,
+    system: &RunningSystem<'_>,
+    clients: &mut ClientDriver,
+    stop: &mut watch::Receiver<bool>,
+) -> bool {
+    let Some(tracker) = clients.tracker.take() else {
+        return true;
+    };
+    let limit = plan.recovery.0 + RECOVERY_MARGIN;
+    let (threads, _) = clients.pin_to_nodes(0);
+    let mut reads = tracker.into_recent_reads(threads, nanos(limit));
+    let are_intact = read_all_objects(system, clients, (&mut reads, limit), stop).await;
+    clients.tracker = Some(reads.into_tracker());
+    are_intact
 }
 
 /// Invokes the workload's final operations, then reads back all writes. If no final operation

@@ -3,10 +3,10 @@
 //! The next random fault waits until operations and background work succeed again, and so does the
 //! end of the workload. Either wait ends as soon as they do, or once their time limit has expired.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::sleep;
 use tribunal_checkers::run::recovery::{ProgressTracker, Waiter};
 use tribunal_nemesis::schedule::ProgressSource;
@@ -37,11 +37,11 @@ pub(super) struct ProgressMonitor {
     wait_max: Duration,
     /// The longest wait for a call, if the suite demands that calls return.
     call_wait_max: Option<Duration>,
-    stop: watch::Receiver<bool>,
+    is_halted: AtomicBool,
 }
 
 impl ProgressMonitor {
-    pub(super) fn new(plan: &Plan, clock: RunClock, stop: watch::Receiver<bool>) -> Arc<Self> {
+    pub(super) fn new(plan: &Plan, clock: RunClock) -> Arc<Self> {
         let (policy, wait_max) = (plan.recovery_policy(), recovery_wait_max(plan));
         Arc::new(Self {
             call_wait_max: policy
@@ -50,7 +50,7 @@ impl ProgressMonitor {
             tracker: Mutex::new(ProgressTracker::new(policy)),
             clock,
             wait_max,
-            stop,
+            is_halted: AtomicBool::new(false),
         })
     }
 
@@ -87,10 +87,15 @@ impl ProgressMonitor {
             now - invoked >= nanos(wait_max) || lock(&self.tracker).is_call_overdue(invoked, now)
         };
         Some(async move {
-            while !is_overdue(self.clock.now()) && !*self.stop.borrow() {
+            while !is_overdue(self.clock.now()) && !self.is_halted.load(Ordering::Relaxed) {
                 sleep(POLL_INTERVAL).await;
             }
         })
+    }
+
+    /// Stops awaiting calls beyond their timeout, because the run was interrupted or frozen.
+    pub(super) fn halt(&self) {
+        self.is_halted.store(true, Ordering::Relaxed);
     }
 
     /// Records each node that does not become ready in time, before another fault can cure it.

@@ -7,12 +7,12 @@ use tribunal_results::{Operation, OperationKind, Outcome, Reason};
 use crate::run::evidence::availability::is_served;
 
 /// The codes of failures in the client, which did not send the operation.
-pub(super) const NOT_SENT: [&str; 3] = ["not-supported", "no-adapter", "no-worker"];
+pub(super) const NOT_SENT: [&str; 2] = ["no-adapter", "no-worker"];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Attempt<'a> {
     Succeeded,
-    /// The system declined the operation because of its data, as when a lock is busy.
+    /// The system declined the operation because of its data, as when a precondition fails.
     Declined,
     Failed(&'a Reason),
     /// The outcome says nothing about the system.
@@ -33,10 +33,10 @@ impl<'a> Attempt<'a> {
             }
             // One conflict is normal, but transactions that do nothing else are stuck.
             _ if code == "txn-conflict" => Self::Failed(reason),
-            _ if is_served(outcome) => Self::Declined,
             // A client that crashed may hold a lock for ever, and adapters have their own words for
             // "busy". The read-back decides whether locks can still be acquired.
-            Outcome::Fail(_) if is_acquisition(kind) && !is_outage => Self::Declined,
+            Outcome::Fail(_) if is_acquisition(kind) && !is_outage => Self::Succeeded,
+            _ if is_served(outcome) => Self::Declined,
             Outcome::Info(_) if may_block(kind) && !is_outage => Self::Uninformative,
             _ => Self::Failed(reason),
         }

@@ -10,12 +10,16 @@ use serde_json::Value as Json;
 use tribunal_results::operation::watch::Notice;
 use tribunal_results::{Answer, Nanos, NodeId, Operation, Outcome, Scalar};
 
+use super::attempt::kind_name;
 use super::outage::{NOT_SERVING, Outage};
 use super::periods::QuietPeriod;
 
-/// Work counts as stuck again if none was done for this long. A worker may finish the job in its
-/// hands after a fault, and never fetch another.
-const SILENCE_MAX: Nanos = 500_000_000;
+/// Work counts as stuck again if none was done for this long, and for twice its longest delay so far.
+/// A worker may finish its current job after a fault, and never fetch another.
+const SILENCE_MIN: Nanos = 500_000_000;
+/// After the last fault, it is enough to see work done this often, or to have this much accepted.
+const DONE_MIN: u64 = 3;
+const ACCEPTED_MIN: u64 = 10;
 
 /// Where work becomes visible.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,8 +59,15 @@ pub(super) struct BackgroundWork {
     unfinished: BTreeMap<Output, Outage>,
     /// When work was last done in this period.
     last_done: Option<Nanos>,
-    /// When work was first accepted after that.
+    /// When a read first missed work after that.
     waiting_since: Option<Nanos>,
+    longest_delay: Nanos,
+    /// How much work was done in this period, and how much was accepted.
+    done: u64,
+    accepted: u64,
+    last_accepted: Nanos,
+    /// The indeterminate calls since work was last done. Each can explain some missing work.
+    indeterminate: u64,
 }
 
 impl BackgroundWork {
@@ -80,8 +91,14 @@ impl BackgroundWork {
             self.add_increment(key, *by, outcome, span.0);
         }
         let Outcome::Ok(answer) = outcome else {
+            self.indeterminate += u64::from(matches!(outcome, Outcome::Info(_)));
             return None;
         };
+        if period.is_some()
+            && ["increment", "enqueue", "send", "put"].contains(&kind_name(operation))
+        {
+            (self.accepted, self.last_accepted) = (self.accepted + 1, span.1);
+        }
         let (output, is_delivery) = match (operation, answer) {
             (Operation::Count { key }, Answer::Value(Some(Scalar::Int(value)))) => {
                 return self.observe_count(key, node, *value, span, period);
@@ -104,7 +121,10 @@ impl BackgroundWork {
                 self.record_work(period.map(|_| span.1));
                 return self.end_backlog(&output, period);
             }
-            Some(false) => self.backlogs.get_mut(&output)?.last_missed = span.0,
+            Some(false) => {
+                self.backlogs.get_mut(&output)?.last_missed = span.0;
+                self.waiting_since.get_or_insert(span.1);
+            }
             None if period.is_some() => self.extend_backlog(output, span.1).last_accepted = span.1,
             None => {}
         }
@@ -148,6 +168,7 @@ impl BackgroundWork {
             return self.end_backlog(&output, period);
         }
         if is_behind && period.is_some() {
+            self.waiting_since.get_or_insert(completed);
             let backlog = self.extend_backlog(output, completed);
             (backlog.last_accepted, backlog.last_missed) = (invoked, invoked);
         } else {
@@ -156,14 +177,18 @@ impl BackgroundWork {
         None
     }
 
-    const fn record_work(&mut self, time: Option<Nanos>) {
-        if time.is_some() {
-            (self.last_done, self.waiting_since) = (time, None);
+    fn record_work(&mut self, time: Option<Nanos>) {
+        if let Some(time) = time {
+            let delay = self
+                .waiting_since
+                .take()
+                .map_or(0, |since| time.saturating_sub(since));
+            self.longest_delay = self.longest_delay.max(delay);
+            (self.last_done, self.done, self.indeterminate) = (Some(time), self.done + 1, 0);
         }
     }
 
     fn extend_backlog(&mut self, output: Output, since: Nanos) -> &mut Backlog {
-        self.waiting_since.get_or_insert(since);
         self.backlogs.entry(output).or_insert(Backlog {
             since,
             last_accepted: since,
@@ -189,6 +214,7 @@ impl BackgroundWork {
             }
         }
         (self.last_done, self.waiting_since) = (None, None);
+        (self.done, self.accepted) = (0, 0);
     }
 
     fn find_outage(
@@ -226,9 +252,20 @@ impl BackgroundWork {
         })
     }
 
+    /// Whether the workload must submit more work before it ends. Its final reads notice a worker that
+    /// died in the last fault only if more is missing than indeterminate calls can explain.
+    pub(super) fn needs_more_work(&self, since: Nanos, now: Nanos) -> bool {
+        let is_submitting = now < since.max(self.last_accepted) + SILENCE_MIN;
+        is_submitting
+            && self.done < DONE_MIN
+            && self.accepted < ACCEPTED_MIN + 2 * self.indeterminate
+    }
+
     /// Since when accepted work has been waiting, if the system shows no sign of doing it.
     pub(super) fn stuck_since(&self, now: Nanos) -> Option<Nanos> {
-        let is_working = self.last_done.is_some_and(|time| now < time + SILENCE_MAX);
+        let is_working = self
+            .last_done
+            .is_some_and(|time| now < time + SILENCE_MIN.max(2 * self.longest_delay));
         self.waiting_since.filter(|_| !is_working)
     }
 }

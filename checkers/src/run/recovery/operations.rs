@@ -11,7 +11,7 @@ use tribunal_results::{Nanos, NodeId};
 use super::attempt::Attempt;
 use super::outage::{NOT_SERVING, Outage};
 use super::periods::{QuietPeriod, Stalls};
-use super::streak::AttemptSeries;
+use super::streak::{AttemptSeries, Refusals};
 use crate::findings::explain::pluralize;
 
 const MILLISECOND: Nanos = 1_000_000;
@@ -40,8 +40,8 @@ pub(super) struct Wait<'a> {
     /// Since when clients could have invoked the awaited operations.
     pub(super) since: Nanos,
     pub(super) now: Nanos,
-    /// How long the workload had run before the wait.
-    pub(super) load_time: Nanos,
+    /// When the workload began.
+    pub(super) load_start: Nanos,
 }
 
 #[derive(Debug)]
@@ -51,6 +51,7 @@ pub(super) struct OperationProgress {
     may_block: bool,
     overall: AttemptSeries,
     nodes: BTreeMap<NodeId, AttemptSeries>,
+    refusals: Refusals,
     is_served_by_each_node: bool,
 }
 
@@ -65,6 +66,7 @@ impl OperationProgress {
                 .iter()
                 .map(|node| (node.clone(), AttemptSeries::default()))
                 .collect(),
+            refusals: Refusals::default(),
             is_served_by_each_node: false,
         }
     }
@@ -86,13 +88,15 @@ impl OperationProgress {
         attempt: Attempt<'_>,
         period: Option<&QuietPeriod>,
     ) -> Option<Outage> {
-        let ended = period.and_then(|period| {
-            let candidates = self
-                .judged_series()
-                .filter(|(at, _)| at.is_none_or(|at| at == node));
-            let mut ended = candidates.filter(|(_, series)| series.is_recovered_by(attempt));
-            ended.find_map(|(at, series)| self.find_outage(at, series, period, self.limit))
-        });
+        let attempt = self.refusals.assess(node, attempt);
+        let ended = period
+            .filter(|_| matches!(attempt, Attempt::Succeeded))
+            .and_then(|period| {
+                let mut ended = self
+                    .judged_series()
+                    .filter(|(at, _)| at.is_none_or(|at| at == node));
+                ended.find_map(|(at, series)| self.find_outage(at, series, period, self.limit))
+            });
         let invoked = period.map(|_| invoked);
         self.overall.end_attempt(invoked, completed, attempt);
         self.nodes
@@ -119,6 +123,7 @@ impl OperationProgress {
         if !period.follows_fault() {
             self.is_served_by_each_node = self.have_nodes_served_together();
         }
+        self.refusals.end_period();
         self.overall.end_period();
         self.nodes.values_mut().for_each(AttemptSeries::end_period);
         outages
@@ -249,7 +254,11 @@ impl OperationProgress {
         wait: &Wait<'_>,
     ) -> bool {
         // The usual time between two answers.
-        let Some(interval) = wait.load_time.checked_div(series.answers) else {
+        let load_time = series
+            .last_answer
+            .max(wait.period.start)
+            .saturating_sub(wait.load_start);
+        let Some(interval) = load_time.checked_div(series.answers) else {
             return false;
         };
         let is_last_chance = wait.waiter == Waiter::EndOfLoad;

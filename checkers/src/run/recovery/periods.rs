@@ -7,14 +7,20 @@ use tribunal_results::{FaultEvent, FaultPhase, MachineStall, Nanos, NodeEvent, N
 
 use crate::findings::explain::format_seconds;
 
+/// How often after a fault a service may exit and be restarted by its policy, with each restart ending
+/// the quiet period. Further restarts do not: a service that exits at every write must not escape judgement.
+const SELF_RESTARTS_EXCUSED: u32 = 2;
+
 /// The state of faults and nodes, after the events so far.
 #[derive(Debug, Default)]
 pub(super) struct Disruptions {
     active_faults: BTreeSet<u64>,
     /// The nodes that are not ready, with their state and the time at which they entered it.
     unready: BTreeMap<NodeId, (NodeState, Nanos)>,
-    /// Services that have done their work. They need not become ready when they run again.
-    completed: BTreeSet<NodeId>,
+    /// Services whose next start is ignored: they have done their work, or they keep exiting.
+    ignored: BTreeSet<NodeId>,
+    /// How often a restart by policy has interrupted a quiet period since the last fault.
+    self_restarts: u32,
     /// The fault that was healed last, and when.
     last_heal: Option<(String, Nanos)>,
 }
@@ -29,6 +35,7 @@ impl Disruptions {
                 self.active_faults.insert(event.id);
             }
             FaultPhase::Healed if self.active_faults.remove(&event.id) => {
+                self.self_restarts = 0;
                 self.last_heal = Some((event.description().to_owned(), time));
             }
             FaultPhase::Heal | FaultPhase::Healed => {}
@@ -41,14 +48,20 @@ impl Disruptions {
             // The teardown, which comes after all operations.
             (None, NodeState::Stopped) => return,
             (None, NodeState::Starting) => {}
+            (Some(SelfExit::Restart), _) if self.is_quiet() => {
+                self.self_restarts += 1;
+                if self.self_restarts > SELF_RESTARTS_EXCUSED {
+                    self.ignored.insert(node.clone());
+                }
+            }
             (None | Some(SelfExit::Restart), _) => {
-                self.completed.remove(node);
+                self.ignored.remove(node);
             }
             (Some(_), _) => {
-                self.completed.insert(node.clone());
+                self.ignored.insert(node.clone());
             }
         }
-        if event.state == NodeState::Ready || self.completed.contains(node) {
+        if event.state == NodeState::Ready || self.ignored.contains(node) {
             self.unready.remove(node);
         } else {
             self.unready.insert(node.clone(), (event.state, time));
@@ -57,6 +70,13 @@ impl Disruptions {
 
     pub(super) fn has_active_fault(&self) -> bool {
         !self.active_faults.is_empty()
+    }
+
+    /// Whether a service has exited, and waits to be restarted by its policy.
+    pub(super) fn is_restarting(&self) -> bool {
+        self.unready
+            .values()
+            .any(|(state, _)| *state == NodeState::Stopped)
     }
 
     pub(super) fn is_quiet(&self) -> bool {

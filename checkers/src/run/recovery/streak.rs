@@ -1,12 +1,10 @@
 //! Follows a series of attempts, and tells a *streak* of failures from bad luck.
 
-use tribunal_results::{Nanos, Reason};
+use std::collections::BTreeMap;
+
+use tribunal_results::{Nanos, NodeId, Reason};
 
 use super::attempt::Attempt;
-
-/// This many refusals in a row end a streak. One is not enough: a store that cannot write still
-/// refuses the requests that need no write.
-const DECLINES_MIN: u32 = 10;
 
 /// The failed attempts since the last success, all within one quiet period.
 #[derive(Clone, Debug)]
@@ -16,7 +14,6 @@ pub(super) struct Streak {
     pub(super) span: (Nanos, Nanos),
     pub(super) failures: u64,
     pub(super) last_error: Reason,
-    declines: u32,
     /// Whether the operation had already worked in this period.
     follows_answer: bool,
 }
@@ -27,6 +24,7 @@ pub(super) struct AttemptSeries {
     pub(super) answers: u64,
     /// The failures between two answers of one quiet period, which are normal for this system.
     usual_failures: u64,
+    pub(super) last_answer: Nanos,
     pub(super) outstanding: u32,
     pub(super) last_invocation: Option<Nanos>,
     pub(super) last_completion: Nanos,
@@ -42,15 +40,6 @@ impl AttemptSeries {
         self.last_invocation = Some(time);
     }
 
-    /// Whether this attempt would end the current streak, if it was made in a quiet period.
-    pub(super) fn is_recovered_by(&self, attempt: Attempt<'_>) -> bool {
-        self.streak.as_ref().is_some_and(|streak| match attempt {
-            Attempt::Succeeded => true,
-            Attempt::Declined => streak.declines + 1 >= DECLINES_MIN,
-            Attempt::Failed(_) | Attempt::Uninformative => false,
-        })
-    }
-
     /// Records a completion. `invoked` is `None` unless the whole call lies in the current quiet period.
     pub(super) fn end_attempt(
         &mut self,
@@ -64,19 +53,17 @@ impl AttemptSeries {
         }
         self.last_completion = time;
         self.has_failed_last = matches!(attempt, Attempt::Failed(_));
-        self.answers += u64::from(!self.has_failed_last);
+        if matches!(attempt, Attempt::Succeeded) {
+            (self.answers, self.last_answer) = (self.answers + 1, time);
+        }
         match (invoked, attempt) {
-            (None, _) => {}
             (Some(invoked), Attempt::Failed(reason)) => self.extend_streak(invoked, reason),
-            (Some(_), _) => {
-                if self.is_recovered_by(attempt) {
-                    let ended = self.streak.take().filter(|streak| streak.follows_answer);
-                    self.usual_failures += ended.map_or(0, |streak| streak.failures);
-                } else if let Some(streak) = &mut self.streak {
-                    streak.declines += 1;
-                }
+            (Some(_), Attempt::Succeeded) => {
+                let ended = self.streak.take().filter(|streak| streak.follows_answer);
+                self.usual_failures += ended.map_or(0, |streak| streak.failures);
                 self.answered.get_or_insert((time, time)).1 = time;
             }
+            _ => {}
         }
     }
 
@@ -87,12 +74,10 @@ impl AttemptSeries {
             span: (start, start),
             failures: 0,
             last_error: reason.clone(),
-            declines: 0,
             follows_answer: self.answered.is_some(),
         });
         streak.span.1 = streak.span.1.max(invoked);
         streak.failures += 1;
-        streak.declines = 0;
         streak.last_error.clone_from(reason);
     }
 
@@ -129,5 +114,48 @@ impl AttemptSeries {
                 streak.failures >= failures_min
                     && self.usual_failure_rate().powf(streak.failures as f64) < probability_max
             })
+    }
+}
+
+/// Decides when refusals show that an operation works. One is not enough: a store that cannot write
+/// still refuses the requests that need no write.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    successes: u64,
+    total: u64,
+    /// The value of `total` at the last success.
+    usual: u64,
+    /// Each node's refusals in this period, since its last other outcome.
+    in_a_row: BTreeMap<NodeId, u32>,
+}
+
+impl Refusals {
+    const IN_A_ROW_MAX: u32 = 100;
+
+    /// Records an attempt. A refusal becomes a success if, at the usual rate of refusals, a request that
+    /// deserves to succeed would have come by now.
+    pub(super) fn assess<'a>(&mut self, node: &NodeId, attempt: Attempt<'a>) -> Attempt<'a> {
+        match attempt {
+            Attempt::Declined => {
+                self.total += 1;
+                let count = self.in_a_row.entry(node.clone()).or_default();
+                *count += 1;
+                let rate = self.usual as f64 / (self.usual + self.successes).max(1) as f64;
+                let is_enough = *count >= Self::IN_A_ROW_MAX || rate.powf(f64::from(*count)) < 1e-5;
+                return if is_enough {
+                    Attempt::Succeeded
+                } else {
+                    attempt
+                };
+            }
+            Attempt::Succeeded => (self.successes, self.usual) = (self.successes + 1, self.total),
+            Attempt::Failed(_) | Attempt::Uninformative => {}
+        }
+        self.in_a_row.remove(node);
+        attempt
+    }
+
+    pub(super) fn end_period(&mut self) {
+        self.in_a_row.clear();
     }
 }

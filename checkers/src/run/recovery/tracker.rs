@@ -251,7 +251,8 @@ impl ProgressTracker {
         let Some(period) = &self.period else {
             let is_starting =
                 self.policy.demands_progress && !self.disruptions.starting_nodes().is_empty();
-            return is_starting || self.disruptions.has_active_fault();
+            let is_restarting = waiter == Waiter::EndOfLoad && self.disruptions.is_restarting();
+            return is_starting || is_restarting || self.disruptions.has_active_fault();
         };
         if waiter == Waiter::NextFault {
             if !period.follows_fault() {
@@ -265,6 +266,13 @@ impl ProgressTracker {
                 return true;
             }
         }
+        let is_untested = |background: &BackgroundWork| background.needs_more_work(since, now);
+        if waiter == Waiter::EndOfLoad
+            && period.follows_fault()
+            && self.background.as_ref().is_some_and(is_untested)
+        {
+            return true;
+        }
         // If all clients are still busy with calls from before the heal, they could not try anything yet.
         let first_try = period
             .first_invocation
@@ -274,9 +282,7 @@ impl ProgressTracker {
             period,
             since: first_try.unwrap_or(period.start).max(since),
             now,
-            load_time: period
-                .start
-                .saturating_sub(self.first_invocation.unwrap_or(0)),
+            load_start: self.first_invocation.unwrap_or(0),
         };
         self.operations
             .values()
