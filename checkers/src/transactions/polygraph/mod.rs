@@ -174,7 +174,7 @@ impl StrongIsolationLevel {
     fn sweep(self, problem: &Transactions, steps: &mut u64) -> Option<OrderOutcome> {
         let (mut sweep, serial) = (sweep::Sweep::new(problem)?, StrongIsolation::Serializable);
         if let Some(order) = sweep.find_order(steps) {
-            let is_valid = problem::verify_order(problem, serial, &order);
+            let is_valid = problem::verify_order(problem, serial, self.order, &order);
             return is_valid.then(|| OrderOutcome::Possible(self.convert_order(serial, order)));
         }
         let attempts = match (self.order, self.isolation) {
@@ -194,7 +194,7 @@ impl StrongIsolationLevel {
     /// Such an order satisfies both serializability and snapshot isolation.
     fn guess_order(self, problem: &Transactions, steps: &mut u64) -> Option<Vec<u32>> {
         let serial = StrongIsolation::Serializable;
-        let is_valid = |order: &Vec<u32>| problem::verify_order(problem, serial, order);
+        let is_valid = |order: &Vec<u32>| problem::verify_order(problem, serial, self.order, order);
         let order = guess::order_by_replay(problem, steps).filter(is_valid);
         // `order_by_versions` ignores real time, so it cannot be used for a level that requires
         // real-time order.

@@ -254,15 +254,60 @@ impl StrongIsolation {
     }
 }
 
-/// Whether `order` is a valid execution: it must contain every committed transaction, and running
-/// the transactions in that order must reproduce every read. Under snapshot isolation, each
-/// transaction occurs twice, at its start and at its commit. In between, no other transaction may
-/// commit a write to a register that it writes.
-pub(super) fn verify_order(txns: &Transactions, isolation: StrongIsolation, order: &[u32]) -> bool {
+/// Whether `order` is a valid execution: it must contain every committed transaction, respect the
+/// `required` order, and reproduce every read. Under snapshot isolation, each transaction occurs
+/// twice, at its start and at its commit.
+pub(super) fn verify_order(
+    txns: &Transactions,
+    isolation: StrongIsolation,
+    required: RequiredOrder,
+    order: &[u32],
+) -> bool {
+    is_complete_and_ordered(txns, isolation, required, order)
+        && reproduces_reads(txns, isolation, order)
+}
+
+/// Whether every committed transaction runs exactly once, and commits before the start of those
+/// that must follow it.
+fn is_complete_and_ordered(
+    txns: &Transactions,
+    isolation: StrongIsolation,
+    required: RequiredOrder,
+    order: &[u32],
+) -> bool {
+    let entries_per_txn = 1 + u32::from(isolation == StrongIsolation::Snapshot);
+    let mut entries = vec![0; txns.members.len()];
+    // Among the transactions that have started: the latest invocation, and the last of each session.
+    let mut latest_invocation = 0;
+    let mut last_of_session: FxHashMap<u32, u32> = FxHashMap::default();
+    for &txn in order {
+        let member = txns.members[txn as usize];
+        entries[txn as usize] += 1;
+        // An indeterminate transaction may take effect at any later time.
+        let is_overtaken = match required {
+            RequiredOrder::Any => false,
+            RequiredOrder::Session => {
+                let last = last_of_session.entry(member.session).or_default();
+                *last = txn.max(*last);
+                member.ret.is_some() && txn < *last
+            }
+            RequiredOrder::RealTime => member.ret.is_some_and(|ret| ret < latest_invocation),
+        };
+        if is_overtaken {
+            return false;
+        }
+        latest_invocation = latest_invocation.max(member.invoked);
+    }
+    let mut members = txns.members.iter().zip(entries);
+    members.all(|(member, count)| count == entries_per_txn || (count == 0 && !member.is_certain))
+}
+
+/// Runs the transactions in `order`. Between the start and the commit of a transaction, no other
+/// may commit a write to a register that it writes.
+fn reproduces_reads(txns: &Transactions, isolation: StrongIsolation, order: &[u32]) -> bool {
     let mut values = vec![INITIAL; txns.keys as usize];
     let mut commits = vec![0_u32; txns.keys as usize];
     let mut started: FxHashMap<u32, u32> = FxHashMap::default();
-    let mut missing = txns.members.iter().filter(|entry| entry.is_certain).count();
     for (now, &txn) in (1..).zip(order) {
         let since = match isolation {
             StrongIsolation::Serializable => Some(now),
@@ -277,7 +322,6 @@ pub(super) fn verify_order(txns: &Transactions, isolation: StrongIsolation, orde
             started.insert(txn, now);
             continue;
         };
-        missing -= usize::from(txns.members[txn as usize].is_certain);
         for write in &txns.writes[txns.write_range(txn)] {
             let last = std::mem::replace(&mut commits[write.key as usize], now);
             // Enforce first-committer-wins: the order is invalid if another transaction committed a
@@ -288,5 +332,52 @@ pub(super) fn verify_order(txns: &Transactions, isolation: StrongIsolation, orde
             values[write.key as usize] = write.value;
         }
     }
-    missing == 0
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_is_accepted_exactly_if_it_respects_every_required_pair() {
+        let member = |(session, invoked, ret)| Member {
+            call: 0,
+            session,
+            invoked,
+            ret: Some(ret),
+            is_certain: true,
+        };
+        let members = [(0, 0, 2), (1, 1, 3), (0, 4, 5)].map(member).to_vec();
+        let txns = Transactions {
+            members,
+            ..Transactions::default()
+        };
+        let txns = txns.with_row_starts();
+        for (isolation, length) in [
+            (StrongIsolation::Serializable, 3),
+            (StrongIsolation::Snapshot, 6),
+        ] {
+            for code in 0..3_u32.pow(length) {
+                let order: Vec<u32> = (0..length)
+                    .map(|digit| code / 3_u32.pow(digit) % 3)
+                    .collect();
+                let positions = |txn| (0..).zip(&order).filter(move |entry| *entry.1 == txn);
+                let is_complete = (0..3).all(|txn| positions(txn).count() == order.len() / 3);
+                let precedes =
+                    |&(first, next): &(u32, u32)| positions(first).max() < positions(next).min();
+                for (required, pairs) in [
+                    (RequiredOrder::Any, &[][..]),
+                    (RequiredOrder::Session, &[(0, 2)]),
+                    (RequiredOrder::RealTime, &[(0, 2), (1, 2)]),
+                ] {
+                    assert_eq!(
+                        verify_order(&txns, isolation, required, &order),
+                        is_complete && pairs.iter().all(precedes),
+                        "{required:?}: {order:?}"
+                    );
+                }
+            }
+        }
+    }
 }

@@ -226,7 +226,7 @@ pub(super) fn find_order(txns: &Transactions, query: OrderQuery, steps: &mut u64
         .add_initial_constraints(&base.after, steps)
         .and_then(|()| search.solve(steps));
     match result {
-        Ok(true) => search.verified_order(),
+        Ok(true) => search.verified_order(query.order),
         Ok(false) => OrderOutcome::Unknown,
         Err(conflict) => {
             let justification = search.analyze_conflict(conflict);
@@ -540,17 +540,15 @@ impl<'p> Search<'p> {
         }
     }
 
-    /// Returns the order that the search found, after checking that running the transactions in
-    /// this order reproduces every read. Returns `Unknown` if that check fails.
-    fn verified_order(&self) -> OrderOutcome {
+    /// Returns the order that the search found, or `Unknown` if it fails verification.
+    fn verified_order(&self, required: RequiredOrder) -> OrderOutcome {
         let order = sort_topologically(&self.successor_lists()).into_iter();
         let txns = order.map(|node| self.isolation.txn_of_node(node));
         let txns: Vec<u32> = txns
             .filter(|txn| self.is_committed[*txn as usize])
             .collect();
-        // If the order does not reproduce the reads, the search has a bug. Never report such a
-        // history as valid.
-        match super::problem::verify_order(self.txns, self.isolation, &txns) {
+        // An invalid order is a bug of the search, and must not become a pass.
+        match super::problem::verify_order(self.txns, self.isolation, required, &txns) {
             true => OrderOutcome::Possible(txns),
             false => OrderOutcome::Unknown,
         }
