@@ -1,11 +1,24 @@
 //! A checker does not pass a history in which undecided items could hide a violation.
 
-use tribunal_checkers::{Budget, find};
-use tribunal_results::{Answer, Operation, Outcome, RunRecord, Scalar, Validity, Verdict};
+use tribunal_checkers::{Budget, IsolationJudge, find, judge};
+use tribunal_results::{
+    Answer, MicroOp, Operation, Outcome, ReadObservation, RunRecord, Scalar, Validity, Verdict,
+};
 
 use crate::files::{cases, record};
 use crate::random::{Lcg, Timed, check, rounds, timeline, unknown};
 
+const LEVELS: [&str; 9] = [
+    "strict-serializable",
+    "serializable",
+    "repeatable-read",
+    "snapshot-isolation",
+    "parallel-snapshot-isolation",
+    "read-atomic",
+    "monotonic-atomic-view",
+    "read-committed",
+    "read-uncommitted",
+];
 const SECOND: u64 = 1_000_000_000;
 
 fn timed(span: (u64, u64), operation: Operation, outcome: Outcome) -> Timed {
@@ -128,5 +141,112 @@ fn a_cycle_search_that_runs_out_of_budget_does_not_pass() {
             "{}",
             case.name
         );
+    }
+}
+
+#[test]
+fn no_budget_turns_a_violation_into_a_pass() {
+    for case in cases()
+        .iter()
+        .filter(|case| case.expected == Validity::Invalid)
+    {
+        let (checker, record) = (find(&case.checker).expect("a checker"), record(case));
+        for budget in small_budgets() {
+            let verdict = checker.check(&record, budget);
+            assert_ne!(
+                verdict.validity,
+                Validity::Valid,
+                "{}: {budget:?}",
+                case.name
+            );
+        }
+    }
+}
+
+fn small_budgets() -> impl Iterator<Item = Budget> {
+    let full = Budget::default();
+    let few_steps = [0, 10, 30, 100, 300].map(|steps| Budget { steps, ..full });
+    few_steps.into_iter().chain([Budget { bytes: 0, ..full }])
+}
+
+/// Concurrent transactions with blind writes, whose reads return any other transaction's value.
+fn blind_transactions(rng: &mut Lcg) -> Vec<Timed> {
+    let written: Vec<Vec<i64>> = (0..5)
+        .map(|_| (0..3).filter(|_| rng.percent(50)).collect())
+        .collect();
+    let mut transactions = Vec::new();
+    for txn in 0..written.len() {
+        let (mut request, mut answer) = (Vec::new(), Vec::new());
+        for key in 0..3_i64 {
+            let source = rng.below(5) as usize;
+            if written[txn].contains(&key) {
+                let write = MicroOp::Write {
+                    key: key.into(),
+                    value: (txn as i64).into(),
+                };
+                request.push(write.clone());
+                answer.push(write);
+            } else if written[source].contains(&key) {
+                let read = |seen| MicroOp::Read {
+                    key: key.into(),
+                    seen,
+                };
+                request.push(read(ReadObservation::Nothing));
+                answer.push(read(ReadObservation::Value((source as i64).into())));
+            }
+        }
+        let (span, operation) = (
+            (txn as u64, 10 + txn as u64),
+            Operation::Txn { micros: request },
+        );
+        transactions.push(timed(span, operation, Outcome::Ok(Answer::Txn(answer))));
+    }
+    transactions
+}
+
+#[test]
+fn rw_register_passes_only_if_the_assumed_level_holds() {
+    let checker = find("rw-register").expect("a checker");
+    let mut undecided = 0;
+    for seed in 0..rounds(300) {
+        let mut record = RunRecord::from(timeline(&blind_transactions(&mut Lcg::new(seed))));
+        for level in LEVELS {
+            record.assume.isolation = None;
+            let expected =
+                IsolationJudge::new(&record, Budget::default()).verdicts(level)[0].validity;
+            record.assume.isolation = Some(level.into());
+            let verdict = judge(checker, &record, Budget::default());
+            assert_eq!(verdict.validity, expected, "{seed}, {level}: {verdict:#?}");
+            for budget in small_budgets() {
+                let verdict = checker.check(&record, budget);
+                undecided += usize::from(verdict.figures.contains_key("undecided"));
+                let is_sound = [expected, Validity::Unknown].contains(&verdict.validity);
+                assert!(is_sound, "{seed}, {level}, {budget:?}: {verdict:#?}");
+            }
+        }
+    }
+    assert!(undecided > 0);
+}
+
+#[test]
+fn list_append_passes_only_if_the_assumed_level_holds() {
+    let checker = find("list-append").expect("a checker");
+    for case in cases().iter().filter(|case| case.checker == "list-append") {
+        let mut record = record(case);
+        for level in LEVELS {
+            record.assume.isolation = None;
+            let exact = IsolationJudge::new(&record, Budget::default()).verdicts(level);
+            let is_violated = exact
+                .iter()
+                .any(|verdict| verdict.validity == Validity::Invalid);
+            record.assume.isolation = Some(level.into());
+            let verdict = judge(checker, &record, Budget::default());
+            assert_eq!(
+                verdict.validity == Validity::Invalid,
+                is_violated,
+                "{}, {level}: {verdict:#?}",
+                case.name
+            );
+        }
     }
 }

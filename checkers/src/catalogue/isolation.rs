@@ -10,12 +10,13 @@ use std::sync::OnceLock;
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{History, MicroOp, Operation, RunRecord, Validity, Verdict};
 
-use crate::catalogue::find;
-use crate::checker::{Budget, Checker};
+use crate::checker::Budget;
 use crate::findings::explain;
 use crate::judge::{judge, judge_with};
 use crate::transactions::definitions;
 use crate::transactions::dependencies::{LevelStance, level_called, stance, tabled};
+use crate::transactions::exact_level::{exact_checker, next_stronger_checker};
+use crate::transactions::verdict::anomaly_types;
 use crate::transactions::{list_append, phantoms, rw_register};
 
 /// Levels that let a later transaction read an older version than an earlier one did.
@@ -45,31 +46,6 @@ fn has_list_appends(history: &History) -> bool {
         Operation::Append { .. } => true,
         Operation::Txn { micros } => micros.iter().any(|m| matches!(m, MicroOp::Append { .. })),
         _ => false,
-    })
-}
-
-/// Returns the checker that decides exactly whether this isolation level holds, if there is one.
-fn exact_checker(level: &str) -> Option<&'static dyn Checker> {
-    find(match level {
-        // Without predicate reads, repeatable read is the same as serializability.
-        "repeatable-read" => "serializable",
-        "strong-session-repeatable-read" => "strong-session-serializable",
-        "strong-repeatable-read" => "strict-serializable",
-        _ => level,
-    })
-}
-
-/// Returns the checker of the weakest level that is stronger than `level` and has an exact checker.
-/// This is used for levels that have no exact checker of their own.
-fn next_stronger_checker(level: &str) -> Option<&'static dyn Checker> {
-    find(if level == "update-serializable" {
-        "serializable"
-    } else if tabled(level).starts_with("strong-session-") {
-        "strong-session-snapshot-isolation"
-    } else if level.starts_with("strong-") {
-        "strong-snapshot-isolation"
-    } else {
-        "snapshot-isolation"
     })
 }
 
@@ -297,13 +273,4 @@ impl<'r> IsolationJudge<'r> {
 fn is_unknown_because(verdict: &Verdict, codes: &[&str]) -> bool {
     let reason = verdict.unknown.as_ref();
     reason.is_some_and(|reason| codes.contains(&reason.code.as_str()))
-}
-
-/// The names of all anomaly types that a checker found, including the types of anomalies that its
-/// verdict counts but does not list.
-fn anomaly_types(verdict: &Verdict) -> Vec<String> {
-    let listed = verdict.figures.get("anomaly-types");
-    let listed = listed.and_then(|types| types.as_array());
-    let name = |name: &serde_json::Value| name.as_str().map(str::to_owned);
-    listed.map_or_else(Vec::new, |types| types.iter().filter_map(name).collect())
 }

@@ -6,11 +6,12 @@
 mod order;
 mod reads;
 
-use tribunal_results::{History, Verdict};
+use tribunal_results::{History, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::history::normal::TransactionHistory;
-use crate::transactions::dependencies::with_cycle_names;
+use crate::transactions::dependencies::{LevelStance, stance, with_cycle_names};
+use crate::transactions::exact_level::confirm_level;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 
 earlier_names!(transactions::list_append);
@@ -21,7 +22,7 @@ define_checker! {
     anomalies: &ANOMALIES,
     blind_to: "the order of elements that no read returned; elements that were appended twice; \
         predicate reads",
-    check: |record, budget| judge_list_append(&record.history, record.assume.isolation.as_deref(), budget),
+    check: check_record,
 }
 
 /// The anomalies in the order in which they are listed, clearest first.
@@ -37,6 +38,24 @@ const ANOMALIES: [&str; 25] = with_cycle_names([
     "G1b",
     "lost-update",
 ]);
+
+fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
+    let level = record.assume.isolation.as_deref();
+    let inferred = judge_list_append(&record.history, level, budget);
+    // Some levels forbid only certain instances of an anomaly, as read atomic does with G-single.
+    let may_be_forbidden = |anomaly: &String| {
+        level.and_then(|level| stance(level, anomaly)) == Some(LevelStance::Depends)
+    };
+    let is_complete = inferred.figures.get("version-order-complete") == Some(&true.into());
+    if is_complete
+        && !verdict::anomaly_types(&inferred)
+            .iter()
+            .any(may_be_forbidden)
+    {
+        return inferred;
+    }
+    confirm_level(record, inferred, budget)
+}
 
 /// Infers dependencies from the reads, and checks them against a level (by default, strict
 /// serializability).

@@ -12,6 +12,7 @@ pub mod rw_register;
 // The following modules are helpers that the checkers above share.
 pub(crate) mod definitions;
 pub(crate) mod dependencies;
+pub(crate) mod exact_level;
 pub(crate) mod levels;
 pub(crate) mod polygraph;
 pub(crate) mod registers;

@@ -21,6 +21,7 @@ use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 use crate::history::normal::TransactionHistory;
 use crate::transactions::dependencies::with_cycle_names;
+use crate::transactions::exact_level::confirm_level;
 use crate::transactions::registers;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 use order::{SOURCES, VersionDependencies};
@@ -66,9 +67,8 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let verdict = judge_rw_register(history, level, budget);
     match level {
         None | Some(STRICTEST) => exact::refine_verdict(record, verdict, budget),
-        // The exact search here decides only strict serializability. Weaker levels have their own
-        // exact checkers.
-        Some(_) => verdict,
+        Some(_) if verdict.figures.contains_key("models-satisfied") => verdict,
+        Some(_) => confirm_level(record, verdict, budget),
     }
 }
 

@@ -169,6 +169,15 @@ fn verdict_without_anomalies(inferred: &TransactionAnalysis<'_>, transactions: u
     }
 }
 
+/// The names of all anomaly types that a checker found, including the types of anomalies that its
+/// verdict counts but does not list.
+pub(crate) fn anomaly_types(verdict: &Verdict) -> Vec<String> {
+    let listed = verdict.figures.get("anomaly-types");
+    let listed = listed.and_then(|types| types.as_array());
+    let name = |name: &serde_json::Value| name.as_str().map(str::to_owned);
+    listed.map_or_else(Vec::new, |types| types.iter().filter_map(name).collect())
+}
+
 pub(crate) fn vacuous_verdict(checker: &str) -> Verdict {
     let text = "no read returned a written value, so there is nothing to judge";
     Verdict::unknown(checker, "vacuous", text)

@@ -7,6 +7,7 @@ use tribunal_results::{RunRecord, Validity, Verdict};
 
 use super::{NAME, STRICTEST};
 use crate::checker::{Budget, Checker};
+use crate::transactions::exact_level::{adopt_verdict, undecided_verdict};
 use crate::transactions::isolation;
 
 /// The checkers of the weak isolation levels, strongest first. They decide quickly for any history
@@ -65,47 +66,27 @@ fn check_exactly(record: &RunRecord, verdict: Verdict, budget: Budget) -> Verdic
             adopt_verdict(verdict, exact).figure("models-satisfied", vec![STRICTEST])
         }
         Validity::Invalid => adopt_verdict(verdict, exact),
-        Validity::Unknown => check_weak_levels(record, verdict, &exact, budget),
+        Validity::Unknown => check_weak_levels(record, verdict, exact, budget),
     }
 }
 
 /// The fallback if strict serializability is undecided: checks the weak isolation levels, strongest
-/// first, until one can be decided.
+/// first, until one can be decided. They can refute the history, but not prove it valid.
 fn check_weak_levels(
     record: &RunRecord,
-    mut verdict: Verdict,
-    exact: &Verdict,
+    verdict: Verdict,
+    exact: Verdict,
     budget: Budget,
 ) -> Verdict {
     for checker in WEAK_LEVELS {
         let weaker = checker.check(record, budget);
         match weaker.validity {
             Validity::Valid => {
-                let (weaker_result, reason) = (&weaker.summary, &exact.summary);
-                verdict.summary = format!("{weaker_result}; {STRICTEST} is undecided: {reason}");
-                return verdict
-                    .figure("models-satisfied", vec![checker.name()])
-                    .figure("undecided", STRICTEST);
+                return undecided_verdict(verdict, exact, STRICTEST, Some(checker.name()));
             }
-            // A violation of a weaker level also violates strict serializability.
             Validity::Invalid => return adopt_verdict(verdict, weaker),
             Validity::Unknown => {}
         }
     }
-    let (inferred_result, reason) = (&verdict.summary, &exact.summary);
-    verdict.summary =
-        format!("{inferred_result}; whether {STRICTEST} holds is undecided: {reason}");
-    verdict.figure("undecided", STRICTEST)
-}
-
-/// Returns the verdict `other`, but with the checker name of `verdict`, and with the statistics
-/// (`figures`) of both verdicts.
-fn adopt_verdict(verdict: Verdict, other: Verdict) -> Verdict {
-    let mut figures = verdict.figures;
-    figures.extend(other.figures);
-    Verdict {
-        checker: NAME.to_owned(),
-        figures,
-        ..other
-    }
+    undecided_verdict(verdict, exact, STRICTEST, None)
 }
