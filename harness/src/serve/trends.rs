@@ -60,7 +60,7 @@ impl TestTrend {
             suite,
             plan,
             link,
-            failures: measure_rate(&runs, has_violation),
+            failures: measure_rate(&runs, has_failed),
             unknown: measure_rate(&runs, is_undecided),
             runs,
         }
@@ -90,11 +90,10 @@ pub(super) fn trend_url(suite: &str, plan: &str) -> String {
     )
 }
 
-/// Returns `Some(true)` if a run found a violation, `Some(false)` if it passed, and `None` for any
-/// other result.
-fn has_violation(run: &RunOverview) -> Option<bool> {
+/// Whether a run found a violation or a regression; `None` if it has no verdict.
+fn has_failed(run: &RunOverview) -> Option<bool> {
     match run.class.filter(|_| !run.is_on)? {
-        ResultClass::Violation => Some(true),
+        ResultClass::Violation | ResultClass::Regression => Some(true),
         ResultClass::Pass => Some(false),
         _ => None,
     }
@@ -104,7 +103,7 @@ fn has_violation(run: &RunOverview) -> Option<bool> {
 fn is_undecided(run: &RunOverview) -> Option<bool> {
     match run.class.filter(|_| !run.is_on)? {
         ResultClass::Inconclusive | ResultClass::Insufficient => Some(true),
-        ResultClass::Pass | ResultClass::Violation => Some(false),
+        ResultClass::Pass | ResultClass::Violation | ResultClass::Regression => Some(false),
         _ => None,
     }
 }
@@ -210,8 +209,8 @@ fn build_trend_page(site: &SharedServerState, test: TestTrend) -> TrendPage {
     let charts = vec![
         chart::rate_chart(
             "Failure rate",
-            "violations among the runs with a verdict",
-            &classify_all(has_violation),
+            "violations and regressions among the runs with a verdict",
+            &classify_all(has_failed),
             RECENT_RUNS,
             runs,
         ),

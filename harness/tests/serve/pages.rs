@@ -283,6 +283,18 @@ fn a_run_that_goes_on_is_followed_to_its_end() {
 }
 
 #[test]
+fn trends_count_a_regression_as_a_failure() {
+    let site = Site::of(|out| {
+        put(out, "a", "10-x", "pass", "");
+        put(out, "a", "11-x", "regression", "");
+    });
+    let page = site.get("/trends").body;
+    for rate in ["50.0 % (1.3–98.7 %)", "0.0 % (0.0–84.2 %)"] {
+        assert!(page.contains(rate), "{rate}: {page}");
+    }
+}
+
+#[test]
 fn trends_tell_rates_with_intervals_and_two_runs_are_compared() {
     let site = Site::of(|out| {
         for n in 10..20 {
