@@ -205,13 +205,21 @@ async fn follow_log(
             growth.next().await?;
             continue;
         }
-        for byte in chunk.iter().take(count) {
-            if *byte != b'\n' && line.len() < LINE_MAX {
-                line.push(*byte);
-                continue;
-            }
-            triggers.observe(&TriggerEvent::Line(node, &String::from_utf8_lossy(&line)));
+        split_lines(&mut line, &chunk[..count], |text| {
+            triggers.observe(&TriggerEvent::Line(node, text));
+        });
+    }
+}
+
+/// Appends `bytes` to the unfinished `line`, and passes each finished line to `emit`.
+fn split_lines(line: &mut Vec<u8>, bytes: &[u8], mut emit: impl FnMut(&str)) {
+    for &byte in bytes {
+        if byte == b'\n' || line.len() == LINE_MAX {
+            emit(&String::from_utf8_lossy(line));
             line.clear();
+        }
+        if byte != b'\n' {
+            line.push(byte);
         }
     }
 }
@@ -305,4 +313,22 @@ pub(super) async fn await_inspection(frozen: &FrozenRun, stop: &mut watch::Recei
     note!("inspect the nodes now; Ctrl-C ends the run and starts the checkers");
     // If the sender is gone, no stop can arrive, so the run ends now.
     let _ignored = stop.wait_for(|stopped| *stopped).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_line_is_split_without_losing_a_byte() {
+        for length in [LINE_MAX - 1, LINE_MAX, LINE_MAX + 1, 2 * LINE_MAX + 1] {
+            let text: String = ('a'..='z').cycle().take(length).collect();
+            let (mut pending, mut lines) = (Vec::new(), Vec::new());
+            for chunk in format!("{text}\n").as_bytes().chunks(1_000) {
+                split_lines(&mut pending, chunk, |line| lines.push(line.to_owned()));
+            }
+            assert_eq!(lines.len(), length.div_ceil(LINE_MAX));
+            assert_eq!(lines.concat(), text);
+        }
+    }
 }
