@@ -178,11 +178,12 @@ impl Guest {
         }
         let plan = next_plan.as_ref().unwrap_or(run.plan);
         let run = ActiveRun { plan, ..run };
+        // The preparation records events, so the run may already fork there.
+        let triggers = build_triggers(plan);
+        reseed_at_forks(&triggers, system.fabric);
         let Some(load) = prepare_load(run, &system, phases).await? else {
             return Ok(());
         };
-        let triggers = build_triggers(plan);
-        reseed_at_forks(&triggers, system.fabric);
         run_load(run, &system, load, triggers, phases, frozen).await
     }
 

@@ -58,7 +58,10 @@ pub async fn conduct(
     for step in 0..plan.schedule.len() {
         tasks.spawn(Arc::clone(&runner).run_step(step, changes.clone(), stop.clone()));
     }
-    let mut mix = Arc::new(FaultMix::new(plan.clone(), seed));
+    // The plan may have changed before the schedule began.
+    let planned = FaultMix::new(plan.clone(), seed);
+    let mut mix =
+        Arc::new(runner.apply_plan_change(&planned, changes.borrow_and_update().as_ref()));
     loop {
         // Spawn as many tasks as there may be concurrent random faults. After a plan change, the
         // old tasks finish their current fault and exit.

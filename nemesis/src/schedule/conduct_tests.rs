@@ -221,6 +221,24 @@ async fn after_a_change_other_faults_begin_and_what_is_in_force_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn changes_before_the_schedule_begins_are_applied() {
+    let (context, _) = fake_context(3).await;
+    let kills = plan_from_json(json!([{"type": "kill", "nodes": "one"}]));
+    let faults = async |mut run: Run| {
+        let events = run.next_events(24).await;
+        run.stop().await;
+        Vec::from_iter(events.into_iter().map(|event| (event.fault, event.nodes)))
+    };
+    let expected = faults(Run::start(&kills, &context, 3)).await;
+    // The schedule's task does not run before this one awaits.
+    let run = Run::start(&plan_from_json(json!([{"type": "pause"}])), &context, 1);
+    for (seed, nemesis) in [(2, Some(kills)), (3, None)] {
+        run.triggers.change(NemesisChange { seed, nemesis });
+    }
+    assert_eq!(faults(run).await, expected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn another_seed_chooses_anew_at_once() {
     let (context, _) = fake_context(3).await;
     let faults = NemesisPlan {

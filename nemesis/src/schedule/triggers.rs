@@ -125,7 +125,11 @@ impl StepTriggers {
 
     /// Applies a new seed, and optionally a new plan, to all future faults.
     pub fn change(&self, change: NemesisChange) {
-        self.change.send_replace(Some(change));
+        self.change.send_modify(|latest| {
+            // A new seed must not discard faults that the schedule has not picked up yet.
+            let nemesis = change.nemesis.or_else(|| latest.take()?.nemesis);
+            *latest = Some(NemesisChange { nemesis, ..change });
+        });
     }
 
     /// Heals all active faults, and returns once they are healed. No fault starts for `duration`
