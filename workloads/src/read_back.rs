@@ -12,7 +12,7 @@ use tribunal_results::Nanos;
 
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
-/// Maximum number of objects to read. If there are more, an evenly spaced sample is read.
+/// Not a limit: every object is read. Kept for compatibility.
 pub const OBJECTS_MAX: usize = 10_000;
 /// How many registers are read before the workload may overwrite them.
 const RECENT_REGISTERS: usize = 16;
@@ -101,15 +101,11 @@ impl ReadBackTracker {
         let mut queues: Vec<NodeQueue> = (0..node_count).map(|_| NodeQueue::default()).collect();
         let objects = self.ledger.objects();
         let answered: BTreeSet<usize> = self.complete.iter().map(|entry| entry.0).collect();
-        let sample_size = objects.len().min(OBJECTS_MAX);
-        // Round the index up, so that the sample always includes the most recently written object.
-        let sample = (1..=sample_size).map(|nth| (nth * objects.len()).div_ceil(sample_size) - 1);
-        for object in sample {
-            let is_lock = objects.get(object).is_some_and(|entry| entry.is_lock());
+        for (object, written) in objects.iter().enumerate() {
             for (node, queue) in queues.iter_mut().enumerate() {
                 // Check each lock at only one node, because acquiring it there would block the
                 // attempts at other nodes.
-                let is_due = if is_lock {
+                let is_due = if written.is_lock() {
                     node == object % node_count && !answered.contains(&object)
                 } else {
                     !self.complete.contains(&(object, node))

@@ -7,7 +7,7 @@ use tribunal_results::{
     RunRecord, Scalar, Validity, Verdict,
 };
 use tribunal_workloads::generator::simulate::{self, SimulatedRequest, SimulationOutcome};
-use tribunal_workloads::read_back::{OBJECTS_MAX, ReadBackTracker};
+use tribunal_workloads::read_back::ReadBackTracker;
 use tribunal_workloads::{Completion, ReadBackGoal};
 
 const MS: Nanos = 1_000_000;
@@ -142,10 +142,10 @@ proptest! {
 }
 
 #[test]
-fn of_too_many_objects_a_sample_is_read_and_the_verdict_says_so() {
-    let store = vec![vec![Replica::Correct]; OBJECTS_MAX + 500];
+fn every_object_of_a_long_run_is_read() {
+    let store = vec![vec![Replica::Correct]; 10_500];
     let [verdict, _] = read_back(&store, 4);
-    assert_eq!(verdict.summary, "10000 of 10500 written objects read back");
+    assert_eq!(verdict.summary, "10500 of 10500 written objects read back");
 }
 
 #[test]

@@ -62,7 +62,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     } else {
         let written = explain::pluralize(reads.objects().count(), "written object");
         let text = format!("{visible} of {written} showed their acknowledged writes");
-        Verdict::valid(NAME, text)
+        if visible < reads.objects().count() {
+            Verdict::unknown(NAME, "insufficient", format!("only {text}"))
+        } else {
+            Verdict::valid(NAME, text)
+        }
     };
     verdict.figure("objects-visible", visible)
 }

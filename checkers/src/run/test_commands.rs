@@ -1,5 +1,7 @@
 //! `test-commands`: the project's own tests succeed.
 
+use std::collections::BTreeMap;
+
 use tribunal_results::operation::test_command::{TestCommand, TestCommandEnd, TestCommandKind};
 use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::proof::Proof;
@@ -35,10 +37,18 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             None => {}
         }
     }
+    let unchecked = find_never_completed(record);
     let verdict = findings.into_verdict_or(NAME, || {
         match (succeeded, describe_incomplete_phase(record)) {
             (_, Some(text)) => Verdict::unknown(NAME, "insufficient", text),
             (0, None) => Verdict::unknown(NAME, "vacuous", "no test command ran to completion"),
+            _ if !unchecked.is_empty() => {
+                let text = format!(
+                    "{} never ran to completion; raise the run's `time` or the workload's `limit`",
+                    unchecked.join(", ")
+                );
+                Verdict::unknown(NAME, "insufficient", text)
+            }
             _ => Verdict::valid(
                 NAME,
                 format!(
@@ -75,6 +85,16 @@ fn describe_incomplete_phase(record: &RunRecord) -> Option<String> {
                 }
             }
         })
+}
+
+/// The commands that were started but never completed, so that their checks have no result.
+fn find_never_completed(record: &RunRecord) -> Vec<String> {
+    let mut commands: BTreeMap<String, bool> = BTreeMap::new();
+    for (command, call) in test_command_calls(record) {
+        *commands.entry(command.command).or_default() |= call.is_ok();
+    }
+    commands.retain(|_, has_completed| !*has_completed);
+    commands.into_keys().collect()
 }
 
 fn describe_incomplete_commands(record: &RunRecord) -> Option<String> {

@@ -23,7 +23,7 @@ impl<'h> FinalReads<'h> {
     /// Collects the final reads. Returns `None` if a fault was never healed or a node never came
     /// back. The system then need not respond, and the checker `recovery` reports the problem.
     pub(crate) fn from_history(history: &'h History, goal: ReadBackGoal) -> Option<Self> {
-        recovery::last_heal_time(history)?;
+        let healed = recovery::last_heal_time(history)?.unwrap_or(0);
         let mut states = history.node_events().iter().map(|(_, event)| event.state);
         if states.any(|state| matches!(state, NodeState::Died | NodeState::Unresponsive)) {
             return None;
@@ -40,9 +40,9 @@ impl<'h> FinalReads<'h> {
                 last_write = last_write.max(call.invoked.index);
             }
         }
-        let mut reads = vec![Vec::new(); ledger.objects().len()];
+        let mut reads: Vec<Vec<FinalRead<'h>>> = vec![Vec::new(); ledger.objects().len()];
         let is_final = |call: &&Call| {
-            call.invoked.time >= recovered && call.completed.is_some_and(|at| at.index > last_write)
+            call.invoked.time >= healed && call.completed.is_some_and(|at| at.index > last_write)
         };
         for call in calls.into_iter().filter(is_final) {
             for (index, attempt) in ledger.assess(&call.operation, &call.outcome) {
@@ -58,6 +58,18 @@ impl<'h> FinalReads<'h> {
                 {
                     reads.push((call, attempt));
                 }
+            }
+        }
+        // Reads may fail or lag until all nodes are ready. But a service may restart by its own
+        // policy after the final reads; the last answer before that then stands for them.
+        for reads in &mut reads {
+            let last_answer = reads
+                .iter()
+                .rfind(|read| read.1 != ReadAttempt::Failed)
+                .copied();
+            reads.retain(|(call, _)| call.invoked.time >= recovered);
+            if reads.is_empty() {
+                reads.extend(last_answer);
             }
         }
         Some(Self {

@@ -24,7 +24,7 @@ define_checker! {
     about: "after all faults are healed, every object with an acknowledged write can be read \
         (liveness)",
     anomalies: &["unreadable"],
-    blind_to: "whether the results are correct; objects that were not read, since a very long run reads back only a sample",
+    blind_to: "whether the results are correct; nodes that refuse to read an object that another node returns",
     check: check_record,
 }
 
@@ -85,11 +85,21 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             undecided.get_or_insert(anomaly);
         }
     }
-    build_verdict(&counts, unreadable, undecided)
+    let verdict = if counts.read + counts.failing == 0 && lacks_final_operations(record) {
+        Verdict::valid(NAME, "nothing to check: see the checker `evidence`")
+    } else {
+        build_verdict(&counts, unreadable, undecided)
+    };
+    verdict
         .figure("objects-written", counts.written)
         .figure("objects-read", counts.read)
         .figure("objects-failing", counts.failing)
         .figure("objects-failing-at-some-nodes", counts.partly_read)
+}
+
+/// Whether `evidence` rejects the run because it ended before its final operations.
+fn lacks_final_operations(record: &RunRecord) -> bool {
+    record.is_run && super::evidence::gather(record).final_reads < record.floor.final_reads
 }
 
 fn is_failure(read: &FinalRead<'_>) -> bool {
@@ -119,22 +129,19 @@ fn build_verdict(
         return Verdict::unknown(NAME, "not-answering", text);
     }
     let summary = format!("{} of {written} read back", counts.read);
-    let mut caveats = Vec::new();
     if counts.read < counts.written {
-        caveats.push(format!("only {summary}"));
-    }
-    if let Some(first) = &counts.first_failure {
-        let objects = explain::pluralize(counts.partly_read, "object");
-        caveats.push(format!(
-            "the final reads of {objects} failed at some nodes; the first failure was {first}"
-        ));
+        let text = format!("only {summary}, so a loss could go unnoticed");
+        return Verdict::unknown(NAME, "insufficient", text);
     }
     let verdict = Verdict::valid(NAME, summary);
-    if caveats.is_empty() {
-        verdict
-    } else {
-        verdict.figure(CAVEAT, caveats.join("; "))
-    }
+    let Some(first) = &counts.first_failure else {
+        return verdict;
+    };
+    // A follower may refuse reads. Another node has returned these objects.
+    let objects = explain::pluralize(counts.partly_read, "object");
+    let text =
+        format!("the final reads of {objects} failed at some nodes; the first failure was {first}");
+    verdict.figure(CAVEAT, text)
 }
 
 fn error_text(call: &Call) -> Option<String> {

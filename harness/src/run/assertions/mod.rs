@@ -169,10 +169,13 @@ impl AssertionSource {
         if lost > 0 {
             let text = format!("truncated its assertion file, so {lost} unread bytes were lost");
             self.store.add_problem(now, text);
-        }
-        if rewrites > 0 {
-            let text = format!("truncated or overwrote its assertion file ({rewrites} ×)");
-            self.store.add_omission(now, text);
+        } else if rewrites > 0 {
+            // A record that is written and erased between two polls leaves no trace.
+            let text = format!(
+                "truncated or overwrote its assertion file ({rewrites} ×), which may have erased a \
+                 failure; unset ANTITHESIS_SDK_LOCAL_OUTPUT for child processes that load an SDK"
+            );
+            self.store.add_problem(now, text);
         }
         self.store.add_summary(now);
         self.write_pending_lines();

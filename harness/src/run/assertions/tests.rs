@@ -173,22 +173,19 @@ fn a_flood_neither_hides_a_violation_nor_fills_the_disk() {
 }
 
 #[test]
-fn a_rewritten_file_is_read_again() {
+fn a_rewritten_file_is_read_again_and_prevents_a_pass() {
     let mut fixture = Fixture::new();
     fixture.write_and_poll(&passed());
     fixture.write_and_poll(&format!("{}\n{}\n", failed(), passed()));
     fixture.write_and_poll("");
     let collected = fixture.finish();
     assert_eq!(collected.violated, ["a"]);
-    assert!(
-        collected.problems.is_empty() && collected.omissions[0].contains("2 ×"),
-        "{collected:?}"
-    );
+    assert!(collected.problems[0].contains("2 ×"), "{collected:?}");
 }
 
 #[test]
 fn a_hole_is_a_loss_only_if_it_was_never_read() {
-    for (unread, problems) in [(0, 0), (10, 1)] {
+    for (unread, is_loss) in [(0, false), (10, true)] {
         let mut fixture = Fixture::new();
         let first = passed().repeat(3);
         fixture.write_and_poll(&first);
@@ -198,8 +195,11 @@ fn a_hole_is_a_loss_only_if_it_was_never_read() {
         fixture.write_at(0, &failed());
         let collected = fixture.finish();
         assert_eq!(
-            (collected.violated.len(), collected.problems.len()),
-            (1, problems),
+            (
+                collected.violated.len(),
+                collected.problems[0].contains("were lost")
+            ),
+            (1, is_loss),
             "{collected:?}"
         );
     }
