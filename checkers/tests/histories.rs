@@ -100,15 +100,24 @@ fn the_operations_of_a_history_tell_which_checkers_apply() {
             {
                 assert!(names.contains(&"linearizable"), "{}", case.name);
             }
-            "mutual-exclusion" | "fencing" | "fifo" => {
+            "mutual-exclusion" | "fencing" | "fifo" | "reentrancy" | "leases" => {
                 let calls = format!("{:?}", record(&case).history.calls());
                 let calls = calls.replace(&format!("token: {}", LockGrant::NO_TOKEN), "");
                 // A queue has tickets.
                 let bare = !["token", "icket", "Request"]
                     .iter()
                     .any(|word| calls.contains(word));
-                let all = ["mutual-exclusion", "fencing", "fifo"];
-                let those = if bare { &all[..1] } else { &all };
+                let those: &[&str] = match (bare, calls.contains("Renew")) {
+                    (true, false) => &["mutual-exclusion"],
+                    (true, true) => &["mutual-exclusion", "leases"],
+                    (false, _) => &[
+                        "mutual-exclusion",
+                        "fencing",
+                        "fifo",
+                        "reentrancy",
+                        "leases",
+                    ],
+                };
                 assert_eq!(names, those, "{}", case.name);
             }
             _ => {}

@@ -16,6 +16,7 @@ mod broken_machines;
 mod campaign;
 mod certificates;
 mod check;
+mod checker_coverage;
 mod choice;
 mod cli;
 #[cfg(target_os = "linux")]

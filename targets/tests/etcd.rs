@@ -323,6 +323,8 @@ async fn a_release_fails_where_the_lease_was_gone_before() {
     assert_eq!(said, Outcome::Ok(Answer::Done));
     let said = outcome(script(NO_LEASE), &release).await;
     assert!(failed(&said, "precondition-failed"), "{said:?}");
+    let unconfirmed = outcome(script(Act::Close), &release).await;
+    assert!(matches!(unconfirmed, Outcome::Info(_)), "{unconfirmed:?}");
     let said = outcome(vec![("/v3/lock/unlock", Act::Close)], &release).await;
     assert!(matches!(said, Outcome::Info(_)), "{said:?}");
 }

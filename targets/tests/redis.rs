@@ -241,7 +241,7 @@ async fn without_a_master_that_says_so_nothing_is_asked() {
 }
 
 #[tokio::test]
-async fn a_lock_takes_a_majority_and_is_released_if_any_instance_has_it() {
+async fn a_lock_is_acquired_and_released_by_a_majority() {
     let redlock = json!({ "mode": "redlock", "lock_ttl": "2s" });
     let acquire = Operation::Acquire {
         lock: "a".into(),
@@ -273,7 +273,9 @@ async fn a_lock_takes_a_majority_and_is_released_if_any_instance_has_it() {
     };
     let (had, not) = (Some(":1\r\n"), Some(":0\r\n"));
     for (votes, expected) in [
-        ([had, not, None], "ok"),
+        ([had, had, None], "ok"),
+        ([had, not, None], "info"),
+        ([had, not, not], "info"),
         ([not, not, not], "fail"),
         ([not, not, None], "info"),
     ] {

@@ -110,9 +110,8 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             | OperationKind::Pop
             | OperationKind::Append
             | OperationKind::Elements => &["linearizable"],
-            OperationKind::TryAcquire | OperationKind::Renew | OperationKind::Release
-                if is_plain_lock_call(call) =>
-            {
+            OperationKind::Renew if is_plain_lock_call(call) => &["mutual-exclusion", "leases"],
+            OperationKind::TryAcquire | OperationKind::Release if is_plain_lock_call(call) => {
                 &["mutual-exclusion"]
             }
             OperationKind::Request
@@ -120,7 +119,13 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             | OperationKind::TryAcquire
             | OperationKind::Renew
             | OperationKind::Release
-            | OperationKind::GuardedWrite => &["mutual-exclusion", "fencing", "fifo"],
+            | OperationKind::GuardedWrite => &[
+                "mutual-exclusion",
+                "fencing",
+                "fifo",
+                "reentrancy",
+                "leases",
+            ],
             OperationKind::Members => &["linearizable", "set-full"],
             OperationKind::Increment | OperationKind::Count => &["linearizable", "counter"],
             OperationKind::Drain => &["linearizable", "total-queue"],
@@ -175,8 +180,8 @@ pub fn is_moot(verdict: &Verdict, others: &[Verdict], history: &History) -> bool
     }
     let is_removal = |call: &Call| call.operation.kind() == OperationKind::Remove;
     let deciding = match verdict.checker.as_str() {
-        // A lock without fencing tokens or waiters can still be checked for mutual exclusion.
-        "fencing" | "fifo" => "mutual-exclusion",
+        // A lock without these features can still be checked for mutual exclusion.
+        "fencing" | "fifo" | "reentrancy" | "leases" => "mutual-exclusion",
         // `set-full` cannot judge elements that clients remove, but `linearizable` can.
         "set-full" if history.calls().iter().any(is_removal) => "linearizable",
         _ => return false,

@@ -29,7 +29,8 @@ define_checker! {
     anomalies: &["lease-cut-short", "expired-lease-honoured"],
     blind_to: "leases that end too early or too late by less than the response latency plus the \
                allowed clock drift; expired leases that are honoured while no other client is \
-               granted the lock; wrongly refused releases and renewals, if grants have no tokens",
+               granted the lock; wrongly refused releases and renewals, if grants have no tokens or \
+               the error code is not `precondition-failed`",
     check: |record, _| stream::fold(LeasesFold::new(&record.assume), &record.history),
     fold: |assume, _| Box::new(LeasesFold::new(assume)),
 }
@@ -43,6 +44,7 @@ struct LeasesFold {
     releasing: FxHashMap<(usize, u64), usize>,
     renewed: usize,
     refused: usize,
+    other_failures: usize,
     /// For each lock, how many of its lapses (periods in which an expired lease was still honoured)
     /// have already been checked.
     lapses: Vec<usize>,
@@ -69,6 +71,7 @@ impl LeasesFold {
             releasing: FxHashMap::default(),
             renewed: 0,
             refused: 0,
+            other_failures: 0,
             lapses: Vec::new(),
             findings: Vec::new(),
         }
@@ -102,6 +105,11 @@ impl LeasesFold {
         let Outcome::Fail(reason) = &call.outcome else {
             return None;
         };
+        // Any other failure, such as a lost connection, says nothing about the lease.
+        if reason.code != NOT_HELD {
+            self.other_failures += 1;
+            return None;
+        }
         let at = hold.or_else(|| lock.active_hold(call.process, token))?;
         let lease = lock.holds.get(at)?;
         lease.token.filter(|held| *held == token)?;
@@ -116,7 +124,7 @@ impl LeasesFold {
         let CallEvent::Returned(refused) = event else {
             return None;
         };
-        (live && reason.code == NOT_HELD).then_some(LeaseViolation::CutShort { hold: at, refused })
+        live.then_some(LeaseViolation::CutShort { hold: at, refused })
     }
 
     /// Finds violations in which a client was granted the lock after another client's lease had
@@ -207,7 +215,8 @@ impl HistoryFold for LeasesFold {
             let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
             Verdict::proven(NAME, anomalies, self.findings.len() as u64)
         } else if self.renewed + self.refused == 0 {
-            let text = "no renewal was accepted, and no renewal or release was refused";
+            let text = "no renewal was accepted, and no renewal or release was refused with \
+                        `precondition-failed`";
             Verdict::unknown(NAME, "vacuous", text)
         } else {
             let text = format!(
@@ -221,6 +230,7 @@ impl HistoryFold for LeasesFold {
         verdict
             .figure("prolonged", self.renewed)
             .figure("refused", self.refused)
+            .figure("other-failures", self.other_failures)
             .figure("lapsed", lapsed)
     }
 }

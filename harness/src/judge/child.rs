@@ -195,6 +195,7 @@ pub(crate) async fn judge_in_child(dir: &RunDir, plan: &Plan, trust: Trust) -> J
         };
         mark_unfinished(&mut judgement, plan, cause.map(add_retry_hint));
     }
+    omit_unused_lock_features(&mut judgement, plan);
     judgement
 }
 
@@ -237,7 +238,27 @@ async fn judge_in_thread(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement {
             result.err().map(|_| timeout_reason(plan)),
         );
     }
+    omit_unused_lock_features(&mut judgement, plan);
     judgement
+}
+
+/// A lock need not support renewal or re-entry. If the checker of such a feature had nothing to
+/// check, the run makes no claim about it. A suite that enables the feature demands evidence.
+fn omit_unused_lock_features(judgement: &mut Judgement, plan: &Plan) {
+    if plan.workload.workload != "lock" {
+        return;
+    }
+    let is_vacuous = |verdict: &Verdict| {
+        let reason = verdict.unknown.as_ref();
+        reason.is_some_and(|reason| reason.code == "vacuous")
+    };
+    for (checker, option) in [("leases", "renew_share"), ("reentrancy", "reenter_share")] {
+        let share = plan.workload.options[option].as_f64();
+        if share.is_none_or(|share| share <= 0.0) {
+            let verdicts = &mut judgement.verdicts;
+            verdicts.retain(|verdict| verdict.checker != checker || !is_vacuous(verdict));
+        }
+    }
 }
 
 async fn read_verdicts(

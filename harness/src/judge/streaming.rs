@@ -266,7 +266,12 @@ pub async fn follow(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyho
     let mut growth = FileGrowthWatcher::of(&path)?;
     let named = checkers_of(plan);
     let checkers = named.iter().filter_map(|name| plan.parts.checker(name));
-    let selection = CheckerSelection::Named(checkers.collect());
+    // Another symptom of the same bug must not end the run before the expected anomaly shows.
+    let can_decide = |checker: &&dyn Checker| {
+        let is_findable = |name: &String| checker.anomalies().contains(&name.as_str());
+        plan.expect.is_empty() || plan.expect.iter().any(is_findable)
+    };
+    let selection = CheckerSelection::Named(checkers.filter(can_decide).collect());
     let mut follower = HistoryFollower::open(&path, selection, child::search_budget(&plan.judge))?;
     let mut assertions = AssertionFollower::new(plan);
     let mut reported = 0;

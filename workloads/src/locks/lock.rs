@@ -174,7 +174,13 @@ pub(crate) const UNQUEUED_OPERATIONS: &[OperationKind] =
 pub static LOCK: LockWorkload = LockWorkload {
     name: "lock",
     about: "critical sections under queued locks with leases, re-entry and fencing tokens",
-    checkers: &["mutual-exclusion", "fencing", "fifo"],
+    checkers: &[
+        "mutual-exclusion",
+        "fencing",
+        "fifo",
+        "reentrancy",
+        "leases",
+    ],
     instead: &[],
 };
 

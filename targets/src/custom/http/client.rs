@@ -225,6 +225,18 @@ impl HttpOperation {
         }
     }
 
+    /// Whether this status of a release or renewal says that the client does not hold the lock.
+    fn is_not_held(&self, status: u16) -> bool {
+        /// Conflict, Gone and Precondition Failed describe the lock. Other failures may come from a
+        /// follower or a proxy that does not know it.
+        const DEFAULT_STATUSES: [u16; 3] = [409, 410, 412];
+        if self.absent.is_empty() {
+            self.fail.contains(&status) && DEFAULT_STATUSES.contains(&status)
+        } else {
+            self.absent.contains(&status)
+        }
+    }
+
     /// Converts the HTTP status and body of a response to the outcome of `operation`.
     pub(super) fn response_to_outcome(
         &self,
@@ -235,6 +247,13 @@ impl HttpOperation {
         let text = || String::from_utf8_lossy(body).trim().to_owned();
         let excerpt = || text().chars().take(200).collect::<String>();
         let reason = || Reason::new(format!("status-{status}"), excerpt());
+        if matches!(
+            operation,
+            Operation::Release { .. } | Operation::Renew { .. }
+        ) && self.is_not_held(status)
+        {
+            return Outcome::Fail(Reason::new("precondition-failed", reason().to_string()));
+        }
         // Only the suite knows which statuses are definite. Any status that it does not list is
         // indeterminate: a 500 or a redirect may follow a write that took effect.
         if self.fail.contains(&status) {

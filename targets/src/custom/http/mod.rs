@@ -78,7 +78,8 @@ pub struct HttpOperation {
     /// Statuses that mean success.
     #[serde(default = "default_ok_statuses")]
     pub ok: Vec<u16>,
-    /// Statuses that mean success without a value: the result is null.
+    /// Statuses that mean success without a value: the result is null. For `release` and `renew`,
+    /// they mean that the client does not hold the lock.
     #[serde(default)]
     pub absent: Vec<u16>,
     /// Statuses that guarantee that the operation had no effect. Unlisted ones are indeterminate.
@@ -228,6 +229,12 @@ mod tests {
             {"answer":{"lease_ms":500},"fail":[409]} | try-acquire a | 201 | ok lease 500 ms
             {"answer":{"lease_ms":500},"fail":[409]} | try-acquire a | 409 | fail status-409
             {} | try-acquire a | 201 | ok
+            {"fail":[409,503]} | release a | 409 | fail precondition-failed
+            {"fail":[409,503]} | release a | 503 | fail status-503
+            {"fail":[412]} | renew a | 412 | fail precondition-failed
+            {"absent":[404],"fail":[409]} | renew a | 404 | fail precondition-failed
+            {"absent":[404],"fail":[409]} | release a | 409 | fail status-409
+            {} | release a | 409 | info status-409
             {} | release a | 204 | ok"#;
         for [options, operation, answer, expected] in table_rows(table) {
             let (status, body) = answer.split_once(' ').unwrap_or((answer, ""));

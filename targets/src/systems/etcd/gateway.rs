@@ -280,9 +280,10 @@ impl Gateway {
     pub(super) async fn release_lock(&mut self, lock: &str, lease: u64) -> Result<bool, Failure> {
         let request = json!({ "key": encode_base64(lock_key(lock, lease)) });
         self.post_json("/v3/lock/unlock", &request).await?;
-        // Revoke the lease, which is no longer needed. If the lease no longer exists, the client
-        // had already lost the lock.
-        Ok(self.revoke_lease(lease).await.unwrap_or(true))
+        // Unlock succeeds even if the lock was lost, so only the revocation shows whether it was
+        // held. No failure is definite here, because the unlock may have freed the lock.
+        let revoked = self.revoke_lease(lease).await;
+        revoked.map_err(|failure| Failure::Unknown(failure.reason()))
     }
 
     /// Renews the lease of a lock that etcd has just reported as acquired, and returns a grant that

@@ -161,16 +161,16 @@ impl Redlock {
         let votes = self
             .collect_votes(RedlockCommand::Unlock, lock, value)
             .await;
-        // The release succeeded if any instance deleted the key, and definitely failed only if
-        // every instance replied that it did not. Otherwise it is indeterminate: an instance that
-        // did not reply may have deleted the key.
+        // Only a majority shows that the client still held the lock: a key may linger on a minority
+        // while another client holds it. The release definitely failed only if every instance
+        // replied that it deleted nothing.
         match votes {
-            Votes { yes: 1.., .. } => Outcome::Ok(Answer::Done),
+            Votes { yes, .. } if yes >= self.majority_size() => Outcome::Ok(Answer::Done),
             Votes { no, .. } if no == self.instances.len() => Outcome::Fail(Reason::new(
                 "precondition-failed",
                 "no instance has the lock with this token",
             )),
-            _ => Outcome::Info(Reason::new("no-answer", format!("{votes:?}"))),
+            _ => Outcome::Info(Reason::new("no-majority", format!("{votes:?}"))),
         }
     }
 
