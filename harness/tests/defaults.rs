@@ -28,7 +28,7 @@ const PROMISES_LESS: [(&str, &[&str]); 5] = [
 fn fits(workload: &str, target: &str) -> bool {
     let less = PROMISES_LESS.iter().find(|(name, _)| *name == target);
     match workload {
-        "echo" | "log" | "watch" | "test-template" => false,
+        "echo" | "log" | "watch" | "test-template" | "custom" => false,
         "cache" => target == "cache",
         _ => less.is_none_or(|(_, workloads)| !workloads.contains(&workload)),
     }
