@@ -1,6 +1,5 @@
 //! The checker `recovery` against simulated systems whose outages are known.
 
-use proptest::prelude::*;
 use tribunal_checkers::run::recovery::{
     ProgressTracker, RecoveryPolicy, Waiter, check_with_policy,
 };
@@ -8,6 +7,8 @@ use tribunal_results::{
     Answer, EventBody, FaultEvent, FaultPhase, History, HistoryEvent, MachineStall, Operation,
     Outcome, Process, Reason, RunRecord, Scalar, Validity, Verdict,
 };
+
+use crate::random::Lcg;
 
 const MS: u64 = 1_000_000;
 const LIMIT_MS: u64 = 2_000;
@@ -69,12 +70,12 @@ fn simulate(
         }
         let (operation, outcome) = system(ms, turn % 2 == 0, node);
         push(
-            Process::Client(turn),
+            Process::Client(turn % 12),
             Some(NODES[node]),
             EventBody::Invoke(operation.clone()),
         );
         push(
-            Process::Client(turn),
+            Process::Client(turn % 12),
             Some(NODES[node]),
             EventBody::Complete(operation, outcome),
         );
@@ -137,44 +138,77 @@ fn expected_validity(quiet_ms: u64) -> Validity {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn an_outage_is_a_violation_if_it_outlasts_the_limit_without_faults(
-        from in 2_000..9_000_u64, length in 0..4_500_u64, hits_writes: bool, has_leader: bool, node in proptest::option::of(0..3_usize),
-    ) {
+/// Random outages that are clearly shorter or longer than the limit: start, length and quiet part.
+fn random_outages() -> impl Iterator<Item = (u64, u64, u64, Lcg)> {
+    (0..80).map(Lcg::new).filter_map(|mut rng| {
+        let (from, length) = (2_000 + rng.below(7_000), rng.below(4_500));
         let quiet_ms = longest_quiet_part(from, from + length);
-        prop_assume!(quiet_ms.abs_diff(LIMIT_MS) > 200);
+        (quiet_ms.abs_diff(LIMIT_MS) > 200).then_some((from, length, quiet_ms, rng))
+    })
+}
+
+#[test]
+fn an_outage_is_a_violation_if_it_outlasts_the_limit_without_faults() {
+    for (from, length, quiet_ms, mut rng) in random_outages() {
+        let (hits_writes, has_leader) = (rng.percent(50), rng.percent(50));
+        let node = rng.percent(50).then(|| rng.below(3) as usize);
         let node = node.filter(|_| !has_leader);
         let events = simulate(0, |ms, is_write, at| {
             let leader = FAULTS.iter().filter(|fault| fault.0 <= ms).count();
-            let is_out = is_write == hits_writes && (from..from + length).contains(&ms) && node.is_none_or(|node| node == at);
-            register_call(is_write, (is_out || (has_leader && is_write && at != leader)).then_some("broken"))
+            let is_out = is_write == hits_writes
+                && (from..from + length).contains(&ms)
+                && node.is_none_or(|node| node == at);
+            register_call(
+                is_write,
+                (is_out || (has_leader && is_write && at != leader)).then_some("broken"),
+            )
         });
         let verdict = judge(events, &policy());
-        prop_assert_eq!(verdict.validity, expected_validity(quiet_ms), "{}", verdict.summary);
+        assert_eq!(
+            verdict.validity,
+            expected_validity(quiet_ms),
+            "{}",
+            verdict.summary
+        );
     }
+}
 
-    #[test]
-    fn so_is_a_standstill_of_background_work(from in 2_000..9_000_u64, length in 0..4_500_u64, is_queue: bool) {
-        let quiet_ms = longest_quiet_part(from, from + length);
-        prop_assume!(quiet_ms.abs_diff(LIMIT_MS) > 200);
+#[test]
+fn a_standstill_of_background_work_is_a_violation_if_it_outlasts_the_limit() {
+    for (from, length, quiet_ms, mut rng) in random_outages() {
+        let is_queue = rng.percent(50);
         let (mut accepted, mut done) = (0, 0);
         let events = simulate(0, |ms, is_write, _| {
             let (key, works) = (Scalar::Int(1), !(from..from + length).contains(&ms));
             accepted += i64::from(is_write);
             done += i64::from(!is_write && works);
             let (operation, answer) = match (is_queue, is_write) {
-                (true, true) => (Operation::Enqueue { key, value: Scalar::Int(accepted) }, Answer::Done),
-                (true, false) => (Operation::Dequeue { key }, Answer::Value(works.then_some(Scalar::Int(done)))),
+                (true, true) => (
+                    Operation::Enqueue {
+                        key,
+                        value: Scalar::Int(accepted),
+                    },
+                    Answer::Done,
+                ),
+                (true, false) => (
+                    Operation::Dequeue { key },
+                    Answer::Value(works.then_some(Scalar::Int(done))),
+                ),
                 (false, true) => (Operation::Increment { key, by: 1 }, Answer::Done),
-                (false, false) => (Operation::Count { key }, Answer::Value(Some(Scalar::Int(done)))),
+                (false, false) => (
+                    Operation::Count { key },
+                    Answer::Value(Some(Scalar::Int(done))),
+                ),
             };
             (operation, Outcome::Ok(answer))
         });
         let verdict = judge(events, &policy());
-        prop_assert_eq!(verdict.validity, expected_validity(quiet_ms), "{}", verdict.summary);
+        assert_eq!(
+            verdict.validity,
+            expected_validity(quiet_ms),
+            "{}",
+            verdict.summary
+        );
     }
 }
 
@@ -268,4 +302,26 @@ fn refusals_hide_no_errors_of_the_same_node_but_excuse_those_of_followers() {
         }
     };
     assert_eq!(validity(sold_out), Validity::Valid);
+}
+
+#[test]
+fn one_key_or_one_client_must_recover_too() {
+    for (subject, period_ms) in [("for key 2", 100), ("for client p0", 120)] {
+        let events = simulate(0, |ms, is_write, _| {
+            let is_hit = ms % period_ms == 0;
+            let (mut operation, outcome) =
+                register_call(is_write, (is_hit && ms > 2_000).then_some("broken"));
+            if let (Operation::Write { key, .. }, true) =
+                (&mut operation, is_hit && period_ms == 100)
+            {
+                *key = Scalar::Int(2);
+            }
+            (operation, outcome)
+        });
+        let verdict = judge(events, &policy());
+        assert!(
+            verdict.anomalies[0].sentence.contains(subject),
+            "{verdict:?}"
+        );
+    }
 }

@@ -16,6 +16,7 @@
 //! | `tracker` | follows a history, during the run or after it |
 //! | `periods` | quiet periods, and stalls of the machine |
 //! | `attempt`, `streak`, `operations` | one call; a series of calls; one kind of operation at all nodes |
+//! | `parts` | single keys and clients |
 //! | `background` | eventual counters, queues, logs and feeds |
 //! | `policy`, `outage` | what is demanded, and what was found |
 
@@ -23,6 +24,7 @@ mod attempt;
 mod background;
 mod operations;
 mod outage;
+mod parts;
 mod periods;
 mod policy;
 mod streak;

@@ -69,7 +69,7 @@ Examples:
 Exit codes:
   0    pass
   1    violation
-  2    inconclusive: a checker ran out of time or memory
+  2    inconclusive: a checker could not decide
   3    insufficient evidence, or no run selected
   4    regression: a metric fails a gate of the suite, or is worse than the baseline
   64   usage error: the command line, a suite or an input file is wrong

@@ -78,7 +78,7 @@ pub struct ClientDriver {
     /// The custom operations that go to other nodes than the clients' own. Each node has its index for
     /// the [`SessionFactory`].
     pub(super) routes: BTreeMap<String, Vec<(usize, NodeId)>>,
-    /// Whether an operation that keeps failing is also tried at nodes that no client sends it to.
+    /// Whether an operation that keeps failing is also tried at other nodes, or again on an old key.
     pub(super) allows_detours: bool,
     /// Observes all completions, if the run reads back what it wrote.
     pub(super) tracker: Option<ReadBackTracker>,
@@ -269,7 +269,10 @@ impl ClientDriver {
         (index, self.nodes.get(index).cloned())
     }
 
-    async fn invoke_or_hold_back(&mut self, proposal: Proposal, generator: &mut dyn Generator) {
+    async fn invoke_or_hold_back(&mut self, mut proposal: Proposal, generator: &mut dyn Generator) {
+        if let Some(monitor) = self.recorder.progress().filter(|_| self.allows_detours) {
+            monitor.redirect_to_failing_key(&mut proposal.operation);
+        }
         if let (Some(detour), Some(worker)) = (
             self.find_detour(&proposal),
             self.workers.get_mut(proposal.thread),

@@ -243,6 +243,7 @@ pub(super) async fn run_load(
     status.phase("settling");
     let settled = heal_and_wait_ready(plan, system, context, &mut stop);
     if phases.measure("settle", settled).await? {
+        status.phase("waiting for operations to succeed");
         let continued =
             continue_until_recovered(plan, system, clients, &mut *load.generators.main, &mut stop);
         phases.measure("recovery", continued).await;
@@ -250,6 +251,7 @@ pub(super) async fn run_load(
         // With a node missing, failed reads prove nothing, so skip the read-back.
         clients.tracker = None;
     }
+    status.phase("reading the final state");
     let generator = (load.generators.finale, &load.facts);
     let finale = run_finale(plan, system, clients, generator, &mut stop);
     phases.measure("finale", finale).await

@@ -38,6 +38,8 @@ pub(super) struct ProgressMonitor {
     /// The longest wait for a call, if the suite demands that calls return.
     call_wait_max: Option<Duration>,
     is_halted: AtomicBool,
+    /// The checkers of another workload may depend on which value goes to which key.
+    is_built_in_workload: bool,
 }
 
 impl ProgressMonitor {
@@ -50,6 +52,7 @@ impl ProgressMonitor {
             tracker: Mutex::new(ProgressTracker::new(policy)),
             clock,
             wait_max,
+            is_built_in_workload: plan.parts.workloads.is_empty(),
             is_halted: AtomicBool::new(false),
         })
     }
@@ -69,6 +72,12 @@ impl ProgressMonitor {
         lock(&self.tracker)
             .find_detour(operation, self.clock.now())
             .cloned()
+    }
+
+    pub(super) fn redirect_to_failing_key(&self, operation: &mut Operation) {
+        if self.is_built_in_workload {
+            lock(&self.tracker).redirect_to_failing_key(operation, self.clock.now());
+        }
     }
 
     /// If this operation must return, gives the future that ends when it has had enough time for that.

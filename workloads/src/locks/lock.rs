@@ -9,20 +9,19 @@
 //! The workloads `mutex` and `fenced-mutex` generate the same load with fewer checkers. They also
 //! support locks without a queue, where each thread retries until it gets the lock.
 
+mod probes;
 mod round;
 mod rounds;
 
-use round::{LockRoundParameters, ReceivedGrant};
+use round::LockRoundParameters;
 use rounds::{LockRounds, SharedLockRounds};
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options::{DurationRange, OptionError, decode};
-use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
+use tribunal_results::{Assumptions, Nanos, OperationKind};
 
 use crate::ReadBackGoal;
-use crate::generator::{
-    Completion, EachThread, Generator, GeneratorContext, Offer, Proposal, Seed, Sequence,
-};
+use crate::generator::{Seed, Sequence};
 use crate::workload::{
     LoadContext, SystemFacts, Workload, WorkloadContext, WorkloadGenerators, check_fraction,
     check_in_range,
@@ -260,7 +259,7 @@ impl Workload for LockWorkload {
             .into_parameters(options, context);
         let seed = Seed::new(context.seed).named("lock");
         let limit = context.time_limit;
-        let probes = probe_each_lock(&parameters, context.clients);
+        let probes = probes::LockProbes::new(&parameters, context.clients);
         let rounds = SharedLockRounds::new(
             LockRounds::new(
                 seed.named("rounds"),
@@ -274,92 +273,5 @@ impl Workload for LockWorkload {
         // block the final check of each lock.
         let finale = Sequence::new(vec![Box::new(rounds.final_releases()), Box::new(probes)]);
         Ok(context.with_rate_and_time_limits(seed, rounds, finale))
-    }
-}
-
-/// Acquires and releases each lock once. The locks are distributed over the threads.
-fn probe_each_lock(parameters: &LockRoundParameters, clients: usize) -> impl Generator + use<> {
-    EachThread::new(clients, |thread| {
-        let own_locks = parameters.locks.iter().skip(thread).step_by(clients);
-        let probe = |lock: &Scalar| Box::new(LockProbe::new(lock.clone(), parameters.queued)) as _;
-        let probes = own_locks.map(probe);
-        Box::new(Sequence::new(probes.collect()))
-    })
-}
-
-/// The maximum number of attempts to acquire a lock in the final check. The attempts together last
-/// long enough for the leases of a few abandoned locks to expire.
-const PROBE_ATTEMPTS_MAX: u64 = 60;
-
-const PROBE_PAUSE: Nanos = 200_000_000;
-
-/// Acquires and releases one lock on one thread, and starts over after any failure.
-pub(super) struct LockProbe {
-    lock: Scalar,
-    queued: bool,
-    stage: LockProbeStage,
-    attempts_left: u64,
-    not_before: Nanos,
-}
-
-#[derive(Clone, Copy)]
-enum LockProbeStage {
-    Request,
-    Acquire(u64),
-    Release(Option<u64>),
-    Done,
-}
-
-impl LockProbe {
-    pub(super) const fn new(lock: Scalar, queued: bool) -> Self {
-        Self {
-            lock,
-            queued,
-            stage: LockProbeStage::Request,
-            attempts_left: PROBE_ATTEMPTS_MAX,
-            not_before: 0,
-        }
-    }
-}
-
-impl Generator for LockProbe {
-    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
-        let lock = self.lock.clone();
-        let operation = match self.stage {
-            LockProbeStage::Done => return Offer::Exhausted,
-            LockProbeStage::Request if self.queued => Operation::Request { lock },
-            LockProbeStage::Request => Operation::TryAcquire { lock },
-            LockProbeStage::Acquire(ticket) => Operation::Acquire {
-                lock,
-                ticket: Some(ticket),
-            },
-            LockProbeStage::Release(token) => round::release_operation(lock, token),
-        };
-        context.propose_on_free_thread(self.not_before, |_| operation)
-    }
-
-    fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {}
-
-    fn completed(
-        &mut self,
-        context: &GeneratorContext<'_>,
-        completion: &Completion<'_>,
-        _: &[u32],
-    ) {
-        self.stage = match (self.stage, completion.outcome) {
-            (_, Outcome::Ok(Answer::Ticket(ticket))) => LockProbeStage::Acquire(*ticket),
-            (LockProbeStage::Release(_), Outcome::Ok(_)) => LockProbeStage::Done,
-            (_, Outcome::Ok(answer)) => {
-                LockProbeStage::Release(ReceivedGrant::from_answer(answer).token)
-            }
-            _ => {
-                self.attempts_left -= 1;
-                self.not_before = context.time + PROBE_PAUSE;
-                match self.attempts_left {
-                    0 => LockProbeStage::Done,
-                    _ => LockProbeStage::Request,
-                }
-            }
-        };
     }
 }

@@ -4,7 +4,7 @@
 //! A standstill is reported here only if the work was done in the end, for example after the next
 //! fault. Work that is never done is a loss, which the workload's own checker reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
 use tribunal_results::operation::watch::Notice;
@@ -61,6 +61,8 @@ pub(super) struct BackgroundWork {
     last_done: Option<Nanos>,
     /// When a read first missed work after that.
     waiting_since: Option<Nanos>,
+    /// The queues, logs and feeds that have delivered something in this period.
+    delivering: BTreeSet<Output>,
     longest_delay: Nanos,
     /// How much work was done in this period, and how much was accepted.
     done: u64,
@@ -118,6 +120,7 @@ impl BackgroundWork {
         };
         match is_delivery {
             Some(true) => {
+                self.delivering.extend(period.map(|_| output.clone()));
                 self.record_work(period.map(|_| span.1));
                 return self.end_backlog(&output, period);
             }
@@ -215,6 +218,7 @@ impl BackgroundWork {
         }
         (self.last_done, self.waiting_since) = (None, None);
         (self.done, self.accepted) = (0, 0);
+        self.delivering.clear();
     }
 
     fn find_outage(
@@ -266,7 +270,16 @@ impl BackgroundWork {
         let is_working = self
             .last_done
             .is_some_and(|time| now < time + SILENCE_MIN.max(2 * self.longest_delay));
-        self.waiting_since.filter(|_| !is_working)
+        // Each queue must deliver. A single counter may wait for the job of a crashed worker.
+        let stuck_queues = self.backlogs.iter().filter(|(output, backlog)| {
+            matches!(output, Output::Queue(_))
+                && !self.delivering.contains(output)
+                && backlog.last_missed > backlog.since
+        });
+        stuck_queues
+            .map(|(_, backlog)| backlog.since)
+            .chain(self.waiting_since.filter(|_| !is_working))
+            .min()
     }
 }
 

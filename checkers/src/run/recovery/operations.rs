@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::{Nanos, NodeId};
+use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, is_tied_to_session, kind_name, may_block};
 use super::outage::{NOT_SERVING, Outage};
+use super::parts::{FailingParts, Part};
 use super::periods::{QuietPeriod, Stalls};
-use super::streak::{AttemptSeries, Refusals};
+use super::streak::{AttemptSeries, Refusals, Streak};
 use crate::findings::explain::pluralize;
 
 const MILLISECOND: Nanos = 1_000_000;
@@ -49,18 +50,23 @@ pub(super) struct OperationProgress {
     name: String,
     limit: Nanos,
     may_block: bool,
+    is_tied_to_session: bool,
     overall: AttemptSeries,
     nodes: BTreeMap<NodeId, AttemptSeries>,
     refusals: Refusals,
     is_served_by_each_node: bool,
+    /// `None` unless the operation worked reliably at every node before the first fault.
+    parts: Option<FailingParts>,
 }
 
 impl OperationProgress {
-    pub(super) fn new(name: &str, nodes: &[NodeId], limit: Nanos, may_block: bool) -> Self {
+    pub(super) fn new(operation: &Operation, nodes: &[NodeId], limit: Nanos) -> Self {
         Self {
-            name: name.to_owned(),
+            name: kind_name(operation).to_owned(),
             limit,
-            may_block,
+            may_block: may_block(operation.kind()),
+            is_tied_to_session: is_tied_to_session(operation),
+            parts: None,
             overall: AttemptSeries::default(),
             nodes: nodes
                 .iter()
@@ -98,7 +104,22 @@ impl OperationProgress {
                 ended.find_map(|(at, series)| self.find_outage(at, series, period, self.limit))
             });
         let invoked = period.map(|_| invoked);
-        self.overall.end_attempt(invoked, completed, attempt);
+        // An operation that cannot be sent to the leader may fail at followers for ever.
+        let works_elsewhere = |(at, series): (&NodeId, &AttemptSeries)| {
+            at != node && series.answers > 0 && !series.has_failed_last
+        };
+        let is_excused = matches!(attempt, Attempt::Failed(_))
+            && self.is_tied_to_session
+            && self.nodes.iter().any(works_elsewhere);
+        self.overall.end_attempt(
+            invoked,
+            completed,
+            if is_excused {
+                Attempt::Uninformative
+            } else {
+                attempt
+            },
+        );
         self.nodes
             .get_mut(node)?
             .end_attempt(invoked, completed, attempt);
@@ -108,20 +129,82 @@ impl OperationProgress {
         })
     }
 
+    /// Records a completion in a quiet period for its key and its client. Returns the outage that it ends.
+    pub(super) fn observe_parts(
+        &mut self,
+        (process, operation, outcome): (u64, &Operation, &Outcome),
+        invoked: Nanos,
+        attempt: Attempt<'_>,
+        period: &QuietPeriod,
+    ) -> Option<Outage> {
+        // While nothing works, no single part is to blame.
+        let parts = self
+            .parts
+            .as_mut()
+            .filter(|_| self.overall.answered.is_some())?;
+        let ended = Part::of_call(process, operation).filter_map(|part| {
+            // An indeterminate call is the last of its client.
+            let is_gone = matches!((&part, outcome), (Part::Client(_), Outcome::Info(_)));
+            let streak = parts.observe(
+                &part,
+                invoked,
+                if is_gone { Attempt::Succeeded } else { attempt },
+            )?;
+            Some((part, streak))
+        });
+        let (part, streak) = ended.max_by_key(|(_, streak)| streak.duration())?;
+        let outage = self.find_outage_of_part(&part, &streak, period)?;
+        Some(Outage {
+            has_recovered: true,
+            ..outage
+        })
+    }
+
+    fn find_outage_of_part(
+        &self,
+        part: &Part,
+        streak: &Streak,
+        period: &QuietPeriod,
+    ) -> Option<Outage> {
+        (streak.duration() >= self.limit)
+            .then(|| self.new_outage(&format!("for {part}"), streak, Some(streak.span), period))
+    }
+
+    pub(super) fn redirect_to_failing_key(&self, operation: &mut Operation, now: Nanos) {
+        if let Some(parts) = &self.parts {
+            parts.redirect(operation, now);
+        }
+    }
+
     /// Returns the outages that last until the end of the period.
     pub(super) fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
         let duration_min = period
             .end
             .map_or(UNDECIDED_MIN.min(self.limit), |_| self.limit);
         // An outage at all nodes makes those at single nodes redundant.
-        let outages = match self.find_outage(None, &self.overall, period, self.limit) {
+        let mut outages = match self.find_outage(None, &self.overall, period, self.limit) {
             Some(outage) => vec![outage],
             None => (self.judged_series())
                 .filter_map(|(node, series)| self.find_outage(node, series, period, duration_min))
                 .collect(),
         };
+        if let Some(parts) = self
+            .parts
+            .as_mut()
+            .map(std::mem::take)
+            .filter(|_| outages.is_empty())
+        {
+            outages.extend(
+                parts
+                    .proven()
+                    .filter_map(|(part, streak)| self.find_outage_of_part(part, streak, period)),
+            );
+        }
         if !period.follows_fault() {
             self.is_served_by_each_node = self.have_nodes_served_together();
+            let is_reliable = self.is_served_by_each_node
+                || (self.nodes.len() == 1 && self.overall.is_reliable());
+            self.parts = is_reliable.then(FailingParts::default);
         }
         self.refusals.end_period();
         self.overall.end_period();
@@ -179,7 +262,7 @@ impl OperationProgress {
         let streak = series
             .streak
             .as_ref()
-            .filter(|streak| streak.span.1 - streak.span.0 >= duration_min)?;
+            .filter(|streak| streak.duration() >= duration_min)?;
         let is_unusual = series.is_failing() || (series.is_suspect() && series.answered.is_none());
         if !is_unusual {
             return None;
@@ -189,32 +272,48 @@ impl OperationProgress {
             .iter()
             .filter(|(at, series)| series.streak.is_some() && node.is_none_or(|node| node == *at));
         let tried: Vec<&str> = tried.map(|(at, _)| &**at).collect();
-        Some(Outage {
+        Some(self.new_outage(
+            &format!("at {}", tried.join(", ")),
+            streak,
+            self.proven_span(node, series),
+            period,
+        ))
+    }
+
+    fn new_outage(
+        &self,
+        scope: &str,
+        streak: &Streak,
+        proven: Option<(Nanos, Nanos)>,
+        period: &QuietPeriod,
+    ) -> Outage {
+        let attempts = pluralize(streak.failures as usize, "attempt");
+        Outage {
             anomaly: NOT_SERVING,
-            symptom: format!(
-                "`{}` stopped working at {}: {} failed",
-                self.name,
-                tried.join(", "),
-                pluralize(streak.failures as usize, "attempt")
-            ),
+            symptom: format!("`{}` stopped working {scope}: {attempts} failed", self.name),
             last_error: Some(streak.last_error.clone()),
             span: streak.span,
             // Without a fault there is nothing to recover from, and the workload may have used something up.
-            proven: self
-                .proven_span(node, series)
-                .filter(|_| period.follows_fault()),
+            proven: proven.filter(|_| period.follows_fault()),
             limit: self.limit,
             period: period.clone(),
             has_recovered: false,
-        })
+        }
     }
 
     /// Whether an outage is already proven for this long.
     pub(super) fn has_failed_for(&self, duration: Nanos, stalls: &Stalls) -> bool {
-        let mut spans = self
+        let parts = self
+            .parts
+            .iter()
+            .flat_map(FailingParts::proven)
+            .map(|(_, streak)| streak.span);
+        let spans = self
             .judged_series()
             .filter_map(|(node, series)| self.proven_span(node, series));
-        spans.any(|span| stalls.running_time(span) >= duration)
+        spans
+            .chain(parts)
+            .any(|span| stalls.running_time(span) >= duration)
     }
 
     /// Whether the operation has worked at some time, but not in the current quiet period.
@@ -227,6 +326,7 @@ impl OperationProgress {
         let streak = self.overall.streak.as_ref()?;
         let is_old = |time: Nanos| now.saturating_sub(time) >= DETOUR_INTERVAL;
         if self.is_served_by_each_node
+            || self.is_tied_to_session
             || self.overall.answers == 0
             || streak.failures < 3
             || !is_old(streak.span.0)
@@ -243,8 +343,12 @@ impl OperationProgress {
 
     /// Whether waiting can still show that the operation works, or that it does not.
     pub(super) fn is_awaited(&self, wait: &Wait<'_>) -> bool {
-        self.judged_series()
-            .any(|(node, series)| self.is_series_awaited(node.is_some(), series, wait))
+        self.parts
+            .as_ref()
+            .is_some_and(|parts| parts.suspects(wait.now).next().is_some())
+            || self
+                .judged_series()
+                .any(|(node, series)| self.is_series_awaited(node.is_some(), series, wait))
     }
 
     fn is_series_awaited(

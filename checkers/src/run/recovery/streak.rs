@@ -18,6 +18,27 @@ pub(super) struct Streak {
     follows_answer: bool,
 }
 
+impl Streak {
+    pub(super) fn new(start: Nanos) -> Self {
+        Self {
+            span: (start, start),
+            failures: 0,
+            last_error: Reason::new("", ""),
+            follows_answer: false,
+        }
+    }
+
+    pub(super) fn extend(&mut self, invoked: Nanos, reason: &Reason) {
+        self.span.1 = self.span.1.max(invoked);
+        self.failures += 1;
+        self.last_error.clone_from(reason);
+    }
+
+    pub(super) const fn duration(&self) -> Nanos {
+        self.span.1 - self.span.0
+    }
+}
+
 /// The attempts of one kind of operation, at one node or at all of them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AttemptSeries {
@@ -70,15 +91,13 @@ impl AttemptSeries {
     fn extend_streak(&mut self, invoked: Nanos, reason: &Reason) {
         // A slow failure may have been invoked before the last answer.
         let start = self.answered.map_or(invoked, |(_, last)| invoked.max(last));
-        let streak = self.streak.get_or_insert_with(|| Streak {
-            span: (start, start),
-            failures: 0,
-            last_error: reason.clone(),
-            follows_answer: self.answered.is_some(),
-        });
-        streak.span.1 = streak.span.1.max(invoked);
-        streak.failures += 1;
-        streak.last_error.clone_from(reason);
+        let follows_answer = self.answered.is_some();
+        self.streak
+            .get_or_insert_with(|| Streak {
+                follows_answer,
+                ..Streak::new(start)
+            })
+            .extend(invoked, reason);
     }
 
     pub(super) fn end_period(&mut self) {

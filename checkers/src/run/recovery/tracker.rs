@@ -7,7 +7,7 @@ use tribunal_results::{
     Outcome, Process, Reason,
 };
 
-use super::attempt::{Attempt, is_tied_to_session, is_used_by_read_back, kind_name, may_block};
+use super::attempt::{Attempt, is_used_by_read_back, kind_name};
 use super::background::BackgroundWork;
 use super::operations::{OperationProgress, Wait, Waiter};
 use super::outage::Outage;
@@ -182,8 +182,7 @@ impl ProgressTracker {
         let (name, node) = (kind_name(operation), node.cloned().unwrap_or_default());
         if self.policy.demands_progress && !self.operations.contains_key(name) {
             let nodes = self.policy.routes.get(name).unwrap_or(&self.policy.nodes);
-            let progress =
-                OperationProgress::new(name, nodes, self.policy.limit, may_block(operation.kind()));
+            let progress = OperationProgress::new(operation, nodes, self.policy.limit);
             self.operations.insert(name.to_owned(), progress);
         }
         if let Some(progress) = self.operations.get_mut(name) {
@@ -213,6 +212,10 @@ impl ProgressTracker {
         if let Some(progress) = self.operations.get_mut(kind_name(operation)) {
             self.outages
                 .extend(progress.end_attempt(&node, (invoked, time), attempt, period));
+            let call = (process, operation, outcome);
+            self.outages.extend(
+                period.and_then(|period| progress.observe_parts(call, invoked, attempt, period)),
+            );
         }
         if let Some(background) = &mut self.background {
             self.outages.extend(background.observe(
@@ -336,11 +339,15 @@ impl ProgressTracker {
     /// The node to which this operation should go instead of its client's node, if any. The leader may
     /// have moved to a node that gets no such operations.
     pub fn find_detour(&self, operation: &Operation, now: Nanos) -> Option<&NodeId> {
-        let node = self
-            .operations
-            .get(kind_name(operation))?
-            .find_detour(now)?;
-        (!is_tied_to_session(operation)).then_some(node)
+        self.operations.get(kind_name(operation))?.find_detour(now)
+    }
+
+    /// Now and then, changes the key of a write to one for which writes keep failing. The workload
+    /// would otherwise move on to other keys before the time limit expires.
+    pub fn redirect_to_failing_key(&self, operation: &mut Operation, now: Nanos) {
+        if let Some(progress) = self.operations.get(kind_name(operation)) {
+            progress.redirect_to_failing_key(operation, now);
+        }
     }
 }
 
