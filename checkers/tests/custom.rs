@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 use tribunal_checkers::Budget;
-use tribunal_checkers::custom::{CustomSpec, Program, ProgramError, check_model, check_rules};
+use tribunal_checkers::custom::{CustomSpec, Program, ProgramError, check_model};
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar, Validity, Verdict};
 
 use crate::random::{Lcg, Timed, failed, history, part, plan, rounds, told, unknown, verdict};
 
-struct Function<F>(F);
+pub(crate) struct Function<F>(pub(crate) F);
 
 impl<F: FnMut(&Json) -> Json> Program for Function<F> {
     fn ask(&mut self, questions: &[String]) -> Result<Vec<String>, ProgramError> {
@@ -19,12 +19,17 @@ impl<F: FnMut(&Json) -> Json> Program for Function<F> {
 }
 
 /// Gets the state, the name, the arguments and the result. `None` means that it needs the result.
-type Step = fn(&Json, &str, &Json, Option<&Json>) -> Option<Json>;
+pub(crate) type Step = fn(&Json, &str, &Json, Option<&Json>) -> Option<Json>;
 
-fn judge(step: Step, initial: &Json, ops: &[Timed], spec: &CustomSpec) -> Verdict {
+pub(crate) fn judge(step: Step, initial: &Json, ops: &[Timed], spec: &CustomSpec) -> Verdict {
+    judge_from(step, &json!({ "state": initial }), ops, spec)
+}
+
+/// `greeting` is the model's answer to `initial`.
+fn judge_from(step: Step, greeting: &Json, ops: &[Timed], spec: &CustomSpec) -> Verdict {
     let mut program = Function(|question: &Json| {
         let Some(name) = question["name"].as_str() else {
-            return json!({ "state": initial });
+            return greeting.clone();
         };
         match step(
             &question["state"],
@@ -40,15 +45,15 @@ fn judge(step: Step, initial: &Json, ops: &[Timed], spec: &CustomSpec) -> Verdic
     check_model(&mut program, &history(ops), spec, Budget::default()).unwrap()
 }
 
-fn ok(state: Json) -> Json {
+pub(crate) fn ok(state: Json) -> Json {
     json!({ "type": "ok", "state": state })
 }
 
-fn returns(state: &Json, result: &Json) -> Json {
+pub(crate) fn returns(state: &Json, result: &Json) -> Json {
     json!({ "type": "ok", "state": state, "result": result })
 }
 
-fn refuse(reason: &str) -> Json {
+pub(crate) fn refuse(reason: &str) -> Json {
     json!({ "type": "refuse", "reason": reason })
 }
 
@@ -56,12 +61,12 @@ fn reject() -> Json {
     json!({ "type": "reject", "reason": "wrong" })
 }
 
-fn custom(name: &str, value: Json) -> Operation {
+pub(crate) fn custom(name: &str, value: Json) -> Operation {
     let name = name.into();
     Operation::Custom { name, value }
 }
 
-fn answer(result: Json) -> Outcome {
+pub(crate) fn answer(result: Json) -> Outcome {
     Outcome::Ok(Answer::Custom(result))
 }
 
@@ -69,7 +74,7 @@ fn refusal() -> Outcome {
     Outcome::Fail(Reason::refusal(&Json::Null))
 }
 
-fn sequential(calls: Vec<(Operation, Outcome)>) -> Vec<Timed> {
+pub(crate) fn sequential(calls: Vec<(Operation, Outcome)>) -> Vec<Timed> {
     let timed = |(at, (operation, outcome)): (u64, _)| Timed {
         process: at,
         call: 2 * at,
@@ -81,7 +86,7 @@ fn sequential(calls: Vec<(Operation, Outcome)>) -> Vec<Timed> {
 }
 
 /// A history of a correct system, in which a fifth of the calls time out.
-fn simulate(
+pub(crate) fn simulate(
     rng: &mut Lcg,
     draw: impl FnMut(&mut Lcg, u64) -> Operation,
     mut system: impl FnMut(&Operation) -> Outcome,
@@ -97,7 +102,7 @@ fn simulate(
     planned.into_iter().map(|call| call.op).collect()
 }
 
-fn register(value: &Json, name: &str, args: &Json, _: Option<&Json>) -> Option<Json> {
+pub(crate) fn register(value: &Json, name: &str, args: &Json, _: Option<&Json>) -> Option<Json> {
     Some(match name {
         "read" => returns(value, value),
         "write" => ok(args["value"].clone()),
@@ -148,7 +153,7 @@ fn a_register_model_agrees_with_the_built_in_checker() {
 }
 
 /// Stores the ids that the system chooses, in sorted order, and predicts the list of them.
-fn collection(ids: &Json, name: &str, _: &Json, result: Option<&Json>) -> Option<Json> {
+pub(crate) fn collection(ids: &Json, name: &str, _: &Json, result: Option<&Json>) -> Option<Json> {
     let mut ids = ids.as_array().unwrap().clone();
     if name == "list" {
         return Some(returns(&ids.clone().into(), &ids.into()));
@@ -255,11 +260,23 @@ fn an_unknown_id_stands_for_one_value_and_hides_no_loss() {
     ] {
         let mut calls = vec![create(answer(json!({ "id": "a" }))), create(unknown())];
         calls.extend(lists.clone().map(list));
-        let found = judge(
+        let (ops, spec) = (sequential(calls), CustomSpec::default());
+        // Without the declaration, the model might drop or add ids for a result that no call returned.
+        let undeclared = judge(collection, &json!([]), &ops, &spec).validity;
+        let is_valid = expected == Validity::Valid;
+        assert_eq!(
+            undeclared,
+            if is_valid {
+                expected
+            } else {
+                Validity::Unknown
+            }
+        );
+        let found = judge_from(
             collection,
-            &json!([]),
-            &sequential(calls),
-            &CustomSpec::default(),
+            &json!({ "state": [], "opaque_ids": true }),
+            &ops,
+            &spec,
         );
         assert_eq!(found.validity, expected, "{lists:?}: {found:#?}");
     }
@@ -299,7 +316,8 @@ fn a_guess_may_be_a_value_that_the_model_compares() {
         call("pick", answer(json!("c"))),
     ];
     for (calls, expected) in [(taken, Validity::Valid), (picked, Validity::Unknown)] {
-        let found = judge(pool, &json!([]), &sequential(calls), &CustomSpec::default());
+        let greeting = json!({ "state": [], "opaque_ids": true });
+        let found = judge_from(pool, &greeting, &sequential(calls), &CustomSpec::default());
         assert_eq!(found.validity, expected, "{found:#?}");
     }
 }
@@ -460,26 +478,4 @@ fn a_broken_model_is_an_error_and_never_a_violation() {
         let error = result.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
-}
-
-#[test]
-fn rules_name_their_calls_and_wait_for_the_final_reads() {
-    let history = history(&sequential(vec![
-        on_seat("pay", answer(json!(1))),
-        on_seat("pay", unknown()),
-    ]));
-    let mut program = Function(|question: &Json| {
-        let last = &question["history"][1];
-        let violation = json!({ "reason": last["outcome"], "calls": [last["id"]] });
-        json!({ "rules": [{ "name": "known", "violations": [violation] }] })
-    });
-    let mut spec = CustomSpec::default();
-    let found = check_rules(&mut program, &history, &spec).unwrap();
-    assert_eq!(
-        (&*found.summary, &*found.anomalies[0].calls),
-        ("unknown (rule known)", &[2][..])
-    );
-    spec.unanswered.push(custom("statement", json!({})));
-    let found = check_rules(&mut program, &history, &spec).unwrap();
-    assert_eq!(found.unknown.unwrap().code, "insufficient");
 }

@@ -17,6 +17,8 @@ mod collision;
 mod collisions;
 mod contradictions;
 mod custom;
+mod custom_rules;
+mod custom_values;
 mod cycles;
 mod exact;
 mod exact_oracle;

@@ -17,6 +17,10 @@ import (
 // Any matches any value in an expected result, such as a timestamp.
 const Any = "<any>"
 
+// OpaqueIDs promises that the model reads only ids that every result has, and only stores and
+// compares them. Set it before Serve.
+var OpaqueIDs bool
+
 // Operation is the operation that the model is asked about.
 type Operation struct {
 	Name   string
@@ -98,7 +102,7 @@ func Serve[State any](initial State, step func(State, Operation) Outcomes, rules
 	checkExported(reflect.TypeOf(&initial).Elem(), map[reflect.Type]bool{})
 	serve(rules, func(q question) any {
 		if q.Type == "initial" {
-			return map[string]any{"state": initial}
+			return map[string]any{"state": initial, "opaque_ids": OpaqueIDs}
 		}
 		var state State
 		decode(q.State, &state)

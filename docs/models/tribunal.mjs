@@ -45,6 +45,7 @@ import { createInterface } from "node:readline";
  * @typedef {object} Program
  * @property {(state: State, op: Operation) => Outcome<State> | Outcome<State>[]} [step]
  * @property {State} [initial]
+ * @property {boolean} [opaqueIds] `step` reads only ids that every result has, and only stores and compares them.
  * @property {((history: Call[]) => Iterable<Violation>)[]} [rules]
  */
 
@@ -113,14 +114,14 @@ function toJson(value) {
  * @param {Program<State>} program
  * @returns {object}
  */
-function answer(question, { step, initial, rules = [] }) {
+function answer(question, { step, initial, opaqueIds, rules = [] }) {
   if (question.type === "rules") {
     /** @type {Call[]} */
     const history = question.history.map((/** @type {Call} */ call) => ({ ...call, ok: call.outcome === "ok" }));
     return { rules: rules.map((rule) => ({ name: rule.name || "unnamed", violations: [...rule([...history])] })) };
   }
   if (!step) throw new TypeError("serve() got no step function, so this program is not a model");
-  if (question.type === "initial") return { state: initial ?? null };
+  if (question.type === "initial") return { state: initial ?? null, ...(opaqueIds && { opaque_ids: true }) };
   let needsResult = false;
   const op = {
     name: question.name,

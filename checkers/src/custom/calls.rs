@@ -23,6 +23,8 @@ pub struct CustomSpec {
     pub read_only: BTreeSet<String>,
     /// The operations that run only after all faults are healed.
     pub finals: BTreeSet<String>,
+    /// The final operations that change the state. Rules see every attempt that may have had an effect.
+    pub mutating_finals: BTreeSet<String>,
     /// The final operations that should have been answered, but were not.
     pub unanswered: Vec<Operation>,
 }

@@ -6,21 +6,25 @@
 //! | module | what it does |
 //! |---|---|
 //! | `calls` | presents calls in the user's terms: name, arguments and result |
+//! | `damage` | damages copies of a history, to see whether a rule can fail |
 //! | `model` | checks linearizability against the user's sequential specification |
+//! | `numbers` | compares numbers, and finds those beyond 64 bits |
 //! | `program` | the interface to the user's code |
 //! | `rules` | passes the whole history to the user's rules |
 
 mod calls;
+mod damage;
 mod model;
+mod numbers;
 mod program;
 mod rules;
 
 use tribunal_results::{RunRecord, Verdict};
 
 pub use self::calls::CustomSpec;
-pub use self::model::check_model;
+pub use self::model::{check_model, probe_model};
 pub use self::program::{Program, ProgramError};
-pub use self::rules::check_rules;
+pub use self::rules::{check_rules, needs_catch_up, probe_rules};
 use crate::checker::{Budget, Checker, CheckerEntry, CheckerRule};
 
 /// The name of the checker that asks the user's model.

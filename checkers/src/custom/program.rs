@@ -14,6 +14,10 @@ pub trait Program {
     /// # Errors
     /// If the program cannot be started, exits, or does not answer in time.
     fn ask(&mut self, questions: &[String]) -> Result<Vec<String>, ProgramError>;
+
+    /// Announces that the verdict is decided, and that all further questions only test the program
+    /// itself. An implementation may limit their total time, and hide the program's output.
+    fn begin_self_test(&mut self) {}
 }
 
 /// The user's program failed. This is an error of the test, and says nothing about the system.

@@ -1,21 +1,29 @@
 //! `custom-rules`: functions of the user examine the whole history, and name the calls that break
 //! them.
 
+use std::collections::BTreeSet;
+
+use rustc_hash::FxHashMap;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tribunal_results::{Anomaly, Call, History, Verdict};
+use tribunal_results::record::CAVEAT;
+use tribunal_results::{Anomaly, Call, History, Operation, Verdict};
 
 use super::RULES;
 use super::calls::{
     CustomSpec, Ending, arguments_of, describe_insufficiency, describe_unanswered,
     find_unsuccessful, name_of,
 };
+use super::damage::damage_copies;
+use super::numbers::describe_rounded_call;
 use super::program::{Program, ProgramError, ask_one, clip, parse_answer};
 use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain::pluralize;
 
 /// The maximum number of violations of one rule that a verdict lists.
 const LISTED_PER_RULE: usize = 16;
+/// Rules are tried on damaged copies only up to this size of a history, since copies need memory.
+const SELF_TEST_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,51 +57,214 @@ pub fn check_rules(
     spec: &CustomSpec,
 ) -> Result<Verdict, ProgramError> {
     // A rule would take a missing final read for lost data, or miss what that read would show.
-    // A final read that is always refused most likely has a wrong request.
-    let mut unsuccessful = find_unsuccessful(history, spec).into_iter();
-    let refused = unsuccessful.find(|(name, _)| spec.finals.contains(*name));
-    if let Some(text) = describe_unanswered(history, spec).or(refused.map(|(_, text)| text)) {
+    if let Some(text) =
+        describe_unanswered(history, spec).or_else(|| describe_refused(history, spec))
+    {
         return Ok(Verdict::unknown(RULES, "insufficient", text));
     }
-    let calls = history.calls().iter();
-    let calls: Vec<String> = calls
-        .map(|call| encode_call(call, spec).to_string())
-        .collect();
-    let question = format!(
-        r#"{{"type":"rules","version":1,"history":[{}]}}"#,
-        calls.join(",")
-    );
+    let calls = select_calls(history, spec);
+    if let Some(text) = describe_rounded_call(&calls) {
+        return Ok(Verdict::unknown(RULES, "unsupported", text));
+    }
+    let encoded = calls.iter().map(|call| encode_call(call, spec));
+    let question = encode_question(encoded.clone());
     let line = ask_one(program, &question)?;
-    let RulesAnswer { rules } = parse_answer(&line)?;
+    let mut rules = parse_rules(&line)?;
     let again = ask_one(program, &question)?;
-    if again != line {
+    // The order, wording and choice of violations may follow the order of a hash map.
+    if list_broken(&rules) != list_broken(&parse_rules(&again)?) {
         return Err(ProgramError::unstable("the whole history", &line, &again));
     }
-    if rules.is_empty() {
-        return Err(ProgramError("it has no rules".into()));
-    }
-    let mut anomalies = Vec::new();
-    for rule in &rules {
-        for violation in rule.violations.iter().take(LISTED_PER_RULE) {
-            anomalies.push(to_anomaly(history, &rule.name, violation)?);
-        }
-    }
-    let total: usize = rules.iter().map(|rule| rule.violations.len()).sum();
-    let verdict = if total > 0 {
-        // List each broken rule before the second violation of any, since the list is truncated.
-        let mut seen = std::collections::BTreeSet::new();
-        let (mut listed, repeats): (Vec<_>, Vec<_>) =
-            (anomalies.into_iter()).partition(|it: &Anomaly| seen.insert(it.key.clone()));
-        listed.extend(repeats);
-        Verdict::invalid(RULES, listed, total as u64).figure("names", json!(["rule-violated"]))
+    let repeats = describe_repeats(history, spec);
+    let verdict = if !list_broken(&rules).is_empty() {
+        report_violations(history, &mut rules, repeats)?
     } else if let Some(text) = describe_insufficiency(history, spec) {
         Verdict::unknown(RULES, "insufficient", text)
     } else {
         let names: Vec<&str> = rules.iter().map(|rule| rule.name.as_str()).collect();
         let operations = pluralize(calls.len(), "operation");
-        Verdict::valid(RULES, format!("{operations} satisfy {}", names.join(", ")))
+        let summary = format!("{operations} satisfy {}", names.join(", "));
+        let mut caveats =
+            Vec::from_iter(repeats.and_then(|text| describe_undeclared_reads(spec, &text)));
+        caveats.extend(match question.len() {
+            ..=SELF_TEST_BYTES_MAX => try_damaged_copies(program, &Vec::from_iter(encoded), names),
+            _ => Some("the history is too long to test whether the rules can fail".into()),
+        });
+        match caveats.join("; ") {
+            text if text.is_empty() => Verdict::valid(RULES, summary),
+            text => Verdict::valid(RULES, format!("{summary}, but {text}")).figure(CAVEAT, text),
+        }
     };
     Ok(verdict.figure("rules", rules.len()))
+}
+
+/// Whether all final operations were answered, but the answers do not yet allow a pass.
+///
+/// # Errors
+/// If the program fails, or has no rule.
+pub fn needs_catch_up(
+    program: &mut dyn Program,
+    history: &History,
+    spec: &CustomSpec,
+) -> Result<bool, ProgramError> {
+    if !spec.unanswered.is_empty() {
+        return Ok(false);
+    }
+    if describe_refused(history, spec).is_some() {
+        return Ok(true);
+    }
+    let calls = select_calls(history, spec).into_iter();
+    let question = encode_question(calls.map(|call| encode_call(call, spec)));
+    let rules = parse_rules(&ask_one(program, &question)?)?;
+    Ok(!list_broken(&rules).is_empty())
+}
+
+/// Asks rules about an empty history, to see whether they start.
+///
+/// # Errors
+/// If the program gives no valid answer, or has no rule. An exception is no error, since a rule may
+/// rely on the final operations.
+pub fn probe_rules(program: &mut dyn Program) -> Result<(), ProgramError> {
+    let line = ask_one(program, &encode_question([]))?;
+    match parse_answer::<Json>(&line)?.get("error") {
+        Some(_) => Ok(()),
+        None => parse_rules(&line).map(drop),
+    }
+}
+
+fn parse_rules(line: &str) -> Result<Vec<RuleResult>, ProgramError> {
+    let RulesAnswer { rules } = parse_answer(line)?;
+    if rules.is_empty() {
+        return Err(ProgramError("it has no rules".into()));
+    }
+    Ok(rules)
+}
+
+fn list_broken(rules: &[RuleResult]) -> BTreeSet<&str> {
+    let broken = rules.iter().filter(|rule| !rule.violations.is_empty());
+    broken.map(|rule| rule.name.as_str()).collect()
+}
+
+/// Describes a final operation that never succeeded. Its request may be wrong.
+fn describe_refused(history: &History, spec: &CustomSpec) -> Option<String> {
+    let mut unsuccessful = find_unsuccessful(history, spec).into_iter();
+    let (_, text) = unsuccessful.find(|(name, _)| spec.finals.contains(*name))?;
+    Some(text)
+}
+
+/// The calls of each final operation that succeeded or were refused, in order.
+fn group_final_answers<'h>(
+    history: &'h History,
+    spec: &CustomSpec,
+) -> FxHashMap<&'h Operation, Vec<&'h Call>> {
+    let mut answers: FxHashMap<_, Vec<_>> = FxHashMap::default();
+    for call in history.calls() {
+        if spec.finals.contains(name_of(&call.operation))
+            && matches!(Ending::of(call), Ending::Ok(_) | Ending::Refused(_))
+        {
+            answers.entry(&call.operation).or_default().push(call);
+        }
+    }
+    answers
+}
+
+/// The calls that rules see: of a final read, only the last answer.
+fn select_calls<'h>(history: &'h History, spec: &CustomSpec) -> Vec<&'h Call> {
+    let answers = group_final_answers(history, spec);
+    let is_selected = |call: &&Call| {
+        if spec.mutating_finals.contains(name_of(&call.operation)) {
+            return Ending::of(call) != Ending::Failed;
+        }
+        let last = answers.get(&call.operation).and_then(|calls| calls.last());
+        last.is_none_or(|last| last.invoked.index == call.invoked.index)
+    };
+    history.calls().iter().filter(is_selected).collect()
+}
+
+/// Describes for how long the final operations were repeated; `None` if they ran once.
+fn describe_repeats(history: &History, spec: &CustomSpec) -> Option<String> {
+    let answers = group_final_answers(history, spec).into_values();
+    let spans = answers.filter_map(|calls| match calls.as_slice() {
+        [first, .., last] => Some(last.invoked.time.saturating_sub(first.invoked.time)),
+        _ => None,
+    });
+    let seconds = spans.max()? as f64 / 1e9;
+    Some(format!(
+        "after the final operations were repeated for {seconds:.1} s"
+    ))
+}
+
+/// Names the repeated operations of which the suite does not say whether they change the state.
+fn describe_undeclared_reads(spec: &CustomSpec, repeats: &str) -> Option<String> {
+    let names =
+        Vec::from_iter(&(&spec.finals - &spec.read_only) - &spec.mutating_finals).join(", ");
+    (!names.is_empty()).then(|| {
+        format!("the rules held only {repeats}; set `read_only` for {names} to say whether repeating is safe")
+    })
+}
+
+fn report_violations(
+    history: &History,
+    rules: &mut [RuleResult],
+    repeats: Option<String>,
+) -> Result<Verdict, ProgramError> {
+    let remark = repeats.map(|text| format!("The rule was still broken {text} (`catch_up_ms`)."));
+    let (mut ranked, mut total) = (Vec::new(), 0);
+    for RuleResult { name, violations } in rules {
+        total += violations.len() as u64;
+        // The same history must give the same report.
+        violations.sort_by(|a, b| (&a.calls, &a.reason).cmp(&(&b.calls, &b.reason)));
+        for (rank, violation) in violations.iter().take(LISTED_PER_RULE).enumerate() {
+            ranked.push((rank, to_anomaly(history, name, violation, remark.clone())?));
+        }
+    }
+    // List each broken rule before the second violation of any, since the list is truncated.
+    ranked.sort_by_key(|(rank, _)| *rank > 0);
+    let listed = ranked.into_iter().map(|(_, anomaly)| anomaly).collect();
+    Ok(Verdict::invalid(RULES, listed, total).figure("names", json!(["rule-violated"])))
+}
+
+/// Describes the rules that no damaged copy of the calls breaks; `None` if there are none. This
+/// does not prevent a pass, since a valid rule may look for a value that no damage produces.
+fn try_damaged_copies(
+    program: &mut dyn Program,
+    calls: &[Json],
+    mut unbroken: Vec<&str>,
+) -> Option<String> {
+    program.begin_self_test();
+    let mut copies = 0;
+    for copy in damage_copies(calls) {
+        let Ok(line) = ask_one(program, &encode_question(copy)) else {
+            return Some(format!(
+                "it is not known whether {} can fail: the program exited or ran out of time on \
+                 damaged copies of the history",
+                unbroken.join(", ")
+            ));
+        };
+        // An exception says nothing about any one rule.
+        let Ok(rules) = parse_rules(&line) else {
+            continue;
+        };
+        copies += 1;
+        let broken = list_broken(&rules);
+        unbroken.retain(|name| !broken.contains(name));
+        if unbroken.is_empty() {
+            return None;
+        }
+    }
+    Some(format!(
+        "{} never objected to a damaged copy of the history ({copies} tried), and may check \
+         nothing; look for a misspelled operation or field",
+        unbroken.join(", ")
+    ))
+}
+
+fn encode_question(calls: impl IntoIterator<Item = Json>) -> String {
+    let calls: Vec<String> = calls.into_iter().map(|call| call.to_string()).collect();
+    format!(
+        r#"{{"type":"rules","version":1,"history":[{}]}}"#,
+        calls.join(",")
+    )
 }
 
 fn encode_call(call: &Call, spec: &CustomSpec) -> Json {
@@ -124,16 +295,17 @@ fn to_anomaly(
     history: &History,
     rule: &str,
     violation: &RuleViolation,
+    remark: Option<String>,
 ) -> Result<Anomaly, ProgramError> {
     let find = |id: &u64| {
-        let unknown = || ProgramError(format!("the rule {rule} names {id}, which is no call's id"));
+        let unknown = || ProgramError(format!("the rule {rule} names an unknown call id: {id}"));
         history.call_at(*id).ok_or_else(unknown)
     };
     let finding = AnomalyFinding {
         name: "rule-violated",
         sentence: format!("{} (rule {rule})", clip(&violation.reason)),
         calls: violation.calls.iter().map(find).collect::<Result<_, _>>()?,
-        remarks: Vec::new(),
+        remarks: Vec::from_iter(remark),
     };
     Ok(finding.into_anomaly(Some(&rule.into())))
 }

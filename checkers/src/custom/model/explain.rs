@@ -9,7 +9,8 @@ use serde_json::{Map, Value as Json};
 use tribunal_results::{Anomaly, Call};
 
 use super::objects::ModelObject;
-use super::transitions::{ObjectModel, Objection, SearchMode, StateSet};
+use super::search::ObjectModel;
+use super::transitions::{Objection, SearchMode, StateSet, Transitions};
 use crate::custom::calls::Ending;
 use crate::custom::program::{ProgramError, clip, clip_to};
 use crate::findings::contradiction::AnomalyFinding;
@@ -34,7 +35,7 @@ const RESULT_LENGTH_MAX: usize = 120;
 /// Explains why the call at index `last` of the object has no linearization point. Unless the
 /// anomaly `is_listed`, it names only that call.
 pub(super) fn explain_violation(
-    model: &ObjectModel<'_, '_, '_>,
+    model: &mut ObjectModel<'_, '_, '_>,
     object: &ModelObject<'_>,
     last: usize,
     is_listed: bool,
@@ -55,7 +56,9 @@ pub(super) fn explain_violation(
     }
     let trace = order.map(|order| OrderTrace::new(model, &order));
     let final_states = trace.as_ref().map(OrderTrace::final_states);
-    let objection = final_states.and_then(|it| model.find_objection(it, model.ops[last].step));
+    let step = model.ops[last].step;
+    let objection =
+        final_states.and_then(|states| model.transitions().find_objection(states, step));
     model.limit_steps(steps, CONFLICT_STEPS);
     let conflict = match is_listed {
         true => find_conflict(model, last)?,
@@ -72,7 +75,14 @@ pub(super) fn explain_violation(
         .collect();
     let has_wrong_result = objection.as_ref().is_none_or(|it| it.is_about_result);
     calls.push((object.calls[last], has_wrong_result));
-    let remarks = trace.map(|it| it.describe(model, object, &conflict, (last, objection.as_ref())));
+    let remarks = trace.map(|trace| {
+        trace.describe(
+            model.transitions(),
+            object,
+            &conflict,
+            (last, objection.as_ref()),
+        )
+    });
     let finding = AnomalyFinding {
         name: "not-linearizable",
         sentence: describe_conflict(&calls, objection.as_ref()),
@@ -92,7 +102,10 @@ fn truncate_at_return(ops: &[TimedStep<u32>], last: usize) -> Vec<TimedStep<u32>
 }
 
 /// The recent calls, besides `last`, without whose completion there would be no violation.
-fn find_conflict(model: &ObjectModel<'_, '_, '_>, last: usize) -> Result<Vec<usize>, ProgramError> {
+fn find_conflict(
+    model: &mut ObjectModel<'_, '_, '_>,
+    last: usize,
+) -> Result<Vec<usize>, ProgramError> {
     let mut ops = truncate_at_return(&model.ops, last);
     let completed = (0..ops.len())
         .rev()
@@ -149,7 +162,7 @@ impl OrderTrace {
     /// One line for each of the last steps that changed the state or belong to the conflict.
     fn describe(
         &self,
-        model: &ObjectModel<'_, '_, '_>,
+        transitions: &Transitions<'_, '_, '_>,
         object: &ModelObject<'_>,
         conflict: &[usize],
         (last, objection): (usize, Option<&Objection>),
@@ -162,11 +175,11 @@ impl OrderTrace {
         let start = match earlier.last() {
             None => format!(
                 "starts in the state {}",
-                model.describe_states(&self.initial)
+                transitions.describe_states(&self.initial)
             ),
             Some((_, states, _)) => format!(
                 "reaches the state {} after {}",
-                model.describe_states(states),
+                transitions.describe_states(states),
                 pluralize(earlier.len(), "change")
             ),
         };
@@ -174,7 +187,7 @@ impl OrderTrace {
         lines.extend(shown.iter().map(|(at, states, _)| {
             let (call, states) = (
                 call_with_result(object.calls[*at]),
-                model.describe_states(states),
+                transitions.describe_states(states),
             );
             format!("After {call}, the state is {states}.")
         }));

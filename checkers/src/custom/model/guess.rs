@@ -2,8 +2,10 @@
 //!
 //! The guesses are the results of similar calls, and *templates*: those results with a placeholder
 //! for each string and number, and each combination of their booleans. If the model accepts the
-//! templates, and does with each real result what it does with its template, then it only copies
-//! these values, and the templates cover every possible result.
+//! templates, and does with each real result what it does with its template, then it seems to only
+//! copy these values. No test can prove that: the model may react to a value or a field that no call
+//! returned. So the templates cover every possible result only if the model also declares
+//! `opaque_ids`, or if it stores nothing but plain ids ([`ResultSamples::returns_plain_ids`]).
 //!
 //! If a later result matches a placeholder, that value becomes a further guess ([`RevealedValues`]).
 //! So every state comes from the model, which has seen the result that led to it.
@@ -17,13 +19,16 @@ use tribunal_results::{Call, History};
 
 use super::oracle::{Oracle, Prediction, Question, Reply};
 use super::pattern::{self, Bindings};
-use crate::custom::calls::{Ending, name_of};
+use super::wildcard::escape_data;
+use crate::custom::calls::{Ending, arguments_of, name_of};
 use crate::custom::program::ProgramError;
 
 /// How many successful calls before and after an indeterminate one provide their results.
 const NEIGHBOURS: usize = 2;
 /// The maximum number of differently shaped results of one operation that are tried.
 const SHAPES_MAX: usize = 6;
+/// How many results show that an operation returns only ids.
+const ID_SAMPLES_MIN: usize = 20;
 /// The maximum number of booleans in a result whose combinations are tried.
 const BOOLEANS_MAX: usize = 3;
 /// How many strings of a result are each replaced by how many strings of the state and the arguments.
@@ -47,6 +52,8 @@ struct OperationSamples<'h> {
     calls: Vec<&'h Call>,
     /// One result of each shape, by its template.
     shapes: BTreeMap<String, Json>,
+    /// Whether many results have one shape, and consist of strings that never repeat.
+    has_only_ids: bool,
 }
 
 impl<'h> ResultSamples<'h> {
@@ -75,6 +82,26 @@ impl<'h> ResultSamples<'h> {
         results
     }
 
+    /// Whether the operation `name` has returned nothing but fresh ids, and no result on this object
+    /// has a value that could come from an unknown result.
+    pub(super) fn returns_plain_ids(&self, name: &str, object: &[&Call]) -> bool {
+        let samples = self.by_name.get_or_init(|| self.index()).get(name);
+        if !samples.is_some_and(|samples| samples.has_only_ids) {
+            return false;
+        }
+        let (mut known, mut seen) = (FxHashSet::default(), FxHashSet::default());
+        for call in object {
+            known.extend(list_leaves(&arguments_of(&call.operation)));
+            let values = if name_of(&call.operation) == name {
+                &mut known
+            } else {
+                &mut seen
+            };
+            values.extend(result_of(call).iter().flat_map(list_leaves));
+        }
+        seen.difference(&known).all(Json::is_null)
+    }
+
     fn index(&self) -> BTreeMap<&'h str, OperationSamples<'h>> {
         let mut by_name: BTreeMap<&str, OperationSamples<'_>> = BTreeMap::new();
         for call in self.history.calls() {
@@ -88,13 +115,29 @@ impl<'h> ResultSamples<'h> {
                 samples.shapes.entry(shape).or_insert(result);
             }
         }
+        for samples in by_name.values_mut() {
+            let results = samples.calls.iter().filter_map(|call| result_of(call));
+            let mut leaves = results.flat_map(|result| list_leaves(&result));
+            let mut ids = FxHashSet::default();
+            samples.has_only_ids = samples.calls.len() >= ID_SAMPLES_MIN
+                && samples.shapes.len() == 1
+                && leaves.all(|leaf| leaf.is_string() && ids.insert(leaf));
+        }
         by_name
+    }
+}
+
+fn list_leaves(value: &Json) -> Vec<Json> {
+    match value {
+        Json::Array(items) => items.iter().flat_map(list_leaves).collect(),
+        Json::Object(fields) => fields.values().flat_map(list_leaves).collect(),
+        leaf => vec![leaf.clone()],
     }
 }
 
 fn result_of(call: &Call) -> Option<Json> {
     match Ending::of(call) {
-        Ending::Ok(result) => Some(result),
+        Ending::Ok(result) => Some(escape_data(result)),
         _ => None,
     }
 }
@@ -224,8 +267,10 @@ impl RevealedValues {
 /// What the model allows for the guessed results.
 pub(super) struct Guesses {
     pub(super) predictions: Vec<Prediction>,
-    /// Whether no other result could lead to another state.
+    /// Whether nothing suggests that another result could lead to another state.
     pub(super) is_complete: bool,
+    /// Whether a next state has a value that the model may have derived from the result.
+    pub(super) may_derive: bool,
 }
 
 /// Asks `question`, which has no result, with results like `samples`. The last argument comes from
@@ -240,11 +285,13 @@ pub(super) fn guess_predictions(
     let known = [oracle.value(question.state), request.unwrap_or_default()];
     let mut guesser = Guesser {
         known_strings: pattern::list_strings(&known),
+        known_leaves: known.iter().flat_map(list_leaves).collect(),
         oracle,
         question,
         guesses: Guesses {
             predictions: Vec::new(),
             is_complete: true,
+            may_derive: false,
         },
         copies_values: false,
     };
@@ -257,11 +304,18 @@ pub(super) fn guess_predictions(
     }
     for variant in &variants {
         let (template, bindings) = to_template(variant, first);
+        let partial = guesser.fill_uncopied(&template, &bindings)?;
         for values in revealed.iter().rev() {
             let bound = (0..).zip(&bindings).filter_map(|(leaf, (placeholder, _))| {
                 Some((placeholder.clone(), values.get(&leaf)?.clone()))
             });
-            guesser.add_guess(&pattern::substitute(&template, &bound.collect()))?;
+            let bound = bound.collect();
+            for guess in partial.iter().chain([&template]) {
+                guesser.add_guess(&pattern::substitute(guess, &bound))?;
+            }
+        }
+        if let Some(partial) = &partial {
+            guesser.add_guess(partial)?;
         }
         guesser.try_template(variant, &template, &bindings)?;
     }
@@ -274,7 +328,16 @@ pub(super) fn guess_predictions(
             }
         }
     }
+    // A list could have any length.
+    guesser.guesses.is_complete &= !samples.iter().any(has_list);
     Ok(guesser.guesses)
+}
+
+fn has_list(value: &Json) -> bool {
+    match value {
+        Json::Object(fields) => fields.values().any(has_list),
+        other => other.is_array(),
+    }
 }
 
 struct Guesser<'o, 'p> {
@@ -282,6 +345,7 @@ struct Guesser<'o, 'p> {
     question: Question,
     /// The strings of the state and of the arguments.
     known_strings: Vec<Json>,
+    known_leaves: FxHashSet<Json>,
     guesses: Guesses,
     /// Whether the model has put a placeholder into its state.
     copies_values: bool,
@@ -294,6 +358,24 @@ impl Guesser<'_, '_> {
         Ok(predictions)
     }
 
+    /// The template with real values wherever the model does not store the placeholder, such as an
+    /// unknown id with a real status. Returns `None` if these values make no difference.
+    fn fill_uncopied(
+        &mut self,
+        template: &Json,
+        bindings: &Bindings,
+    ) -> Result<Option<Json>, ProgramError> {
+        let predictions = predict(self.oracle, self.question, template)?;
+        let copied = list_copied(&next_states(self.oracle, &predictions), bindings);
+        if copied.is_empty() {
+            return Ok(None);
+        }
+        let mut uncopied = bindings.clone();
+        uncopied.retain(|(placeholder, _)| !copied.contains(&placeholder));
+        let partial = pattern::substitute(template, &uncopied);
+        Ok((predict(self.oracle, self.question, &partial)? != predictions).then_some(partial))
+    }
+
     /// Guesses the template of `result`, and tests whether it stands for all results of its shape.
     fn try_template(
         &mut self,
@@ -303,11 +385,12 @@ impl Guesser<'_, '_> {
     ) -> Result<(), ProgramError> {
         let predictions = self.add_guess(template)?;
         let general = next_states(self.oracle, &predictions);
-        let kept = pattern::list_placeholder_numbers(&Json::from(general.clone()).to_string())
-            .collect::<Vec<_>>();
-        let is_kept =
-            |it: &&Json| pattern::placeholder_number(it).is_some_and(|it| kept.contains(&it));
-        let kept: Vec<&Json> = bindings.iter().map(|(it, _)| it).filter(is_kept).collect();
+        let kept = list_copied(&general, bindings);
+        self.guesses.may_derive |= general.iter().flat_map(list_leaves).any(|leaf| {
+            let is_copied = kept.contains(&&leaf) || self.known_leaves.contains(&leaf);
+            // These equal a known value too easily.
+            !is_copied || leaf.is_null() || leaf.is_boolean()
+        });
         self.copies_values |= !kept.is_empty();
         let is_copy = |states: Vec<Json>, bindings: &Bindings| {
             let bound = general.iter().map(|it| pattern::substitute(it, bindings));
@@ -343,6 +426,16 @@ impl Guesser<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// The placeholders of `bindings` that occur in these states.
+fn list_copied<'b>(states: &[Json], bindings: &'b Bindings) -> Vec<&'b Json> {
+    let text = Json::from(states).to_string();
+    let numbers: Vec<_> = pattern::list_placeholder_numbers(&text).map(Some).collect();
+    let placeholders = bindings.iter().map(|(placeholder, _)| placeholder);
+    placeholders
+        .filter(|placeholder| numbers.contains(&pattern::placeholder_number(placeholder)))
+        .collect()
 }
 
 /// The model's predictions for a guessed result; none if the guess makes it raise an exception.

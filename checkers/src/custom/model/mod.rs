@@ -6,8 +6,8 @@
 //!
 //! If the model reads the result of an indeterminate call, for example to store an id, the result
 //! is guessed (`guess`). A linearization with guessed results is a real one, since the model allows
-//! them. A violation counts only if it also holds when every guess that may have been incomplete
-//! allows anything. In between, the verdict is *unknown*.
+//! them. A violation counts only if it also holds when such a call may lead to any state, or if
+//! the guesses are known to be complete. In between, the verdict is *unknown*.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -16,14 +16,18 @@
 //! | `objects` | partitions the history by key |
 //! | `oracle` | asks the model, in batches and with a cache |
 //! | `pattern` | compares results with expectations; placeholders for unknown values |
-//! | `transitions` | the model as the search engine sees it |
+//! | `search` | the model as the search engine sees it |
+//! | `transitions` | finds the states to which a call leads |
+//! | `wildcard` | distinguishes `"<any>"` from data with the same text |
 
 mod explain;
 mod guess;
 mod objects;
 mod oracle;
 mod pattern;
+mod search;
 mod transitions;
+mod wildcard;
 
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, History, Verdict};
@@ -31,12 +35,14 @@ use tribunal_results::{Anomaly, History, Verdict};
 use self::guess::ResultSamples;
 use self::objects::{ModelObject, partition};
 use self::oracle::Oracle;
-use self::transitions::{ObjectModel, SearchMode};
+use self::search::ObjectModel;
+use self::transitions::SearchMode;
 use super::MODEL;
 use super::calls::{CustomSpec, describe_insufficiency};
-use super::program::{Program, ProgramError};
+use super::numbers::describe_rounded_call;
+use super::program::{Program, ProgramError, clip};
 use crate::checker::Budget;
-use crate::findings::explain::pluralize;
+use crate::findings::explain::{call_with_result, pluralize};
 use crate::linearizability::engine::{LinearizationSearchOutcome, WIDTH_MAX};
 
 /// In the first pass, an object gets this fraction of the budget. In each pass, it also gets
@@ -69,7 +75,7 @@ pub fn check_model(
         for object in std::mem::take(&mut hard) {
             let steps = (budget.steps / share).min(budget.steps.saturating_sub(tally.steps));
             let steps = steps + STEPS_PER_CALL * object.calls.len() as u64;
-            let model = ObjectModel::new(
+            let mut model = ObjectModel::new(
                 &mut oracle,
                 object,
                 &samples,
@@ -77,9 +83,8 @@ pub fn check_model(
                 Budget { steps, ..budget },
             );
             let (violations, undecided) = (tally.anomalies.len(), tally.undecided.len());
-            tally.judge_object(&model, object)?;
-            tally.steps += model.spent_steps();
-            drop(model);
+            tally.judge_object(&mut model, object)?;
+            tally.steps += model.into_spent_steps();
             oracle.finish_object(tally.anomalies.len() > violations)?;
             let reason = tally.undecided.get(undecided);
             hard.extend(reason.filter(|(code, _)| *code == "budget").map(|_| object));
@@ -96,6 +101,33 @@ pub fn check_model(
         .figure("questions", oracle.question_count()))
 }
 
+/// Asks a model for its initial state, to see whether it starts.
+///
+/// # Errors
+/// If it gives no valid answer.
+pub fn probe_model(program: &mut dyn Program) -> Result<(), ProgramError> {
+    Oracle::start(program, Budget::default()).map(drop)
+}
+
+/// Describes an object whose call at index `at` fits no guess, but might fit another result.
+fn describe_ambiguity(
+    model: &mut ObjectModel<'_, '_, '_>,
+    object: &ModelObject<'_>,
+    at: usize,
+) -> String {
+    let transitions = model.transitions();
+    let guessed = Vec::from_iter(transitions.guessed.keys().copied()).join(" or ");
+    let alternative = match transitions.oracle.has_opaque_ids() {
+        true => "",
+        false => ", or declare `opaque_ids` if it only stores ids",
+    };
+    format!(
+        "{} is a violation unless the unknown result of a call of {guessed} explains it; handle calls \
+         without a result in the model (`has_result`){alternative}",
+        clip(&call_with_result(object.calls[at]))
+    )
+}
+
 #[derive(Default)]
 struct ModelTally {
     anomalies: Vec<Anomaly>,
@@ -109,23 +141,29 @@ struct ModelTally {
 impl ModelTally {
     fn judge_object(
         &mut self,
-        model: &ObjectModel<'_, '_, '_>,
+        model: &mut ObjectModel<'_, '_, '_>,
         object: &ModelObject<'_>,
     ) -> Result<(), ProgramError> {
         use LinearizationSearchOutcome::{Exhausted, Linearizable, Stuck, TooWide};
-        let name = object.name();
-        let mut result = model.search(&model.ops, SearchMode::Strict)?;
-        if let (Stuck(_), Some(guessed)) = (result.finding, model.guessed_operation()) {
-            result = model.search(&model.ops, SearchMode::Generous)?;
+        if let Some(text) = describe_rounded_call(&object.calls) {
+            self.undecided.push(("unsupported", text));
+            return Ok(());
+        }
+        let (name, ops) = (object.name(), model.ops.clone());
+        let mut result = model.search(&ops, SearchMode::Strict)?;
+        if let Stuck(at) = result.finding
+            && !model.transitions().guessed.is_empty()
+        {
+            result = model.search(&ops, SearchMode::Generous)?;
             if result.finding == Linearizable {
-                let text = format!(
-                    "whether {name} is valid depends on the result of an indeterminate {guessed}, which \
-                     the model reads, but Tribunal cannot guess; let the model state the result that it \
-                     expects, or test `has_result` first"
-                );
+                let text = describe_ambiguity(model, object, at);
                 self.undecided.push(("ambiguous", text));
                 return Ok(());
             }
+        }
+        if let Some(text) = model.transitions().oracle.find_unsupported_value()? {
+            self.undecided.push(("unsupported", text));
+            return Ok(());
         }
         match result.finding {
             Linearizable if !model.allows_order(result.order.as_deref()) => {
@@ -133,7 +171,7 @@ impl ModelTally {
                 self.undecided.push(("self-check", text));
             }
             Linearizable if !self.is_discriminating => {
-                self.is_discriminating = model.can_reject()?;
+                self.is_discriminating = model.transitions().can_reject()?;
             }
             Linearizable => {}
             Stuck(at) => {
@@ -143,8 +181,8 @@ impl ModelTally {
             }
             Exhausted(event) => {
                 let text = format!(
-                    "{name} was verified only up to event {event}; a `key`, fewer `operations_per_key`, \
-                     and a state that does not record needless order make the search faster"
+                    "{name} was verified only up to event {event}; to speed up the search, set `key`, \
+                     lower `operations_per_key`, or keep the lists in the model's state sorted"
                 );
                 self.undecided.push(("budget", text));
             }

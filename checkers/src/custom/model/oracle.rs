@@ -1,5 +1,7 @@
 //! Asks the user's model what an operation may do in a state. Answers are cached for one object.
 
+use std::collections::BTreeSet;
+use std::convert::identity;
 use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
@@ -7,7 +9,10 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::history::event::given;
 
+use super::pattern::has_numeric_placeholder;
+use super::wildcard::{ANY, has_alias, unescape_data, unescape_message};
 use crate::checker::Budget;
+use crate::custom::numbers::has_oversized_integer;
 use crate::custom::program::{Program, ProgramError, ask_one, clip, parse_answer};
 use crate::linearizability::model::ValueInterner;
 
@@ -77,12 +82,15 @@ struct StepAnswer {
 struct InitialAnswer {
     #[serde(default)]
     state: Json,
+    #[serde(default)]
+    opaque_ids: bool,
 }
 
 pub(super) struct Oracle<'p> {
     program: &'p mut dyn Program,
     budget: Budget,
-    initial: Json,
+    initial: InitialAnswer,
+    is_initial_rounded: bool,
     texts: ValueInterner<Rc<str>>,
     replies: FxHashMap<Question, Rc<Reply>>,
     /// The questions about the current object that got an answer, with its line.
@@ -99,11 +107,11 @@ impl<'p> Oracle<'p> {
         budget: Budget,
     ) -> Result<Self, ProgramError> {
         let line = ask_one(program, r#"{"type":"initial","version":1}"#)?;
-        let InitialAnswer { state } = parse_answer(&line)?;
         Ok(Self {
             program,
             budget,
-            initial: state,
+            initial: parse_answer(&line)?,
+            is_initial_rounded: has_oversized_integer(&line),
             texts: ValueInterner::default(),
             replies: FxHashMap::default(),
             answered: Vec::new(),
@@ -128,8 +136,14 @@ impl<'p> Oracle<'p> {
         self.steps
     }
 
+    /// Whether the model declares that it only stores the values of results, and compares them with
+    /// other ids.
+    pub(super) const fn has_opaque_ids(&self) -> bool {
+        self.initial.opaque_ids
+    }
+
     pub(super) fn initial_state(&mut self) -> TextId {
-        self.intern_text(self.initial.to_string())
+        self.intern_text(self.initial.state.to_string())
     }
 
     /// Equal values get equal numbers, since `serde_json` sorts the fields of an object.
@@ -201,6 +215,37 @@ impl<'p> Oracle<'p> {
         reply.ok_or_else(|| ProgramError("it gave no answer".into()))
     }
 
+    /// Describes why the answers about the current object cannot decide it; `None` if they can.
+    pub(super) fn find_unsupported_value(&mut self) -> Result<Option<String>, ProgramError> {
+        for (question, answer) in &self.answered {
+            let parts = [
+                Some(question.state),
+                Some(question.request),
+                question.result,
+            ];
+            let has =
+                |test: fn(&str) -> bool| parts.iter().flatten().any(|id| test(self.text(*id)));
+            // Arithmetic on a placeholder may overflow, but yields only another guess.
+            if self.is_initial_rounded
+                || has_oversized_integer(answer) && !has(has_numeric_placeholder)
+            {
+                let text = "the model returned a number beyond 64 bits, which cannot be compared \
+                            exactly; use strings for such numbers";
+                return Ok(Some(text.into()));
+            }
+            if has(has_alias) {
+                let line = unescape_message(&self.encode(*question));
+                let original = ask_one(self.program, &line)?;
+                if list_outcomes(answer, unescape_data) != list_outcomes(&original, identity) {
+                    return Ok(Some(format!(
+                        "the model examines the value {ANY:?}, which is also its wildcard; use another value"
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Asks some questions about the current object again, in reverse order, and forgets the object.
     pub(super) fn finish_object(&mut self, has_violation: bool) -> Result<(), ProgramError> {
         let first = self.question_count - self.answered.len() as u64;
@@ -214,7 +259,9 @@ impl<'p> Oracle<'p> {
             let lines: Vec<String> = batch.iter().map(|(it, _)| self.encode(*it)).collect();
             let answers = self.program.ask(&lines)?;
             for (((_, first), line), second) in batch.iter().zip(lines).zip(answers) {
-                if **first != second {
+                if **first != second
+                    && list_outcomes(first, identity) != list_outcomes(&second, identity)
+                {
                     return Err(ProgramError::unstable(&line, first, &second));
                 }
             }
@@ -253,4 +300,15 @@ impl<'p> Oracle<'p> {
         });
         Ok(Reply::Predictions(predictions.collect()))
     }
+}
+
+/// The outcomes of an answer, without their order and reasons: both may follow a hash map's order.
+fn list_outcomes(line: &str, convert: fn(Json) -> Json) -> Option<BTreeSet<String>> {
+    let mut answer = convert(serde_json::from_str(line).ok()?);
+    let outcomes = answer.get_mut("outcomes")?.as_array_mut()?.iter_mut();
+    let without_reason = |outcome: &mut Json| {
+        outcome.as_object_mut()?.remove("reason");
+        Some(outcome.to_string())
+    };
+    outcomes.map(without_reason).collect()
 }

@@ -6,8 +6,9 @@
 
 use serde_json::{Map, Value as Json, json};
 
-/// Matches any value.
-const ANY: &str = "<any>";
+use super::wildcard::is_wildcard;
+use crate::custom::numbers::is_same_number;
+
 /// The start of a placeholder for a string: `<unknown 1>`.
 const TEXT_PREFIX: &str = "<unknown ";
 /// Placeholders for numbers count up from here. All are exact in a double, and share their digits.
@@ -55,10 +56,6 @@ pub(super) fn may_miss_matches(expected: &str) -> bool {
         .count();
     // Four elements can be paired in 24 ways.
     whole < count || count + expected.matches(NUMBER_PREFIX).count() > 4
-}
-
-pub(super) fn is_wildcard(expected: &Json) -> bool {
-    expected.as_str() == Some(ANY)
 }
 
 pub(super) fn has_numeric_placeholder(text: &str) -> bool {
@@ -133,7 +130,8 @@ pub(super) fn find_matches(expected: &Json, actual: &Json) -> Vec<Bindings> {
 }
 
 fn extend_match(expected: &Json, actual: &Json, mut bindings: Bindings) -> Vec<Bindings> {
-    if placeholder_number(expected).is_some() {
+    // Real data may look like a placeholder.
+    if placeholder_number(expected).is_some() && expected != actual {
         match bindings.iter().find(|(from, _)| from == expected) {
             Some((_, bound)) if bound != actual => return Vec::new(),
             Some(_) => {}
@@ -152,8 +150,7 @@ fn extend_match(expected: &Json, actual: &Json, mut bindings: Bindings) -> Vec<B
         (Json::Object(expected), Json::Object(actual)) if expected.len() == actual.len() => {
             return match_objects(expected, actual, bindings);
         }
-        // Languages differ in whether they write 1 or 1.0.
-        (Json::Number(a), Json::Number(b)) if a.is_f64() || b.is_f64() => a.as_f64() == b.as_f64(),
+        (Json::Number(a), Json::Number(b)) => is_same_number(a, b),
         _ => expected == actual,
     };
     is_match.then_some(bindings).into_iter().collect()
@@ -184,7 +181,10 @@ fn match_lists(expected: &[Json], actual: &[Json], bindings: Bindings) -> Vec<Bi
         .iter()
         .filter(|it| take_known(it).is_none())
         .collect();
-    match_unordered(&open, &rest, bindings)
+    let mut matches = match_unordered(&open, &rest, bindings);
+    // If nothing was bound, the elements are real data, whose order counts.
+    matches.retain(|bindings| !bindings.is_empty());
+    matches
 }
 
 fn match_objects(
@@ -257,6 +257,9 @@ mod tests {
             (json!({"a": "<any>"}), json!({"a": [1]}), 1),
             (json!([1, 2]), json!([2, 1]), 0),
             (json!(1), json!(true), 0),
+            (json!(1), json!(1.5), 0),
+            (json!((1_i64 << 53) + 1), json!(2_f64.powi(53)), 0),
+            (json!([8_675_309, 1]), json!([1, 8_675_309]), 0),
             (
                 json!(9_007_199_254_740_993_i64),
                 json!(9_007_199_254_740_992_i64),

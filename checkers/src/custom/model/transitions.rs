@@ -1,9 +1,6 @@
-//! Adapts the user's model to the search engine.
-//!
-//! The engine needs a deterministic model, so its state is the set of states that the user's model
-//! may be in (the powerset construction).
+//! Finds the states to which a call leads, by comparing the model's answers with what happened.
 
-use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
@@ -15,16 +12,13 @@ use super::guess::{ResultSamples, RevealedValues, guess_predictions};
 use super::objects::{ModelObject, is_read_only};
 use super::oracle::{Oracle, Prediction, Question, Reply, TextId};
 use super::pattern::{self, Bindings};
-use crate::checker::Budget;
+use super::wildcard::{escape_data, is_wildcard, unescape_message};
 use crate::custom::calls::{CustomSpec, Ending, arguments_of, name_of};
 use crate::custom::program::{ProgramError, clip_to};
-use crate::linearizability::engine::{
-    LinearizationSearchOutcome, LinearizationSearchResult, search_linearization,
-};
-use crate::linearizability::model::{Model, TimedStep, is_linearization};
+use crate::linearizability::model::TimedStep;
 
 /// A state about which nothing is known, so that it allows every step.
-const ANYTHING: TextId = TextId::MAX;
+pub(super) const ANYTHING: TextId = TextId::MAX;
 /// The maximum number of states that guesses may keep open at once.
 const GUESSED_STATES_MAX: usize = 64;
 /// The maximum number of ways to bind a placeholder that are tried for one impossible step.
@@ -60,6 +54,16 @@ struct StepClass<'a> {
     concurrent: Vec<u32>,
 }
 
+impl StepClass<'_> {
+    const fn question(&self, state: TextId) -> Question {
+        Question {
+            state,
+            request: self.request,
+            result: self.result,
+        }
+    }
+}
+
 /// Why a step cannot happen in a state.
 #[derive(Clone, Debug)]
 pub(super) struct Objection {
@@ -81,137 +85,73 @@ struct Successors {
     error: Option<ProgramError>,
 }
 
-/// The user's model, for the calls on one object.
-pub(super) struct ObjectModel<'a, 'o, 'p> {
-    /// One step for each call of the object.
-    pub(super) ops: Vec<TimedStep<u32>>,
+/// The transitions of the user's model, for the calls on one object.
+pub(super) struct Transitions<'a, 'o, 'p> {
+    pub(super) oracle: &'o mut Oracle<'p>,
     calls: &'a [&'a Call],
+    /// A step is an index of this list.
     classes: Vec<StepClass<'a>>,
     samples: &'a ResultSamples<'a>,
-    oracle: RefCell<&'o mut Oracle<'p>>,
-    initial: TextId,
-    budget: Cell<Budget>,
-    spent_steps: Cell<u64>,
-    successors: RefCell<FxHashMap<(TextId, u32), Rc<Successors>>>,
-    mode: Cell<SearchMode>,
-    /// Whether refusals and reads leave the set of states unchanged, which speeds up the search. It
-    /// is false once they may narrow a set.
-    has_observers: Cell<bool>,
-    /// Whether the current search is abandoned: every step is then impossible, so it ends at once.
-    is_abandoned: Cell<bool>,
-    error: RefCell<Option<ProgramError>>,
-    /// The operations whose result was guessed.
-    guessed: RefCell<Vec<String>>,
-    revealed: RefCell<RevealedValues>,
+    successors: FxHashMap<(TextId, u32), Rc<Successors>>,
+    /// The names of the operations whose result was guessed, and whether each returns plain ids.
+    pub(super) guessed: BTreeMap<&'a str, bool>,
+    revealed: RevealedValues,
+    /// Whether a revealed value has added transitions, so that the search must start again.
+    pub(super) has_new_guesses: bool,
 }
 
-impl<'a, 'o, 'p> ObjectModel<'a, 'o, 'p> {
+impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
+    /// Also returns one step for each call of the object.
     pub(super) fn new(
         oracle: &'o mut Oracle<'p>,
         object: &'a ModelObject<'a>,
         samples: &'a ResultSamples<'a>,
         spec: &CustomSpec,
-        budget: Budget,
-    ) -> Self {
-        oracle.begin_object(object.calls.len(), budget);
+    ) -> (Self, Vec<TimedStep<u32>>) {
         let (classes, ops) = classify_calls(oracle, &object.calls, spec);
-        Self {
-            ops,
+        let transitions = Self {
+            oracle,
             calls: &object.calls,
             classes,
             samples,
-            initial: oracle.initial_state(),
-            oracle: RefCell::new(oracle),
-            budget: Cell::new(budget),
-            spent_steps: Cell::new(0),
-            successors: RefCell::default(),
-            mode: Cell::new(SearchMode::Strict),
-            has_observers: Cell::new(true),
-            is_abandoned: Cell::new(false),
-            error: RefCell::new(None),
-            guessed: RefCell::default(),
-            revealed: RefCell::default(),
-        }
-    }
-
-    pub(super) fn spent_steps(&self) -> u64 {
-        self.spent_steps.get() + self.oracle.borrow().spent_steps()
-    }
-
-    /// The name of an operation whose result had to be guessed, if there is one.
-    pub(super) fn guessed_operation(&self) -> Option<String> {
-        self.guessed.borrow().first().cloned()
-    }
-
-    /// Limits each further search to this many steps, and their questions together to `total_steps`.
-    pub(super) fn limit_steps(&self, steps: u64, total_steps: u64) {
-        self.oracle.borrow_mut().allow_steps(total_steps);
-        let budget = self.budget.get();
-        self.budget.set(Budget { steps, ..budget });
-    }
-
-    pub(super) fn search(
-        &self,
-        ops: &[TimedStep<u32>],
-        mode: SearchMode,
-    ) -> Result<LinearizationSearchResult, ProgramError> {
-        self.mode.set(mode);
-        loop {
-            self.is_abandoned.set(false);
-            let mut result = search_linearization(self, ops, self.budget.get());
-            self.spent_steps.set(self.spent_steps.get() + result.steps);
-            if let Some(error) = self.error.take() {
-                return Err(error);
-            }
-            if self.oracle.borrow().is_exhausted() {
-                let reached = match result.finding {
-                    LinearizationSearchOutcome::Stuck(at) => ops.get(at).map_or(0, |op| op.call),
-                    _ => 0,
-                };
-                result.finding = LinearizationSearchOutcome::Exhausted(reached);
-                return Ok(result);
-            }
-            // A search is repeated once if `has_observers` changes, and once for each revealed value.
-            if !self.is_abandoned.get() {
-                return Ok(result);
-            }
-        }
-    }
-
-    /// Verifies a linearization without the search's pruning. One that was too long to record is
-    /// trusted.
-    pub(super) fn allows_order(&self, order: Option<&[usize]>) -> bool {
-        order.is_none_or(|order| is_linearization(self, &self.ops, order))
+            successors: FxHashMap::default(),
+            guessed: BTreeMap::new(),
+            revealed: RevealedValues::default(),
+            has_new_guesses: false,
+        };
+        (transitions, ops)
     }
 
     /// Whether the model rules out any call of this object in any of its states, or expects a result.
-    pub(super) fn can_reject(&self) -> Result<bool, ProgramError> {
-        let is_ruled_out = |class: u32, next: &Successors| {
-            next.objection.is_some() && self.class(class).ending != Ending::Unknown
-        };
-        let known = self.successors.borrow().clone();
+    pub(super) fn can_reject(&mut self) -> Result<bool, ProgramError> {
+        let known = &self.successors;
         if known
             .iter()
-            .any(|((_, class), next)| is_ruled_out(*class, next))
+            .any(|((_, step), next)| self.is_ruled_out(*step, next))
         {
             return Ok(true);
         }
-        let mut states: Vec<TextId> = known.keys().map(|(state, _)| *state).collect();
+        let mut states: BTreeSet<TextId> = known.keys().map(|(state, _)| *state).collect();
         states.extend(known.values().flat_map(|next| &next.states));
-        states.sort_unstable();
-        states.dedup();
+        let expects_result = |prediction: &Prediction| match prediction {
+            Prediction::Ok {
+                result: Some(result),
+                ..
+            } => !is_wildcard(result),
+            _ => false,
+        };
         for state in states.into_iter().take(PROBES_MAX) {
-            for (id, class) in (0..).zip(&self.classes).take(PROBES_MAX) {
+            for step in 0..self.classes.len().min(PROBES_MAX) as u32 {
                 let question = Question {
-                    state,
-                    request: class.request,
                     result: None,
+                    ..self.class(step).question(state)
                 };
-                let reply = self.oracle.borrow_mut().ask(question, std::iter::empty())?;
-                let expects = |it: &Prediction| matches!(it, Prediction::Ok { result: Some(it), .. } if !pattern::is_wildcard(it));
-                if matches!(&*reply, Reply::Predictions(all) if all.iter().all(expects))
-                    || is_ruled_out(id, &*self.find_successors(state, id)?)
-                {
+                let reply = self.oracle.ask(question, std::iter::empty())?;
+                if matches!(&*reply, Reply::Predictions(all) if all.iter().all(expects_result)) {
+                    return Ok(true);
+                }
+                let next = self.find_successors(state, step)?;
+                if self.is_ruled_out(step, &next) {
                     return Ok(true);
                 }
             }
@@ -219,112 +159,115 @@ impl<'a, 'o, 'p> ObjectModel<'a, 'o, 'p> {
         Ok(false)
     }
 
+    fn is_ruled_out(&self, step: u32, next: &Successors) -> bool {
+        next.objection.is_some() && self.class(step).ending != Ending::Unknown
+    }
+
+    /// Whether a step is a read or a refusal, which changes no state of the user's model.
+    pub(super) fn is_observer(&self, step: u32) -> bool {
+        let class = self.class(step);
+        class.is_read_only || matches!(class.ending, Ending::Refused(_))
+    }
+
     /// Why a step cannot happen in any of these states.
-    pub(super) fn find_objection(&self, states: &StateSet, step: u32) -> Option<Objection> {
+    pub(super) fn find_objection(&mut self, states: &StateSet, step: u32) -> Option<Objection> {
         let mut known = states.iter().filter(|state| **state != ANYTHING);
         known.find_map(|state| self.find_successors(*state, step).ok()?.objection.clone())
     }
 
     pub(super) fn describe_states(&self, states: &StateSet) -> String {
-        let oracle = self.oracle.borrow();
+        let quote =
+            |state: &TextId| clip_to(&unescape_message(self.oracle.text(*state)), QUOTED_MAX);
         match states.as_slice() {
             [] | [ANYTHING] => "unknown".to_owned(),
-            [state] => clip_to(oracle.text(*state), QUOTED_MAX),
-            [state, others @ ..] => {
-                let state = clip_to(oracle.text(*state), QUOTED_MAX);
-                format!("{state}, or {} more", others.len())
-            }
+            [state] => quote(state),
+            [state, others @ ..] => format!("{}, or {} more", quote(state), others.len()),
         }
     }
 
     fn class(&self, step: u32) -> &StepClass<'a> {
-        // Steps are created from the indices of `classes`.
         &self.classes[step as usize]
     }
 
-    fn find_successors(&self, state: TextId, step: u32) -> Result<Rc<Successors>, ProgramError> {
-        if let Some(known) = self.successors.borrow().get(&(state, step)) {
+    fn find_successors(
+        &mut self,
+        state: TextId,
+        step: u32,
+    ) -> Result<Rc<Successors>, ProgramError> {
+        if let Some(known) = self.successors.get(&(state, step)) {
             return Ok(Rc::clone(known));
         }
-        let question = |class: &StepClass<'_>| Question {
-            state,
-            request: class.request,
-            result: class.result,
-        };
-        let (class, mut oracle) = (self.class(step), self.oracle.borrow_mut());
-        let batch = class.concurrent.iter().map(|it| question(self.class(*it)));
-        let mut next = match &*oracle.ask(question(class), batch)? {
+        let class = &self.classes[step as usize];
+        let batch = class.concurrent.iter();
+        let batch = batch.map(|other| self.classes[*other as usize].question(state));
+        let mut next = match &*self.oracle.ask(class.question(state), batch)? {
             Reply::Predictions(all) => compare(state, &class.ending, all),
             Reply::Error(error) => Successors {
                 error: Some(error.clone()),
                 ..Successors::default()
             },
-            Reply::NeedsResult => {
-                let samples = self.samples.for_call(class.first, self.calls);
-                let revealed = self
-                    .revealed
-                    .borrow_mut()
-                    .for_step(step, oracle.text(state));
-                let guesses = guess_predictions(&mut oracle, question(class), &samples, revealed)?;
-                let mut next = compare(state, &class.ending, &guesses.predictions);
-                if class.ending == Ending::Unknown {
-                    next.is_incomplete = !guesses.is_complete;
-                    let (name, mut guessed) =
-                        (name_of(&class.first.operation), self.guessed.borrow_mut());
-                    if !guessed.iter().any(|it| it == name) {
-                        guessed.push(name.to_owned());
-                    }
-                }
-                next
-            }
+            Reply::NeedsResult => self.guess_successors(state, step)?,
         };
-        let mut revealed = self.revealed.borrow_mut();
         for bindings in &next.revealed {
-            if revealed.reveal(bindings) {
-                // Search again, with the new value among the guesses.
-                let is_known = |step: u32| self.class(step).ending != Ending::Unknown;
-                self.successors
-                    .borrow_mut()
-                    .retain(|(_, step), _| is_known(*step));
-                self.is_abandoned.set(true);
+            if self.revealed.reveal(bindings) {
+                let is_known = |step: u32| self.classes[step as usize].ending != Ending::Unknown;
+                self.successors.retain(|(_, step), _| is_known(*step));
+                self.has_new_guesses = true;
             }
         }
-        next.is_incomplete |= revealed.is_truncated && !next.revealed.is_empty();
+        next.is_incomplete |= self.revealed.is_truncated && !next.revealed.is_empty();
+        let class = self.class(step);
         if class.is_read_only && next.states.iter().any(|other| *other != state) {
             let operation = &class.first.operation;
             let text = format!("it changed the state for {operation}, which is read-only");
             next.error = Some(ProgramError(text));
         }
         let next = Rc::new(next);
-        self.successors
-            .borrow_mut()
-            .insert((state, step), Rc::clone(&next));
+        self.successors.insert((state, step), Rc::clone(&next));
+        Ok(next)
+    }
+
+    fn guess_successors(&mut self, state: TextId, step: u32) -> Result<Successors, ProgramError> {
+        let class = &self.classes[step as usize];
+        let samples = self.samples.for_call(class.first, self.calls);
+        let revealed = self.revealed.for_step(step, self.oracle.text(state));
+        let guesses = guess_predictions(self.oracle, class.question(state), &samples, revealed)?;
+        let mut next = compare(state, &class.ending, &guesses.predictions);
+        // A refusal cannot depend on a result, so any guess that the model can read decides it.
+        if class.ending == Ending::Unknown || guesses.predictions.is_empty() {
+            let name = name_of(&class.first.operation);
+            let entry = self.guessed.entry(name);
+            let has_plain_ids =
+                *entry.or_insert_with(|| self.samples.returns_plain_ids(name, self.calls));
+            let is_opaque = self.oracle.has_opaque_ids() || has_plain_ids && !guesses.may_derive;
+            next.is_incomplete = !(guesses.is_complete && is_opaque);
+        }
         Ok(next)
     }
 
     /// Whether the model may have judged a step differently if it had known the real results.
     fn may_depend_on_guess(
-        &self,
+        &mut self,
         state: TextId,
         step: u32,
         next: &Successors,
     ) -> Result<bool, ProgramError> {
         let is_decided = !next.states.is_empty() || !next.revealed.is_empty();
-        if is_decided || !pattern::has_placeholder(self.oracle.borrow().text(state)) {
+        if is_decided || !pattern::has_placeholder(self.oracle.text(state)) {
             return Ok(next.is_incomplete);
         }
         if next.is_incomplete || next.is_rejected || next.error.is_some() {
             return Ok(true);
         }
         // The model may have compared a placeholder with a string of this call.
-        let (class, state) = (self.class(step), self.oracle.borrow().value(state));
-        let result = class.result.map(|id| self.oracle.borrow().value(id));
+        let (class, state) = (self.class(step), self.oracle.value(state));
+        let result = class.result.map(|id| self.oracle.value(id));
         let values = pattern::list_strings(&[
             arguments_of(&class.first.operation),
             result.unwrap_or_default(),
         ]);
         let mut placeholders = pattern::list_strings(std::slice::from_ref(&state));
-        placeholders.retain(|it| it.as_str().is_some_and(pattern::has_placeholder));
+        placeholders.retain(|text| text.as_str().is_some_and(pattern::has_placeholder));
         if placeholders.len() * values.len() > TRIAL_BINDINGS_MAX {
             return Ok(true);
         }
@@ -332,7 +275,7 @@ impl<'a, 'o, 'p> ObjectModel<'a, 'o, 'p> {
             for value in &values {
                 let bound =
                     pattern::substitute(&state, &vec![(placeholder.clone(), value.clone())]);
-                let bound = self.oracle.borrow_mut().intern(&bound);
+                let bound = self.oracle.intern(&bound);
                 if !self.find_successors(bound, step)?.states.is_empty() {
                     return Ok(true);
                 }
@@ -341,13 +284,19 @@ impl<'a, 'o, 'p> ObjectModel<'a, 'o, 'p> {
         Ok(false)
     }
 
-    fn try_apply(&self, states: &StateSet, step: u32) -> Result<StateSet, ProgramError> {
-        let (mode, mut all) = (self.mode.get(), StateSet::new());
+    /// The states after a step; none if it is impossible.
+    pub(super) fn apply(
+        &mut self,
+        states: &StateSet,
+        step: u32,
+        mode: SearchMode,
+    ) -> Result<StateSet, ProgramError> {
+        let mut all = StateSet::new();
         for &state in states {
             if state == ANYTHING {
                 return Ok(smallvec![ANYTHING]);
             }
-            if self.oracle.borrow().is_exhausted() {
+            if self.oracle.is_exhausted() {
                 break;
             }
             let next = self.find_successors(state, step)?;
@@ -357,53 +306,17 @@ impl<'a, 'o, 'p> ObjectModel<'a, 'o, 'p> {
             match &next.error {
                 // A state with guessed values may be one that the model does not expect.
                 Some(_) if mode == SearchMode::Explaining => {}
-                Some(_) if mode == SearchMode::Strict && !self.guessed.borrow().is_empty() => {}
+                Some(_) if mode == SearchMode::Strict && !self.guessed.is_empty() => {}
                 Some(error) => return Err(error.clone()),
                 None => all.extend(next.states.iter().copied()),
             }
         }
-        if mode == SearchMode::Strict && !self.guessed.borrow().is_empty() {
+        if mode == SearchMode::Strict && !self.guessed.is_empty() {
             all.truncate(GUESSED_STATES_MAX);
         }
         all.sort_unstable();
         all.dedup();
         Ok(all)
-    }
-}
-
-impl Model for ObjectModel<'_, '_, '_> {
-    type State = StateSet;
-    type Step = u32;
-
-    fn initial(&self) -> StateSet {
-        smallvec![self.initial]
-    }
-
-    fn apply(&self, states: &StateSet, step: &u32) -> Option<StateSet> {
-        if self.is_abandoned.get() {
-            return None;
-        }
-        let next = self.try_apply(states, *step).unwrap_or_else(|error| {
-            self.error.replace(Some(error));
-            self.is_abandoned.set(true);
-            StateSet::new()
-        });
-        let is_uncertain =
-            next.len() > 1 || next.as_slice() == [ANYTHING] && !states.contains(&ANYTHING);
-        if is_uncertain && self.has_observers.take() || self.oracle.borrow().is_exhausted() {
-            self.is_abandoned.set(true);
-        }
-        (!next.is_empty()).then_some(next)
-    }
-
-    fn weight(&self, states: &StateSet) -> usize {
-        size_of::<StateSet>() + size_of_val(states.as_slice())
-    }
-
-    fn observes(&self, step: &u32) -> bool {
-        let class = self.class(*step);
-        self.has_observers.get()
-            && (class.is_read_only || matches!(class.ending, Ending::Refused(_)))
     }
 }
 
@@ -419,8 +332,13 @@ fn classify_calls<'a>(
     let mut pending: Vec<(u32, u64, bool)> = Vec::new();
     for call in calls {
         let name = Json::from(name_of(&call.operation));
-        let request = format!(r#""name":{name},"args":{}"#, arguments_of(&call.operation));
-        let (request, ending) = (oracle.intern_text(request), Ending::of(call));
+        let arguments = escape_data(arguments_of(&call.operation));
+        let request = oracle.intern_text(format!(r#""name":{name},"args":{arguments}"#));
+        let ending = match Ending::of(call) {
+            Ending::Ok(result) => Ending::Ok(escape_data(result)),
+            Ending::Refused(answer) => Ending::Refused(escape_data(answer)),
+            other => other,
+        };
         let id = *ids
             .entry((request, ending.clone()))
             .or_insert(classes.len() as u32);
@@ -455,7 +373,7 @@ fn compare(state: TextId, ending: &Ending, predictions: &[Prediction]) -> Succes
     let mut objections = Vec::new();
     let mut object = |is_about_result: bool, reason: String| {
         objections.push(Objection {
-            reason,
+            reason: unescape_message(&reason),
             is_about_result,
         });
     };

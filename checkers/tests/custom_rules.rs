@@ -1,0 +1,118 @@
+//! A user's rules, as functions in this process.
+
+use serde_json::{Value as Json, json};
+use tribunal_checkers::custom::{CustomSpec, ProgramError, check_rules};
+use tribunal_results::{Outcome, Reason, Validity, Verdict};
+
+use crate::custom::{Function, answer, custom, sequential};
+use crate::random::{history, unknown};
+
+/// Judges calls of `list` with these outcomes by a rule that returns its reasons.
+fn judge(
+    outcomes: &[Outcome],
+    spec: &CustomSpec,
+    mut rule: impl FnMut(&[Json]) -> Vec<String>,
+) -> Result<Verdict, ProgramError> {
+    let mut program = Function(|question: &Json| {
+        let reasons = rule(question["history"].as_array().unwrap()).into_iter();
+        let violations = Vec::from_iter(reasons.map(|reason| json!({ "reason": reason })));
+        json!({ "rules": [{ "name": "mine", "violations": violations }] })
+    });
+    let calls = outcomes
+        .iter()
+        .map(|outcome| (custom("list", json!({})), outcome.clone()));
+    check_rules(&mut program, &history(&sequential(calls.collect())), spec)
+}
+
+#[test]
+fn rules_name_their_calls_and_wait_for_the_final_reads() {
+    let history = history(&sequential(vec![
+        (custom("pay", json!({})), answer(json!(1))),
+        (custom("pay", json!({})), unknown()),
+    ]));
+    let mut program = Function(|question: &Json| {
+        let last = &question["history"][1];
+        let violation = json!({ "reason": last["outcome"], "calls": [last["id"]] });
+        json!({ "rules": [{ "name": "known", "violations": [violation] }] })
+    });
+    let mut spec = CustomSpec::default();
+    let found = check_rules(&mut program, &history, &spec).unwrap();
+    assert_eq!(
+        (&*found.summary, &*found.anomalies[0].calls),
+        ("unknown (rule known)", &[2][..])
+    );
+    spec.unanswered.push(custom("statement", json!({})));
+    let found = check_rules(&mut program, &history, &spec).unwrap();
+    assert_eq!(found.unknown.unwrap().code, "insufficient");
+}
+
+#[test]
+fn violations_may_come_in_any_order_but_must_not_vanish() {
+    let (outcomes, spec) = ([answer(json!(1))], CustomSpec::default());
+    let mut reasons = ["a", "b", "c"].map(String::from).to_vec();
+    for _ in 0..3 {
+        let found = judge(&outcomes, &spec, |_| {
+            reasons.rotate_left(1);
+            reasons.clone()
+        });
+        assert!(found.unwrap().summary.starts_with("a (rule mine)"));
+    }
+    let error = judge(&outcomes, &spec, |_| std::mem::take(&mut reasons)).unwrap_err();
+    assert!(error.0.contains("different answers"), "{error}");
+}
+
+#[test]
+fn rules_see_the_last_answer_of_a_final_read_and_all_effects_of_a_final_write() {
+    let failure = Outcome::Fail(Reason::new("unavailable", ""));
+    let outcomes = [answer(json!(1)), failure, unknown(), answer(json!(2))];
+    let list_ids = |calls: &[Json]| {
+        vec![Json::from_iter(calls.iter().map(|call| call["id"].clone())).to_string()]
+    };
+    let seen = |spec: &CustomSpec| judge(&outcomes, spec, list_ids).unwrap().summary;
+    let mut spec = CustomSpec::default();
+    assert_eq!(seen(&spec), "[0,2,4,6] (rule mine)");
+    spec.finals.insert("list".into());
+    assert_eq!(seen(&spec), "[6] (rule mine)");
+    spec.mutating_finals.insert("list".into());
+    assert_eq!(seen(&spec), "[0,4,6] (rule mine)");
+}
+
+#[test]
+fn a_rule_that_accepts_every_damaged_history_is_named() {
+    let result =
+        json!({ "ids": ["a", "b"], "left": 3, "state": "done", "paid": true, "errors": [] });
+    let conditions: [fn(&Json) -> bool; 8] = [
+        |result| result["ids"] == json!([]),
+        |result| result["ids"][2] == "a",
+        |result| result["ids"][0] == "b",
+        |result| result["left"].as_i64() < Some(0),
+        |result| result["left"].as_i64() > Some(100),
+        |result| result["state"] != "done",
+        |result| result["paid"] == false,
+        |result| result["errors"] != json!([]),
+    ];
+    for is_broken in conditions {
+        for name in ["list", "lsit"] {
+            let found = judge(&[answer(result.clone())], &CustomSpec::default(), |calls| {
+                let broken = calls
+                    .iter()
+                    .filter(|call| call["name"] == name && is_broken(&call["result"]));
+                broken.map(Json::to_string).collect()
+            })
+            .unwrap();
+            assert_eq!(found.validity, Validity::Valid);
+            assert_eq!(
+                found.summary.contains("mine never objected"),
+                name == "lsit"
+            );
+            assert_eq!(found.figures.contains_key("caveat"), name == "lsit");
+        }
+    }
+}
+
+#[test]
+fn rules_are_not_asked_about_rounded_numbers() {
+    let outcomes = [answer("[18446744073709551617]".parse().unwrap())];
+    let found = judge(&outcomes, &CustomSpec::default(), |_| unreachable!());
+    assert_eq!(found.unwrap().unknown.unwrap().code, "unsupported");
+}
