@@ -4,6 +4,7 @@ defaults:
   workload:
     type: custom
     rules: [python3, "{{suite.dir}}/payments.py"]
+    catch_up_ms: 0 # this API has no background work to wait for
     operations:
       pay: { args: { customer: $key, order: $id } }
       statement: { args: { customer: $key }, final: true, group: provider }

@@ -102,7 +102,10 @@ func Serve[State any](initial State, step func(State, Operation) Outcomes, rules
 	checkExported(reflect.TypeOf(&initial).Elem(), map[reflect.Type]bool{})
 	serve(rules, func(q question) any {
 		if q.Type == "initial" {
-			return map[string]any{"state": initial, "opaque_ids": OpaqueIDs}
+			if OpaqueIDs {
+				return map[string]any{"state": initial, "opaque_ids": true}
+			}
+			return map[string]any{"state": initial}
 		}
 		var state State
 		decode(q.State, &state)

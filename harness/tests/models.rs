@@ -176,6 +176,7 @@ fn a_failing_model_is_an_error_of_the_test() {
         ("return ok(state)", 2, "cannot find a violation"),
         ("return op.args['typo']", 70, "line 4, in step"),
         ("return (", 70, "SyntaxError"),
+        ("return ok(state + 2**70)", 2, "beyond 64 bits"),
         ("pass", 70, "step must return"),
         ("return ok({1: 2})", 70, "strings as keys"),
         ("return ok(state, random.random())", 70, "different answers"),
@@ -224,6 +225,104 @@ fn the_operations_of_the_client_must_fit_the_workload() {
         let text = text_of(&output);
         assert!(
             output.status.code() == Some(64) && text.contains(expected),
+            "{text}"
+        );
+    }
+}
+
+/// Its background work is done when `status` is called for the third time. Only the first `drain`
+/// returns anything.
+const SLOW_WORKER: &str = "
+from service import serve
+polls, queue = [], ['job']
+def submit(): return 200, {}
+def drain(): return 200, [queue.pop()] if queue else []
+def status():
+    polls.append(1)
+    return 200, {'done': len(polls) >= 3}
+serve(submit, drain, status)
+";
+
+const WORKER_RULES: &str = "
+from tribunal import serve, violation
+def finishes(history):
+    drain, status = sorted((call for call in history if call.final), key=lambda call: call.name)
+    if not (drain.result and status.result['done']): yield violation('unfinished', status)
+serve(rules=[finishes])
+";
+
+/// Writes a suite for [`SLOW_WORKER`], whose workload has these further options.
+fn write_worker_suite(run: &Run, role: &str, program: &str, options: &str) -> String {
+    let folder = run.folder().display();
+    let imports = format!("import sys; sys.path += ['{MODELS}', '{MODELS}/systems']\n");
+    let requests = ["submit", "drain", "status"]
+        .map(|name| format!("{name}: {{ method: POST, path: /{name}, body: '{{}}' }}"));
+    let suite = format!(
+        "runs:
+  - target:
+      type: command
+      options:
+        command: [python3, -B, {folder}/worker.py, '{{{{node.addr}}}}', '{{{{data_dir}}}}']
+        client: {{ http: {{ operations: {{ {} }} }} }}
+    workload:
+      type: custom
+      {role}: [python3, {folder}/judge.py]
+      operations: {{ submit: {{}}, drain: {{ final: true, read_only: false }}, status: {{ final: true }} }}
+      {options}
+    nodes: 1
+    nemesis: []
+    time: 1s",
+        requests.join(", ")
+    );
+    for (name, text) in [
+        ("worker.py", imports.clone() + SLOW_WORKER),
+        ("judge.py", imports + program),
+        ("suite.yaml", suite),
+    ] {
+        std::fs::write(run.folder().join(name), text).unwrap();
+    }
+    format!("{folder}/suite.yaml")
+}
+
+#[test]
+fn final_reads_are_repeated_until_the_rules_hold_or_the_time_ends() {
+    for (options, code, expected) in [
+        ("", 0, "the rules held only after"),
+        ("catch_up_ms: 1", 1, "unfinished (rule finishes)"),
+    ] {
+        let run = Run::new();
+        let suite = write_worker_suite(&run, "rules", WORKER_RULES, options);
+        let output = run.until_evidence(&suite, &[]);
+        let text = text_of(&output);
+        assert!(
+            output.status.code() == Some(code) && text.contains(expected),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_dry_run_starts_the_model_and_the_rules() {
+    let without_helper = "import json\nfor line in sys.stdin: json.loads(line)['history'][0]";
+    for (role, program, code, expected) in [
+        ("model", "import absent", 64, "No module named 'absent'"),
+        ("rules", "import absent", 64, "No module named 'absent'"),
+        ("model", WORKER_RULES, 0, "is not a model"),
+        // These raise an exception about the empty history.
+        ("rules", WORKER_RULES, 0, ""),
+        ("rules", without_helper, 0, ""),
+    ] {
+        let run = Run::new();
+        let suite = write_worker_suite(&run, role, program, "");
+        let output = tribunal(&["run", &suite, "--dry-run"]);
+        let text = text_of(&output);
+        assert!(
+            output.status.code() == Some(code) && text.contains(expected),
+            "{text}"
+        );
+        assert_eq!(
+            text.contains("error in the"),
+            !expected.is_empty(),
             "{text}"
         );
     }

@@ -16,6 +16,7 @@ use super::run_args::{RunArgs, RunOutputFormat};
 use super::{CliError, CliResult, exit, github, profile, select, stop};
 use crate::campaign::corpus::Corpus;
 use crate::campaign::shard::ShardManifest;
+use crate::judge::programs::probe_programs;
 use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, RunContext, RunOutcome, execute};
 use crate::suite;
@@ -64,6 +65,7 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
 }
 
 /// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.
+/// Fails if a model or rules crash at their start.
 fn print_plans(plans: &[Plan]) -> CliResult {
     let (mut reasons, mut projects) = (BTreeSet::new(), BTreeSet::new());
     for plan in plans {
@@ -82,6 +84,8 @@ fn print_plans(plans: &[Plan]) -> CliResult {
             note!("{} cannot run on this machine: {reason}", plan.name);
         }
     }
+    let workloads: Vec<_> = plans.iter().filter_map(Plan::custom_options).collect();
+    probe_programs(&workloads).map_err(CliError::usage)?;
     Ok(exit::PASS)
 }
 

@@ -86,7 +86,7 @@ pub(super) struct RunArgs {
     /// Skip runs whose system is not installed
     #[arg(long)]
     pub(super) skip_missing: bool,
-    /// Validate the suite and print its plans, but run nothing
+    /// Validate the suite, print its plans, and check that its model and rules start; start no node
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Fail as insufficient unless, over all runs, every `sometimes` and `reachable` assertion was

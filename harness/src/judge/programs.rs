@@ -1,13 +1,17 @@
 //! Runs a user's model and rules as child processes, and judges a history by them.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tribunal_checkers::Budget;
@@ -16,8 +20,10 @@ use tribunal_results::report::text::visible;
 use tribunal_results::run::quoted;
 use tribunal_results::{History, Verdict};
 use tribunal_targets::target::program;
+use tribunal_workloads::custom::CustomOptions;
 
 use crate::program::child::{die_with_parent, lift_memory_limit};
+use crate::program::clock::RunClock;
 use crate::program::scratch::ScratchDirectory;
 use crate::program::secrets;
 
@@ -27,6 +33,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(40);
 /// question.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND: u64 = 200_000;
+/// The total time for trying rules on damaged copies of the history.
+const SELF_TEST_TIME: Duration = Duration::from_secs(5);
 /// How long a program whose output has ended may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
@@ -48,16 +56,82 @@ pub(crate) fn judge_by_program(
     spec: &CustomSpec,
     budget: Budget,
 ) -> anyhow::Result<Verdict> {
-    let is_model = checker == custom::MODEL;
-    let judge = || {
-        let mut process = ProgramProcess::start(command)?;
-        anyhow::Ok(match is_model {
-            true => custom::check_model(&mut process, history, spec, budget)?,
-            false => custom::check_rules(&mut process, history, spec)?,
-        })
-    };
-    judge().map_err(|error| {
-        let role = if is_model { "model" } else { "rules" };
+    with_program(checker, command, |process| {
+        process.shows_output.store(true, Ordering::Relaxed);
+        match checker {
+            custom::MODEL => custom::check_model(process, history, spec, budget),
+            _ => custom::check_rules(process, history, spec),
+        }
+    })
+}
+
+/// Asks the rules that `command` runs whether the final operations should be repeated.
+pub(crate) fn needs_catch_up(
+    command: &[String],
+    history: &History,
+    spec: &CustomSpec,
+) -> anyhow::Result<bool> {
+    with_program(custom::RULES, command, |process| {
+        custom::needs_catch_up(process, history, spec)
+    })
+}
+
+/// Starts each distinct model and rules program of these workloads, and prints what goes wrong.
+///
+/// # Errors
+/// If one crashes although its files exist. A plan from another machine remains a valid suite.
+pub(crate) fn probe_programs(workloads: &[CustomOptions]) -> anyhow::Result<()> {
+    let mut programs = BTreeSet::new();
+    for options in workloads {
+        programs.extend(options.model().map(|command| (custom::MODEL, command)));
+        programs.extend(options.rules().map(|command| (custom::RULES, command)));
+    }
+    for (checker, command) in programs {
+        let mut has_crashed = false;
+        let result = with_program(checker, command, |process| {
+            let result = match checker {
+                custom::MODEL => custom::probe_model(process),
+                _ => custom::probe_rules(process),
+            };
+            has_crashed = process.has_crashed();
+            result
+        });
+        let mut files = command
+            .iter()
+            .map(Path::new)
+            .filter(|path| path.is_absolute());
+        match result {
+            Ok(()) => {}
+            // Without a helper file, an exception about the empty history ends the program.
+            Err(_)
+                if has_crashed && checker == custom::RULES && succeeds_without_input(command) => {}
+            Err(error) if has_crashed && files.all(Path::exists) => return Err(error),
+            Err(error) => note!("a run cannot be judged on this machine: {error}"),
+        }
+    }
+    Ok(())
+}
+
+fn succeeds_without_input(command: &[String]) -> bool {
+    ProgramProcess::start(command).is_ok_and(|mut process| {
+        // `wait` closes the standard input.
+        let exit = async { tokio::time::timeout(START_TIMEOUT, process.child.wait()).await };
+        matches!(process.runtime.block_on(exit), Ok(Ok(status)) if status.success())
+    })
+}
+
+fn with_program<T>(
+    checker: &str,
+    command: &[String],
+    work: impl FnOnce(&mut ProgramProcess) -> Result<T, ProgramError>,
+) -> anyhow::Result<T> {
+    let result = ProgramProcess::start(command).and_then(|mut process| Ok(work(&mut process)?));
+    result.map_err(|error| {
+        let role = if checker == custom::MODEL {
+            "model"
+        } else {
+            "rules"
+        };
         let text = format!(
             "error in the {role} `{}`: {error:#}",
             describe_command(command)
@@ -79,10 +153,13 @@ struct ProgramProcess {
     child: Child,
     /// The program's process group, which includes what `go run` or a shell has started.
     group: Option<Pid>,
-    input: ChildStdin,
     output: BufReader<ChildStdout>,
     /// Reads standard error, and returns its last lines.
     last_lines: JoinHandle<Vec<String>>,
+    /// Whether standard error is shown. Only the output about the judged history is of interest.
+    shows_output: Arc<AtomicBool>,
+    /// Runs from the start of the self-test.
+    self_test_clock: Option<RunClock>,
     has_answered: bool,
     /// Where `go run` builds the program. It is killed before it can remove those files.
     _go_build: Option<ScratchDirectory>,
@@ -109,24 +186,26 @@ impl ProgramProcess {
             .stderr(Stdio::piped());
         let spawned = runtime.block_on(async { command.process_group(0).spawn() });
         let mut child = spawned.context("cannot start it")?;
-        let streams = child
-            .stdin
-            .take()
-            .zip(child.stdout.take())
-            .zip(child.stderr.take());
-        let ((input, output), errors) = streams.context("it has no standard streams")?;
+        let streams = child.stdout.take().zip(child.stderr.take());
+        let (output, errors) = streams.context("it has no standard streams")?;
+        let shows_output = Arc::new(AtomicBool::new(false));
         Ok(Self {
             group: child
                 .id()
                 .and_then(|id| Some(Pid::from_raw(id.try_into().ok()?))),
             child,
-            input,
             output: BufReader::new(output),
-            last_lines: runtime.spawn(forward_errors(errors)),
+            last_lines: runtime.spawn(forward_errors(errors, Arc::clone(&shows_output))),
+            shows_output,
+            self_test_clock: None,
             has_answered: false,
             _go_build: go_build,
             runtime,
         })
+    }
+
+    fn has_crashed(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(Some(status)) if !status.success())
     }
 
     fn describe_exit(&mut self) -> String {
@@ -144,7 +223,15 @@ impl ProgramProcess {
 
 impl Program for ProgramProcess {
     fn ask(&mut self, questions: &[String]) -> Result<Vec<String>, ProgramError> {
-        let (input, output) = (&mut self.input, &mut self.output);
+        let (Some(input), output) = (&mut self.child.stdin, &mut self.output) else {
+            return Err(ProgramError("it has exited".into()));
+        };
+        let remaining = self
+            .self_test_clock
+            .as_ref()
+            .map_or(Duration::MAX, |clock| {
+                SELF_TEST_TIME.saturating_sub(Duration::from_nanos(clock.now()))
+            });
         let has_answered = &mut self.has_answered;
         let write = async {
             // If the program has stopped reading, its missing answer reports that.
@@ -162,6 +249,7 @@ impl Program for ProgramProcess {
                     START_TIMEOUT
                 };
                 let limit = base + Duration::from_secs(question.len() as u64 / BYTES_PER_SECOND);
+                let limit = limit.min(remaining);
                 let (mut line, mut bounded) = (Vec::new(), (&mut *output).take(ANSWER_BYTES_MAX));
                 match tokio::time::timeout(limit, bounded.read_until(b'\n', &mut line)).await {
                     Ok(Ok(1..)) => answers.push(String::from_utf8_lossy(&line).trim().to_owned()),
@@ -181,6 +269,13 @@ impl Program for ProgramProcess {
             }
         });
         answers.map_err(|text| ProgramError(text.unwrap_or_else(|| self.describe_exit())))
+    }
+
+    fn begin_self_test(&mut self) {
+        // Let the output about the real history through.
+        self.runtime.block_on(tokio::task::yield_now());
+        self.shows_output.store(false, Ordering::Relaxed);
+        self.self_test_clock = Some(RunClock::start());
     }
 }
 
@@ -204,7 +299,7 @@ fn describe_timeout(limit: Duration, question: &str) -> String {
 }
 
 /// Shows what the program prints, so that `print` works for debugging. Returns the last lines.
-async fn forward_errors(errors: ChildStderr) -> Vec<String> {
+async fn forward_errors(errors: ChildStderr, is_shown: Arc<AtomicBool>) -> Vec<String> {
     let (mut errors, mut last_lines) = (BufReader::new(errors), Vec::new());
     for count in 0.. {
         let (mut line, mut bounded) = (Vec::new(), (&mut errors).take(LINE_BYTES_MAX));
@@ -213,6 +308,7 @@ async fn forward_errors(errors: ChildStderr) -> Vec<String> {
         };
         let line = secrets::mask_secrets(String::from_utf8_lossy(&line).trim_end());
         match count {
+            _ if !is_shown.load(Ordering::Relaxed) => {}
             ..FORWARDED_LINES_MAX => note!("{}", visible(&line)),
             FORWARDED_LINES_MAX => note!("further output of the program is not shown"),
             _ => {}

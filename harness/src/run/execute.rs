@@ -12,6 +12,7 @@ use tribunal_results::{FaultEvent, ResultClass, RunVerdict};
 use tribunal_workloads::generator::Generator;
 use tribunal_workloads::{SystemFacts, WorkloadGenerators};
 
+use super::catch_up::repeat_finals_until_rules_hold;
 use super::context::{ActiveRun, PhaseTimer, RunContext, RunOutcome};
 use super::critical_sections::CriticalSections;
 use super::directory::{self, DiskReserve};
@@ -253,7 +254,10 @@ pub(super) async fn run_load(
     }
     status.phase("reading the final state");
     let generator = (load.generators.finale, &load.facts);
-    let finale = run_finale(plan, system, clients, generator, &mut stop);
+    let finale = async {
+        run_finale(plan, system, clients, generator, &mut stop).await?;
+        repeat_finals_until_rules_hold(run, system, clients, &mut stop).await
+    };
     phases.measure("finale", finale).await
 }
 

@@ -18,6 +18,7 @@
 //! | `load`, [`drive`] | clients and generators; invokes operations and records their completions |
 //! | `progress` | waits until the system works again after a fault |
 //! | `finale` | the operations after all faults are healed |
+//! | `catch_up` | repeats the final operations until the user's rules hold |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
 //! | [`recorder`] | timestamps events and writes the history |
 //! | `redact` | removes secrets from events, and from the output of nodes and clients |
@@ -34,6 +35,7 @@
 
 mod assertions;
 mod breakpoint;
+mod catch_up;
 mod context;
 pub mod critical_sections;
 pub mod deterministic;

@@ -69,6 +69,8 @@ struct SharedRecorderState {
 #[derive(Debug)]
 struct JournalState {
     journal: JournalWriter,
+    /// The number of events in the file.
+    flushed: u64,
     error: Option<String>,
 }
 
@@ -81,6 +83,7 @@ impl Recorder {
         let shared = Arc::new(SharedRecorderState {
             state: Mutex::new(JournalState {
                 journal,
+                flushed: 0,
                 error: None,
             }),
             written: Condvar::new(),
@@ -189,6 +192,16 @@ impl Recorder {
         time
     }
 
+    /// Blocks until the events so far are in the file, or the recorder fails or closes.
+    pub(super) fn flush(&self) {
+        let state = lock(&self.shared.state);
+        let recorded = state.journal.next_index();
+        drop(self.shared.written.wait_while(state, |state| {
+            let is_closing = self.shared.closing.load(Ordering::Acquire);
+            state.flushed < recorded && state.error.is_none() && !is_closing
+        }));
+    }
+
     /// Writes the remaining events, syncs the file, and stops the writer threads.
     ///
     /// # Errors
@@ -247,10 +260,16 @@ impl SharedRecorderState {
 fn write_until_closed(shared: &SharedRecorderState, mut file: File, sync: &SyncSender<()>) {
     let clock = RunClock::start();
     let mut synced: Nanos = 0;
+    let mut taken = 0;
     loop {
         // Read the flag before taking the buffer, so that the last round includes every event.
         let closing = shared.closing.load(Ordering::Acquire);
-        let bytes = lock(&shared.state).journal.take();
+        let bytes = {
+            let mut state = lock(&shared.state);
+            // The events of the previous round have been written.
+            state.flushed = std::mem::replace(&mut taken, state.journal.next_index());
+            state.journal.take()
+        };
         shared.written.notify_all();
         if let Err(e) = file.write_all(&bytes) {
             shared.record_error(&format!(

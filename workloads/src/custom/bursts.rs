@@ -16,7 +16,8 @@ use tribunal_results::{Answer, Nanos, Operation, Outcome};
 
 use super::argument::{Argument, CallPart, Reference};
 use super::finals::{FinalOperations, is_answer};
-use super::options::{CustomOptions, OperationSpec};
+use super::operation::OperationSpec;
+use super::options::CustomOptions;
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 use crate::workload::{LoadContext, ObjectNames};
 
@@ -196,7 +197,10 @@ impl BurstGenerator {
                 next_unique: self.burst.next_unique,
             },
         };
-        let mut reads = self.operations.iter().filter(|(_, spec)| spec.read_only);
+        let mut reads = self
+            .operations
+            .iter()
+            .filter(|(_, spec)| spec.is_read_only());
         match reads.find_map(|(name, spec)| planner.draw_call(name, spec)) {
             Some(call) => planner.burst.calls.push_back(call),
             None => planner.plan_call(),

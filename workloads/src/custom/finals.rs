@@ -4,14 +4,14 @@
 //! alone whether all were answered.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Map, Value as Json};
 use tribunal_results::{Answer, History, Nanos, Operation, Outcome, Scalar};
 
 use super::argument::Argument;
-use super::options::{CustomOptions, OperationSpec};
+use super::operation::OperationSpec;
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
 /// The maximum number of combinations of the ranges and choices of one final operation.
@@ -72,25 +72,31 @@ pub(super) struct FinalOperations {
 }
 
 impl FinalOperations {
-    pub(super) fn new(options: &CustomOptions) -> Self {
+    pub(super) const fn new(operations: BTreeMap<String, OperationSpec>) -> Self {
         Self {
-            operations: options.complete_operations(),
+            operations,
             seen: BTreeMap::new(),
         }
     }
 
-    /// The final operations that were due in this history, but neither succeeded nor were refused.
-    pub(super) fn find_unanswered(options: &CustomOptions, history: &History) -> Vec<Operation> {
-        if !options.has_finals() {
-            return Vec::new();
-        }
-        let (mut finals, mut answered) = (Self::new(options), HashSet::new());
+    pub(super) fn from_history(
+        operations: BTreeMap<String, OperationSpec>,
+        history: &History,
+    ) -> Self {
+        let mut finals = Self::new(operations);
         for call in history.calls() {
             finals.observe(&call.operation, &call.outcome);
-            answered.extend(is_answer(&call.outcome).then_some(&call.operation));
         }
-        let mut due = finals.list_due();
-        due.retain(|operation| !answered.contains(operation));
+        finals
+    }
+
+    /// The due operations whose last attempt neither succeeded nor was refused. An earlier answer
+    /// does not count, since the system may have caught up after it.
+    pub(super) fn find_unanswered(&self, history: &History) -> Vec<Operation> {
+        let calls = history.calls().iter();
+        let last: HashMap<_, _> = calls.map(|call| (&call.operation, &call.outcome)).collect();
+        let mut due = self.list_due();
+        due.retain(|operation| !last.get(operation).copied().is_some_and(is_answer));
         due
     }
 
@@ -132,7 +138,7 @@ impl FinalOperations {
         }
     }
 
-    fn list_due(&self) -> Vec<Operation> {
+    pub(super) fn list_due(&self) -> Vec<Operation> {
         let mut due = Vec::new();
         for (name, spec) in self.operations.iter().filter(|(_, spec)| spec.is_final) {
             let seen = self

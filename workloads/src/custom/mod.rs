@@ -5,11 +5,13 @@
 //! | `argument` | the ways to generate an argument |
 //! | `bursts` | the main phase: clients race for the same objects |
 //! | `finals` | the final operations, once for each object |
+//! | `operation` | the declaration of one operation |
 //! | `options` | the options, and their validation |
 
 mod argument;
 mod bursts;
 mod finals;
+mod operation;
 mod options;
 
 use std::sync::{Arc, Mutex};
@@ -63,7 +65,9 @@ impl TypedWorkload for CustomWorkload {
 
     fn program(options: CustomOptions, context: &LoadContext<'_>) -> WorkloadGenerators {
         let settle_time = options.settle_time();
-        let finals = Arc::new(Mutex::new(FinalOperations::new(&options)));
+        let finals = Arc::new(Mutex::new(FinalOperations::new(
+            options.complete_operations(),
+        )));
         let has_finals = options.has_finals();
         let seed = Seed::new(context.seed).named(NAME);
         let main = BurstGenerator::new(options, context, seed, Arc::clone(&finals));

@@ -1,6 +1,8 @@
 //! The options of the workload `custom`, and their validation.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 use tribunal_checkers::custom::CustomSpec;
@@ -9,7 +11,9 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{History, Nanos, Operation};
 
 use super::argument::{Argument, CallPart, Reference};
-use super::finals::{self, FinalOperations};
+use super::finals::{self, FinalGenerator, FinalOperations};
+use super::operation::OperationSpec;
+use crate::generator::Generator;
 use crate::workload::{WorkloadContext, WorkloadOptions, check_in_range};
 
 /// The options of the workload `custom`.
@@ -30,6 +34,8 @@ pub struct CustomOptions {
     pub(super) operations_per_key: u64,
     /// The pause before the final operations, in milliseconds.
     settle_ms: u64,
+    /// For how long the final operations are repeated while a rule is broken, in milliseconds.
+    catch_up_ms: u64,
 }
 
 impl Default for CustomOptions {
@@ -42,32 +48,7 @@ impl Default for CustomOptions {
             keys: 4,
             operations_per_key: 20,
             settle_ms: 0,
-        }
-    }
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct OperationSpec {
-    pub(super) args: BTreeMap<String, Argument>,
-    /// How often the operation is chosen, relative to the others.
-    pub(super) weight: f64,
-    pub(super) read_only: bool,
-    /// Whether it runs only after all faults are healed.
-    #[serde(rename = "final")]
-    pub(super) is_final: bool,
-    /// The group of nodes that receives it, if not that of the clients.
-    group: Option<String>,
-}
-
-impl Default for OperationSpec {
-    fn default() -> Self {
-        Self {
-            args: BTreeMap::new(),
-            weight: 1.0,
-            read_only: false,
-            is_final: false,
-            group: None,
+            catch_up_ms: 30_000,
         }
     }
 }
@@ -117,10 +98,35 @@ impl CustomOptions {
         spec.key.clone_from(&self.key);
         spec.key_pointers = self.key_pointers();
         spec.declared = names(|spec| spec.weight > 0.0);
-        spec.read_only = names(|spec| spec.read_only);
+        spec.read_only = names(OperationSpec::is_read_only);
         spec.finals = names(|spec| spec.is_final);
-        spec.unanswered = FinalOperations::find_unanswered(self, history);
+        spec.mutating_finals = names(|spec| spec.is_final && !spec.is_repeatable_final());
+        if self.has_finals() {
+            let finals = FinalOperations::from_history(self.complete_operations(), history);
+            spec.unanswered = finals.find_unanswered(history);
+        }
         spec
+    }
+
+    /// For how long to repeat the final operations while a rule is broken; `None` if they run once.
+    pub fn catch_up_time(&self) -> Option<Duration> {
+        let can_repeat = self
+            .operations
+            .values()
+            .any(OperationSpec::is_repeatable_final);
+        (can_repeat && self.catch_up_ms > 0).then(|| Duration::from_millis(self.catch_up_ms))
+    }
+
+    /// A generator that invokes the final reads of a run with this history once more; `None` if it
+    /// has none.
+    pub fn repeat_finals(&self, history: &History) -> Option<Box<dyn Generator>> {
+        let mut operations = self.complete_operations();
+        operations.retain(|_, spec| !spec.is_final || spec.is_repeatable_final());
+        let finals = FinalOperations::from_history(operations, history);
+        if finals.list_due().is_empty() {
+            return None;
+        }
+        Some(Box::new(FinalGenerator::new(Arc::new(Mutex::new(finals)))))
     }
 
     pub(super) fn has_finals(&self) -> bool {
@@ -222,6 +228,7 @@ impl CustomOptions {
 impl WorkloadOptions for CustomOptions {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
         self.check_programs()?;
+        check_in_range("catch_up_ms", self.catch_up_ms, 0..=600_000)?;
         check_in_range("keys", self.keys, 1..=1_000)?;
         check_in_range("operations_per_key", self.operations_per_key, 1..=1_000_000)?;
         let operations = self.complete_operations();
