@@ -3,8 +3,10 @@
 pub mod at_least_once;
 pub mod cache;
 pub mod counter;
+mod disturbances;
 pub mod exactly_once;
 pub mod log;
+mod queue_evidence;
 pub mod set;
 pub mod set_full;
 pub mod total_queue;

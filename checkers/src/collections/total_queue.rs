@@ -1,7 +1,8 @@
 //! `total-queue`: every enqueued element is eventually dequeued, in any order.
 //!
-//! An element is lost if its enqueue was acknowledged before a client saw the queue empty (by an
-//! empty dequeue or a drain), and no client received it. However, each dequeue with an unknown
+//! An element is lost if its enqueue was acknowledged before a client saw the queue empty (by a
+//! drain, or an empty dequeue outside of faults), and no client received it.
+//! However, each dequeue with an unknown
 //! outcome may have removed one element. So these dequeues are matched with the missing elements,
 //! starting with the element after which the queue was first seen empty. Only the unmatched
 //! elements are lost.
@@ -13,7 +14,7 @@ use tribunal_results::{
     Answer, Call, Operation, OperationKind, Outcome, RunRecord, Scalar, Verdict,
 };
 
-use super::at_least_once::count_doubtful;
+use super::queue_evidence::QueueEvidence;
 use crate::checker::{Budget, define_checker};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
@@ -42,21 +43,21 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     judge_queues(record, NAME, true)
 }
 
-/// Unless `trusts_every_empty`, only the last answer that a queue is empty is taken at its word.
+/// Unless `trusts_every_empty`, only the final answer that a queue is empty is taken at its word.
 pub(super) fn judge_queues(record: &RunRecord, checker: &str, trusts_every_empty: bool) -> Verdict {
     let mut queues = TotalQueueTally::default();
     let mut findings = RankedFindings::new(&ANOMALIES);
+    let evidence = QueueEvidence::new(record);
     for (key, calls) in tally::group_by_key(&record.history, &KINDS) {
         let mut queue = QueueCalls::from_calls(&calls);
+        queue.empty.retain(|empty| evidence.is_credible(empty));
         if !trusts_every_empty {
-            queue.empty = Vec::from_iter(queue.empty.pop());
+            let last = queue.empty.pop();
+            queue.empty = Vec::from_iter(last.filter(|empty| evidence.is_final(empty, &calls)));
         }
         queues.check_dequeued_elements(key, &queue, &mut findings);
         let taken = queues.find_missing_elements(key, &queue, &mut findings);
-        if !trusts_every_empty {
-            let dequeues = &queue.indeterminate_dequeues;
-            queues.doubtful += count_doubtful(&record.history, &taken, dequeues);
-        }
+        queues.doubtful += evidence.count_doubtful(&taken, &queue.indeterminate_dequeues, &calls);
     }
     queues.into_verdict(checker, findings)
 }
@@ -194,7 +195,7 @@ struct TotalQueueTally<'a> {
     remaining: usize,
     /// The number of missing elements that an indeterminate dequeue may have removed.
     possibly_taken: usize,
-    /// How many of these need a dequeue that took effect long after its client had given up.
+    /// How many of these need a dequeue that is unlikely to have taken them.
     doubtful: usize,
     /// The number of missing elements that an indeterminate drain may have removed. One such drain
     /// can explain any number of them.
@@ -324,7 +325,8 @@ impl<'a> TotalQueueTally<'a> {
             } else if self.remaining > 0 {
                 let left = explain::pluralize(self.remaining, "element");
                 let text =
-                    format!("{left} may still be in the queue; end the history with a drain of each queue");
+                    format!("{left} may still be in the queue; the history must end with a drain or \
+                     an empty dequeue of each queue, without faults or stalls");
                 Verdict::unknown(checker, "undrained", text)
             } else if self.possibly_drained > 0 {
                 let missing = explain::pluralize(self.possibly_drained, "element");
@@ -333,8 +335,9 @@ impl<'a> TotalQueueTally<'a> {
             } else if self.doubtful > 0 {
                 let missing = explain::pluralize(self.doubtful, "element");
                 let text = format!(
-                    "{missing} probably lost: only dequeues that had ended long before, with an unknown \
-                     outcome, can explain that; report a dequeue that was never sent as failed"
+                    "{missing} probably lost: the only indeterminate dequeues that can explain that ended \
+                     long before, met no running node, or began when the queue was already empty; \
+                     report a dequeue that was never sent as failed"
                 );
                 Verdict::unknown(checker, "undrained", text)
             } else {

@@ -1,7 +1,8 @@
 //! Enqueues unique elements, and dequeues them. At the end, the queues are emptied.
 //!
 //! A job queue may hide an element for a while after its worker has crashed. So the final dequeues go
-//! on until every acknowledged element has been received, or none has arrived for `catch_up_ms`.
+//! on until every acknowledged element has been received, or the queues have answered "empty" for
+//! `catch_up_ms`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +24,8 @@ use crate::workload::{
 
 /// The pause between final dequeues while the queues are empty.
 const POLL_PAUSE: Nanos = 100_000_000;
+/// The final wait takes at least this many answers, so that one slow answer or stall cannot end it.
+const EMPTIES_MIN: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -208,6 +211,9 @@ struct FinalDequeues {
     empties: usize,
     /// When the last element arrived, or else the first dequeue began.
     last_element: Option<Nanos>,
+    /// How long the queues have answered "empty" since then. Time with errors does not count.
+    empty_for: Nanos,
+    last_completion: Option<Nanos>,
     next_at: Nanos,
     is_busy: bool,
     is_done: bool,
@@ -241,7 +247,9 @@ impl Generator for FinalDequeues {
         let remaining = self.ledger.lock().owed.len();
         if remaining < owed {
             self.last_element = Some(context.time);
+            self.empty_for = 0;
         }
+        let previous = self.last_completion.replace(context.time);
         let waited = context
             .time
             .saturating_sub(self.last_element.unwrap_or_default());
@@ -251,8 +259,10 @@ impl Generator for FinalDequeues {
             }
             Outcome::Ok(_) => {
                 self.empties += 1;
+                let elapsed = previous.map_or(0, |time| context.time.saturating_sub(time));
+                self.empty_for += elapsed.min(self.catch_up / EMPTIES_MIN);
                 if self.empties.is_multiple_of(self.keys.len()) {
-                    self.is_done = remaining == 0 || waited >= self.catch_up;
+                    self.is_done = remaining == 0 || self.empty_for >= self.catch_up;
                     self.next_at = context.time + POLL_PAUSE;
                 }
             }

@@ -1,0 +1,47 @@
+//! The periods in which a system may lag: while a fault is active, or a node is starting.
+
+use std::collections::BTreeMap;
+
+use tribunal_results::{History, Nanos, NodeState};
+
+/// The start of each period, in order, with the latest end among the periods up to it.
+pub(super) struct Disturbances(Vec<(Nanos, Nanos)>);
+
+impl Disturbances {
+    pub(super) fn new(history: &History) -> Self {
+        let faults = history.fault_spans();
+        let faults = faults.iter().filter(|fault| fault.skipped.is_none());
+        let mut periods: Vec<_> = faults
+            .map(|fault| (fault.from, fault.to.unwrap_or(Nanos::MAX)))
+            .collect();
+        let mut starting = BTreeMap::new();
+        for (time, event) in history.node_events() {
+            periods.extend(starting.remove(&event.node).map(|since| (since, *time)));
+            if event.state == NodeState::Starting {
+                starting.insert(&event.node, *time);
+            }
+        }
+        periods.extend(starting.into_values().map(|since| (since, Nanos::MAX)));
+        Self::from_periods(periods)
+    }
+
+    pub(super) fn from_periods(mut periods: Vec<(Nanos, Nanos)>) -> Self {
+        periods.sort_unstable();
+        let mut latest = 0;
+        for (_, end) in &mut periods {
+            latest = latest.max(*end);
+            *end = latest;
+        }
+        Self(periods)
+    }
+
+    /// When all periods that have begun by `time` are over. That may be later than `time`.
+    pub(super) fn calm_since(&self, time: Nanos) -> Nanos {
+        let begun = self.0.partition_point(|(start, _)| *start <= time);
+        self.0[..begun].last().map_or(0, |(_, end)| *end)
+    }
+
+    pub(super) fn is_calm(&self, from: Nanos, to: Nanos) -> bool {
+        self.calm_since(to) <= from
+    }
+}

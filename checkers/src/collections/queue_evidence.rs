@@ -1,0 +1,126 @@
+//! Decides which "empty" answers show that an element is gone, and which indeterminate dequeues
+//! plausibly took one.
+
+use std::collections::BTreeMap;
+
+use tribunal_results::{
+    Answer, Call, History, Nanos, NodeState, OperationKind, Outcome, RunRecord,
+};
+
+use super::disturbances::Disturbances;
+use crate::findings::explain::end_time;
+
+/// How long a request may plausibly be under way after its client has given up and faults are healed.
+const LINGER_TIME: Nanos = 1_000_000_000;
+
+pub(super) struct QueueEvidence<'a> {
+    record: &'a RunRecord,
+    disturbances: Disturbances,
+    /// The periods in which no node had a process.
+    outages: Disturbances,
+    /// Whether the run's final wait for hidden elements was cut short, or mostly a stall of the machine.
+    is_wait_incomplete: bool,
+}
+
+fn is_dequeue(call: &Call) -> bool {
+    call.operation.kind() == OperationKind::Dequeue
+}
+
+fn is_empty_answer(call: &Call) -> bool {
+    is_dequeue(call) && call.outcome == Outcome::Ok(Answer::Value(None))
+}
+
+fn find_outages(history: &History) -> Disturbances {
+    let (mut states, mut outages, mut since) = (BTreeMap::new(), Vec::new(), None);
+    for (time, event) in history.node_events() {
+        outages.extend(since.map(|since| (since, *time)));
+        states.insert(&event.node, event.state);
+        since = states
+            .values()
+            .all(|state| *state == NodeState::Killed)
+            .then_some(*time);
+    }
+    Disturbances::from_periods(outages)
+}
+
+fn is_wait_complete(history: &History) -> bool {
+    let dequeues = history.calls().iter().rev().filter(|call| is_dequeue(call));
+    let mut empties = dequeues.take_while(|call| is_empty_answer(call));
+    empties.next().is_some_and(|last| {
+        let (from, to) = (empties.last().unwrap_or(last).invoked.time, end_time(last));
+        history.stood_still(from, to) <= to.saturating_sub(from) / 2
+    })
+}
+
+impl<'a> QueueEvidence<'a> {
+    pub(super) fn new(record: &'a RunRecord) -> Self {
+        Self {
+            record,
+            disturbances: Disturbances::new(&record.history),
+            outages: find_outages(&record.history),
+            is_wait_incomplete: record.is_run && !is_wait_complete(&record.history),
+        }
+    }
+
+    /// Whether a call that found a queue empty had no reason to lag. A drain is always believed.
+    pub(super) fn is_credible(&self, empty: &Call) -> bool {
+        !is_dequeue(empty)
+            || self
+                .disturbances
+                .is_calm(empty.invoked.time, end_time(empty))
+    }
+
+    /// Whether `empty` is the queue's last word: no later dequeue among `calls` failed or got an element.
+    pub(super) fn is_final(&self, empty: &Call, calls: &[&Call]) -> bool {
+        let mut later = calls
+            .iter()
+            .rev()
+            .take_while(|call| Some(call.invoked.index) > empty.returned());
+        !is_dequeue(empty)
+            || !(self.is_wait_incomplete
+                || later.any(|call| is_dequeue(call) && !is_empty_answer(call)))
+    }
+
+    /// Counts the missing elements, given by their enqueues, that only implausible ones among the
+    /// indeterminate `dequeues` explain. Such elements are probably lost, but that is not proven.
+    pub(super) fn count_doubtful(
+        &self,
+        enqueues: &[&Call],
+        dequeues: &[&Call],
+        calls: &[&Call],
+    ) -> usize {
+        // The workload polls while an element is missing. Errors during that wait must not excuse it.
+        let polls = calls
+            .iter()
+            .rev()
+            .filter(|call| call.is_ok())
+            .take_while(|call| {
+                self.record.is_run
+                    && is_empty_answer(call)
+                    && self.disturbances.is_calm(call.invoked.time, Nanos::MAX)
+            });
+        let empty_since = polls.last().map_or(Nanos::MAX, |call| end_time(call));
+        let latest_effect = |dequeue: &&Call| {
+            let (start, end) = (
+                dequeue.invoked.time,
+                dequeue.completed.map_or(Nanos::MAX, |stamp| stamp.time),
+            );
+            // A proxy accepts requests for a dead node, so that they end as indeterminate.
+            let is_plausible = start <= empty_since && self.outages.calm_since(start) <= end;
+            is_plausible.then(|| {
+                end.max(self.disturbances.calm_since(end))
+                    .saturating_add(LINGER_TIME)
+            })
+        };
+        let mut limits: Vec<Nanos> = dequeues.iter().filter_map(latest_effect).collect();
+        let mut times: Vec<Nanos> = enqueues
+            .iter()
+            .map(|enqueue| enqueue.invoked.time)
+            .collect();
+        limits.sort_unstable();
+        times.sort_unstable();
+        // The latest element takes the dequeue that lasts longest.
+        let is_doubtful = |time: &&Nanos| limits.pop_if(|limit| *limit >= **time).is_none();
+        times.iter().rev().filter(is_doubtful).count()
+    }
+}
