@@ -20,6 +20,7 @@ mod custom;
 mod custom_rules;
 mod custom_values;
 mod cycles;
+mod deliveries;
 mod exact;
 mod exact_oracle;
 mod files;

@@ -13,6 +13,8 @@ mod adapter;
 mod conformance;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "http")]
+mod event_source;
 #[cfg(all(
     feature = "mariadb",
     feature = "postgres",

@@ -57,6 +57,16 @@ pub struct Subscription {
     pub delivery: Delivery,
     /// The order that is checked.
     pub order: EventOrder,
+    /// The last [id](Notice::EventId) that the subscriber has received, if it resumes from there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_event_id: Option<String>,
+    /// Whether the subscriber would resume, but the events that it has received left it without an id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_cursor: bool,
+    /// How long the subscription may stay silent while it is owed an event. If absent, only an
+    /// `overdue` receive shows that this time has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up_ms: Option<u64>,
 }
 
 /// An operation on a feed. A write's result is the position of its event, if that is known.
@@ -131,6 +141,10 @@ impl fmt::Display for WatchOperation {
             Self::Subscribe(Subscription {
                 after: Some(after), ..
             }) => write!(f, "subscribe after {after}"),
+            Self::Subscribe(Subscription {
+                last_event_id: Some(id),
+                ..
+            }) => write!(f, "subscribe after id {id}"),
             Self::Subscribe(_) => f.write_str("subscribe from now"),
             Self::Receive { .. } => f.write_str("receive"),
         }
@@ -157,6 +171,20 @@ pub enum Notice {
     Compacted,
     /// The subscription has ended for another reason.
     Closed,
+    /// An [event](Self::Event) without a position.
+    Unnumbered {
+        key: Option<String>,
+        value: Option<u64>,
+    },
+    /// Opaque text with which the subscriber resumes from here on. An empty id clears it.
+    EventId(String),
+}
+
+/// The position that an event id stands for, if it is an integer in its shortest form.
+pub fn position_of_id(id: &str) -> Option<u64> {
+    id.parse()
+        .ok()
+        .filter(|position: &u64| position.to_string() == id)
 }
 
 /// Reads a non-negative integer, which may be written as a string.
@@ -190,9 +218,16 @@ impl Notice {
                 // The subscriber ignores what follows the end of its subscription.
                 let end = notices.iter().position(Json::is_string);
                 let notices = notices.iter().take(end.map_or(usize::MAX, |it| it + 1));
-                notices
-                    .map(|it| Self::parse(it).ok_or_else(|| expected(it)))
-                    .collect()
+                let mut parsed = Vec::new();
+                for notice in notices {
+                    let id = notice["event_id"].as_str();
+                    let has_one_field = notice.as_object().is_some_and(|fields| fields.len() == 1);
+                    if id.is_none() || !has_one_field {
+                        parsed.push(Self::parse(notice).ok_or_else(|| expected(notice))?);
+                    }
+                    parsed.extend(id.map(|id| Self::EventId(id.to_owned())));
+                }
+                Ok(parsed)
             }
             other => Err(expected(other)),
         }
@@ -200,7 +235,33 @@ impl Notice {
 
     /// Whether the notice leaves a subscriber that lacks an event still waiting for it.
     pub const fn is_idle(&self) -> bool {
-        matches!(self, Self::Progress(_) | Self::Closed)
+        matches!(self, Self::Progress(_) | Self::EventId(_) | Self::Closed)
+    }
+
+    /// The key and the value of an event, with or without a position.
+    pub fn content(&self) -> Option<(Option<&str>, Option<u64>)> {
+        match self {
+            Self::Event { key, value, .. } | Self::Unnumbered { key, value } => {
+                Some((key.as_deref(), *value))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the notice shows that positions do not describe its feed.
+    pub fn is_opaque(&self) -> bool {
+        match self {
+            Self::EventId(id) => !id.is_empty() && position_of_id(id).is_none(),
+            other => matches!(other, Self::Unnumbered { .. }),
+        }
+    }
+
+    /// The position of an event that has one.
+    pub const fn position(&self) -> Option<u64> {
+        match self {
+            Self::Event { position, .. } => Some(*position),
+            _ => None,
+        }
     }
 
     fn parse(notice: &Json) -> Option<Self> {
@@ -215,6 +276,9 @@ impl Notice {
             true => key.as_ref().map(|_| None)?,
             false => Some(parse_number(&notice["value"])?),
         };
+        if notice["position"].is_null() && notice.get("event_id").is_some() {
+            return Some(Self::Unnumbered { key, value });
+        }
         let position = parse_number(&notice["position"])?;
         Some(Self::Event {
             position,
@@ -234,6 +298,14 @@ impl Notice {
             Self::Event { position, key, .. } => {
                 json!({ "position": position, "key": key, "deleted": true })
             }
+            Self::Unnumbered {
+                key,
+                value: Some(value),
+            } => json!({ "event_id": null, "key": key, "value": value }),
+            Self::Unnumbered { key, .. } => {
+                json!({ "event_id": null, "key": key, "deleted": true })
+            }
+            Self::EventId(id) => json!({ "event_id": id }),
             Self::Progress(position) => json!({ "progress": position }),
             Self::Compacted => "compacted".into(),
             Self::Closed => "closed".into(),
@@ -243,11 +315,13 @@ impl Notice {
 
 /// Describes the result of `receive`, as in `events 3–9, 11, progress 12`; `None` for other results.
 pub(super) fn describe_notices(answer: &Json) -> Option<String> {
-    let notices = Notice::parse_all(answer).ok()?;
+    let mut notices = Notice::parse_all(answer).ok()?;
+    // An id that is a position would only repeat it.
+    notices.retain(|notice| !matches!(notice, Notice::EventId(id) if position_of_id(id).is_some()));
     // Other operations may return a list of words.
     notices
         .iter()
-        .find(|it| matches!(it, Notice::Event { .. } | Notice::Progress(_)))?;
+        .find(|notice| !matches!(notice, Notice::Compacted | Notice::Closed))?;
     let runs = notices.chunk_by(|one, next| match (one, next) {
         (Notice::Event { position, .. }, Notice::Event { position: next, .. }) => {
             position.checked_add(1) == Some(*next)
@@ -264,6 +338,13 @@ pub(super) fn describe_notices(answer: &Json) -> Option<String> {
         ] => format!("events {first}–{position}"),
         [Notice::Event { position, .. }] => format!("event {position}"),
         [Notice::Progress(position)] => format!("progress {position}"),
+        [
+            Notice::Unnumbered {
+                value: Some(value), ..
+            },
+        ] => format!("put of {value}"),
+        [Notice::Unnumbered { key: Some(key), .. }] => format!("delete {key}"),
+        [Notice::EventId(id)] => format!("id {id:?}"),
         [Notice::Compacted] => "compacted".to_owned(),
         _ => "closed".to_owned(),
     };

@@ -63,8 +63,8 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "stalled-subscriber",
-        what: "A subscriber with an open subscription never received an acknowledged write, \
-               although no fault was active.",
+        what: "A subscriber lacked an acknowledged write, and received no new event for \
+               `catch_up_ms`, although it was subscribed and no fault was active.",
         cause: "A lost wake-up; a notification that is dropped when a buffer is full.",
         example: example!("watch", "stalled-subscriber-with-an-old-value"),
     },

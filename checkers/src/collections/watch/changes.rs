@@ -22,7 +22,6 @@ pub(super) struct Change<'f, 'a> {
     pub(super) write: Option<&'a Call>,
     /// The call that shows the position: the write, or else a `receive`.
     pub(super) source: &'a Call,
-    is_received: bool,
 }
 
 impl Change<'_, '_> {
@@ -36,7 +35,7 @@ impl Change<'_, '_> {
     }
 }
 
-fn describe_write(key: Option<&str>, value: Option<u64>) -> String {
+pub(super) fn describe_write(key: Option<&str>, value: Option<u64>) -> String {
     match (key, value) {
         (Some(key), Some(value)) => format!("put {key} = {value}"),
         (None, Some(value)) => format!("put of {value}"),
@@ -120,7 +119,6 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
                     value,
                     write: Some(call),
                     source: call,
-                    is_received: false,
                 };
                 self.add_change(change, findings);
             }
@@ -168,7 +166,6 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
                 value,
                 write,
                 source,
-                is_received: true,
             },
             findings,
         );
@@ -177,10 +174,9 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
     fn add_change(&mut self, change: Change<'f, 'a>, findings: &mut RankedFindings) {
         let position = change.position;
         match self.by_position.entry(position) {
-            Entry::Occupied(mut known)
+            Entry::Occupied(known)
                 if (known.get().key, known.get().value) == (change.key, change.value) =>
             {
-                known.get_mut().is_received |= change.is_received;
                 return;
             }
             Entry::Occupied(known) => {
@@ -281,29 +277,13 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
         (put.call.returned() < Some(to)).then_some(put)
     }
 
-    /// Counts the acknowledged writes since the first subscription, and those that nobody received.
-    /// Subscribers who are promised only the latest value are owed none in particular.
-    pub(super) fn count_owed(&self, feed: &Feed<'_>) -> (usize, usize) {
-        let mut streams = feed
-            .streams
-            .iter()
-            .filter(|it| it.subscription.delivery != Delivery::Latest);
-        let Some(since) = streams.next().and_then(|first| first.call.returned()) else {
-            return (0, 0);
-        };
-        let owed = feed
-            .writes
-            .iter()
-            .filter(|write| write.call.is_ok() && write.call.invoked.index > since);
-        let received = owed.filter_map(|write| {
-            let position = returned_position(&write.call.outcome)
-                .or_else(|| self.positions.get(&write.value?).copied());
-            let change = position.and_then(|position| self.by_position.get(&position));
-            (position.is_some() || write.value.is_some())
-                .then(|| change.is_some_and(|it| it.is_received))
-        });
-        received.fold((0, 0), |(owed, unseen), is_received| {
-            (owed + 1, unseen + usize::from(!is_received))
+    /// The position of a write, with the call that shows it.
+    pub(super) fn position_of(&self, write: &FeedWrite<'a>) -> Option<(u64, &'a Call)> {
+        let returned =
+            returned_position(&write.call.outcome).map(|position| (position, write.call));
+        returned.or_else(|| {
+            let change = self.by_position.get(self.positions.get(&write.value?)?)?;
+            Some((change.position, change.source))
         })
     }
 }

@@ -1,35 +1,54 @@
 //! Finds the parts of a promise that a feed's history does not test, so that it must not pass.
 
-use tribunal_results::operation::watch::{Delivery, returned_position};
+use rustc_hash::FxHashSet;
+use tribunal_results::Nanos;
+use tribunal_results::operation::watch::{Delivery, Notice, returned_position};
 
-use super::parse::Feed;
+use super::parse::{Feed, has_start};
+use super::writes::{DueWrite, WriteIndex, happened_by};
+use crate::collections::disturbances::Disturbances;
+use crate::findings::explain::{end_time, format_seconds, pluralize};
 
 /// A kind of operation counts as broken if it never worked in this many attempts.
 const ATTEMPTS_MIN: usize = 5;
+/// How long before and after a fault a write may be missed because the fault ended the subscriptions.
+/// Subscribers stall for up to two seconds on purpose, and then need time to reconnect.
+const FAULT_REACH: Nanos = 2_500_000_000;
 
-pub(super) fn describe_untested(feed: &Feed<'_>) -> Option<String> {
-    let events = || feed.streams.iter().flat_map(|stream| stream.events());
+pub(super) fn describe_untested(feed: &Feed<'_>, is_numbered: bool) -> Option<String> {
+    let events = || feed.notices().filter_map(Notice::content);
     let failure = feed.last_failure.map_or(String::new(), |it| {
         format!("; the last `subscribe` that failed: {it}")
     });
     if events().next().is_none() {
-        return Some(format!(
-            "no subscriber received an event with a position{failure}"
-        ));
+        return Some(format!("no subscriber received an event{failure}"));
     }
     let mut resumed = feed
         .streams
         .iter()
-        .filter(|it| it.subscription.after.is_some());
-    if feed.starts_at_position >= ATTEMPTS_MIN && !resumed.any(|it| it.events().next().is_some()) {
+        .filter(|stream| has_start(&stream.subscription))
+        .flat_map(|stream| &stream.notices);
+    if feed.starts_at_position >= ATTEMPTS_MIN
+        && !resumed.any(|(_, notice)| notice.content().is_some())
+    {
         return Some(format!(
             "no subscription that started at a position received an event{failure}"
         ));
     }
-    let unplaced = feed
-        .writes
+    let has_cursor = |notice: &Notice| {
+        notice.position().is_some() || matches!(notice, Notice::EventId(id) if !id.is_empty())
+    };
+    if feed
+        .streams
         .iter()
-        .filter(|it| it.call.is_ok() && returned_position(&it.call.outcome).is_none());
+        .any(|stream| stream.subscription.lacks_cursor)
+        && !feed.notices().any(has_cursor)
+    {
+        return Some("no event had an id, so no subscriber could resume; if that is intended, set `resume: false`".into());
+    }
+    let unplaced = feed.writes.iter().filter(|write| {
+        write.call.is_ok() && (!is_numbered || returned_position(&write.call.outcome).is_none())
+    });
     let deletes = unplaced.clone().filter(|it| it.value.is_none()).count();
     if deletes >= ATTEMPTS_MIN && events().all(|(.., value)| value.is_some()) {
         return Some(format!(
@@ -40,6 +59,73 @@ pub(super) fn describe_untested(feed: &Feed<'_>) -> Option<String> {
         .streams
         .iter()
         .any(|it| it.subscription.delivery == Delivery::Latest);
-    (is_latest && unplaced.count() > deletes)
+    (is_latest && is_numbered && unplaced.count() > deletes)
         .then(|| "`delivery: latest` can be checked only if each put returns its position".into())
+}
+
+/// Counts the acknowledged writes since the first subscription that no subscriber received.
+///
+/// That is harmless only in a short gap between subscriptions that has a cause: a fault, a compaction, or
+/// a feed that is never resumed. Later writes must arrive again.
+///
+/// # Errors
+/// Describes a gap that may hide lost events.
+pub(super) fn count_unseen(
+    feed: &Feed<'_>,
+    writes: &WriteIndex<'_, '_>,
+    disturbances: &Disturbances,
+) -> Result<usize, String> {
+    let Some(first) = feed.streams.first() else {
+        return Ok(0);
+    };
+    let (mut values, mut positions, mut horizon) = (FxHashSet::default(), FxHashSet::default(), 0);
+    for (receive, notice) in feed.streams.iter().flat_map(|stream| &stream.notices) {
+        if let Some((_, value)) = notice.content() {
+            values.extend(value);
+            positions.extend(notice.position());
+            horizon = horizon.max(happened_by(writes.put(value), receive));
+        }
+    }
+    let is_followed = |due: &DueWrite<'_, '_>| due.write.call.invoked.index < horizon;
+    let is_seen = |due: &DueWrite<'_, '_>| match due.write.value {
+        _ if first.subscription.delivery == Delivery::Latest => is_followed(due),
+        Some(value) => values.contains(&value),
+        None => due
+            .position
+            .is_some_and(|position| positions.contains(&position)),
+    };
+    let limit: Nanos = first
+        .subscription
+        .catch_up_ms
+        .map_or(Nanos::MAX, |ms| ms.saturating_mul(1_000_000));
+    let due: Vec<_> = writes
+        .due
+        .iter()
+        .filter(|due| Some(due.write.call.invoked.index) > first.call.returned())
+        .collect();
+    let unseen = due.iter().filter(|due| !is_seen(due)).count();
+    for gap in due.split(|due| is_seen(due)).filter(|gap| !gap.is_empty()) {
+        let start = gap[0].write.call.invoked.time;
+        let is_harmless = |due: &&DueWrite<'_, '_>| {
+            let time = end_time(due.write.call);
+            let has_cause = feed.starts_at_position == 0
+                || (feed.compacted.is_some() && due.position <= feed.compacted)
+                || !disturbances.is_calm(
+                    time.saturating_sub(FAULT_REACH),
+                    time.saturating_add(FAULT_REACH),
+                );
+            has_cause
+                && is_followed(due)
+                && time.saturating_sub(start.max(disturbances.calm_since(time))) < limit
+        };
+        if 2 * unseen > due.len() || !gap.iter().all(is_harmless) {
+            return Err(format!(
+                "{unseen} of {} reached no subscriber, such as {} at {}",
+                pluralize(due.len(), "acknowledged write"),
+                gap[0].write.call.operation,
+                format_seconds(start)
+            ));
+        }
+    }
+    Ok(unseen)
 }

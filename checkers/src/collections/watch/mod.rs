@@ -4,24 +4,36 @@
 //! subscriber's event. Each subscription is then compared with the changes, in one pass. A resumed
 //! subscription is simply one that starts after the last position of the previous one.
 //!
+//! Event ids are opaque. They serve as positions only if all of them behave as positions do. In any
+//! case, a feed with ids is checked by *sessions*: chains of subscriptions that resume each other.
+//!
 //! | module | what it does |
 //! |---|---|
-//! | `parse` | groups the calls into writes and subscriptions |
+//! | `parse` | groups the calls into writes, subscriptions and sessions |
 //! | `changes` | finds the changes, and events that no write explains |
 //! | `coverage` | finds what the history leaves untested |
 //! | `stream` | checks the notices of one subscription |
+//! | `writes` | indexes the writes by value and by time |
+//! | `sessions` | checks the events of each session without positions |
+//! | `silence` | finds subscribers that wait in vain |
 
 mod changes;
 mod coverage;
 mod parse;
+mod sessions;
+mod silence;
 mod stream;
+mod writes;
 
+use tribunal_results::operation::watch::Notice;
 use tribunal_results::record::CAVEAT;
 use tribunal_results::{RunRecord, Verdict};
 
 use self::changes::FeedChanges;
-use self::parse::parse_feeds;
+use self::parse::{Feed, parse_feeds};
+use self::silence::SilenceCheck;
 use self::stream::{FeedLanes, StreamCheck};
+use self::writes::WriteIndex;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain::pluralize;
 use crate::findings::tally::RankedFindings;
@@ -51,53 +63,79 @@ const ANOMALIES: [&str; 9] = [
 struct WatchTotals {
     subscriptions: usize,
     events: usize,
-    /// Acknowledged writes that some subscriber may have been owed.
-    written: usize,
-    /// Those of them that no subscriber has received.
+    /// Acknowledged writes that fell into harmless gaps between subscriptions.
     unseen: usize,
-    /// Subscriptions that fell silent, which a fault may have caused.
-    silenced: usize,
     /// Describes a part of the promise that the history does not test.
     untested: Option<String>,
+}
+
+/// Checks which events arrived, and in what order.
+fn check_events<'f, 'a>(feed: &'f Feed<'a>, findings: &mut RankedFindings) -> WriteIndex<'f, 'a> {
+    let has_ids = feed
+        .notices()
+        .any(|notice| matches!(notice, Notice::EventId(_)));
+    let is_numbered =
+        !feed.notices().any(Notice::is_opaque) && !(has_ids && has_position_conflict(feed));
+    let changes = is_numbered.then(|| FeedChanges::find(feed, findings));
+    if let Some(changes) = &changes {
+        let lanes = FeedLanes::new(changes);
+        for stream in &feed.streams {
+            StreamCheck::new(stream, changes, &lanes, findings).run();
+        }
+    }
+    let writes = WriteIndex::new(feed, changes.as_ref());
+    // Where positions have shown a defect, the sessions would report it a second time.
+    if !is_numbered
+        || (has_ids
+            && ANOMALIES
+                .iter()
+                .all(|name| findings.anomaly_count(name) == 0))
+    {
+        sessions::check_sessions(feed, &writes, findings);
+    }
+    writes
+}
+
+fn has_position_conflict(feed: &Feed<'_>) -> bool {
+    let mut findings = RankedFindings::new(&ANOMALIES);
+    FeedChanges::find(feed, &mut findings);
+    findings.anomaly_count("inconsistent-position") > 0
 }
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let (mut findings, mut totals) = (RankedFindings::new(&ANOMALIES), WatchTotals::default());
     let (feeds, unparsable) = parse_feeds(&record.history);
-    let mut faults = record.history.fault_spans();
-    faults.retain(|fault| fault.skipped.is_none());
-    let calm_since = faults
-        .iter()
-        .map(|fault| fault.to.unwrap_or(u64::MAX))
-        .max();
+    let mut silence = SilenceCheck::new(&record.history);
     for feed in feeds.values() {
-        let changes = FeedChanges::find(feed, &mut findings);
-        let lanes = FeedLanes::new(&changes);
-        for stream in &feed.streams {
-            let check = StreamCheck::new(stream, &changes, &lanes, &mut findings);
-            let is_calm = calm_since.is_none_or(|time| time <= stream.call.invoked.time);
-            totals.silenced += usize::from(check.run(is_calm));
-            totals.events += stream.events().count();
+        let writes = check_events(feed, &mut findings);
+        for session in &feed.sessions {
+            if let Some(stall) =
+                silence.find_stall(&writes, &feed.streams_of(session), session.is_ended)
+            {
+                findings.add("stalled-subscriber", || stall);
+            }
         }
+        totals.subscriptions += feed.streams.len();
+        totals.events += feed.notices().filter_map(Notice::content).count();
         totals.untested = totals
             .untested
-            .or_else(|| coverage::describe_untested(feed));
-        totals.subscriptions += feed.streams.len();
-        let (written, unseen) = changes.count_owed(feed);
-        totals.written += written;
-        totals.unseen += unseen;
+            .or_else(|| coverage::describe_untested(feed, writes.is_numbered));
+        match coverage::count_unseen(feed, &writes, &silence.disturbances) {
+            Ok(unseen) => totals.unseen += unseen,
+            Err(text) => silence.undecided = silence.undecided.or(Some(("vacuous", text))),
+        }
     }
     if feeds.is_empty() {
         totals.untested = Some("the history has no feed".into());
     }
-    let verdict = findings.into_verdict_or(NAME, || totals.verdict(&unparsable));
+    let verdict = findings.into_verdict_or(NAME, || totals.verdict(&unparsable, silence));
     verdict
         .figure("subscriptions", totals.subscriptions)
         .figure("events", totals.events)
 }
 
 impl WatchTotals {
-    fn verdict(&self, unparsable: &[String]) -> Verdict {
+    fn verdict(&self, unparsable: &[String], silence: SilenceCheck<'_>) -> Verdict {
         if let Some(first) = unparsable.first() {
             let text = format!(
                 "cannot parse {}; the first: {first}",
@@ -105,23 +143,19 @@ impl WatchTotals {
             );
             return Verdict::unknown(NAME, "unsupported", text);
         }
-        let unseen = format!(
-            "{} of {} reached no subscriber",
-            self.unseen,
-            pluralize(self.written, "acknowledged write")
-        );
-        if let Some(text) = self
-            .untested
-            .clone()
-            .or((2 * self.unseen > self.written).then(|| unseen.clone()))
-        {
-            return Verdict::unknown(NAME, "vacuous", text);
+        let untested = self.untested.clone().map(|text| ("vacuous", text));
+        if let Some((code, text)) = untested.or(silence.undecided) {
+            return Verdict::unknown(NAME, code, text);
         }
-        let silenced = format!(
-            "{} fell silent after a fault, and had to be renewed",
-            pluralize(self.silenced, "subscription")
+        let unseen = format!(
+            "{} fell between subscriptions, and reached no subscriber",
+            pluralize(self.unseen, "write")
         );
-        let caveats = [(self.unseen, unseen), (self.silenced, silenced)].into_iter();
+        let severed = format!(
+            "{} had to be renewed after a fault on the clients' links",
+            pluralize(silence.severed, "silent subscription")
+        );
+        let caveats = [(self.unseen, unseen), (silence.severed, severed)].into_iter();
         let caveats: Vec<String> = caveats
             .filter(|(count, _)| *count > 0)
             .map(|(_, text)| text)

@@ -11,7 +11,7 @@ use tribunal_results::operation::watch::{Delivery, EventOrder, Notice, returned_
 
 use super::changes::{Change, FeedChanges, finding};
 use super::parse::EventStream;
-use crate::findings::explain::{end_time, format_seconds, node_suffix};
+use crate::findings::explain::node_suffix;
 use crate::findings::tally::RankedFindings;
 
 #[derive(Default)]
@@ -19,8 +19,6 @@ struct Lane<'f, 'a> {
     changes: Vec<&'f Change<'f, 'a>>,
     /// For each change, the latest invocation among the writes up to it.
     latest_invocations: Vec<u64>,
-    /// The last change whose write was acknowledged.
-    last_acknowledged: Option<&'f Change<'f, 'a>>,
 }
 
 /// The lane of each key, and under `None` that of the whole feed.
@@ -39,10 +37,6 @@ impl<'f, 'a> FeedLanes<'f, 'a> {
                     .map_or(invoked, |it| invoked.max(*it));
                 lane.changes.push(change);
                 lane.latest_invocations.push(latest);
-                lane.last_acknowledged = change
-                    .acknowledged()
-                    .map(|_| change)
-                    .or(lane.last_acknowledged);
             }
         }
         Self(lanes)
@@ -117,9 +111,8 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
         }
     }
 
-    /// Reports the subscription's anomalies. A stall is one only if `is_calm`: no fault was active
-    /// since it began. Returns whether it has stalled otherwise.
-    pub(super) fn run(mut self, is_calm: bool) -> bool {
+    /// Reports the subscription's anomalies.
+    pub(super) fn run(mut self) {
         for (call, notice) in &self.stream.notices {
             let position = match *notice {
                 Notice::Event { position, .. } => {
@@ -138,22 +131,6 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
                 .or(Some((position, call)));
         }
         self.check_unplaced_puts();
-        let Some((call, change)) = self.find_overdue_change() else {
-            return false;
-        };
-        if is_calm {
-            let (position, time) = (change.position, format_seconds(end_time(call)));
-            let text = format!(
-                "had still not received event {position} ({}) at {time}, although its subscription was open",
-                change.describe()
-            );
-            self.report(
-                "stalled-subscriber",
-                text,
-                [change.source, call].into_iter().chain(change.write),
-            );
-        }
-        !is_calm
     }
 
     const fn delivery(&self) -> Delivery {
@@ -188,12 +165,11 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
             .add(name, || finding(sentence, calls.into_iter().chain([*call])));
     }
 
-    /// The lanes in which the subscriber is owed every change, or the latest one.
+    /// The lanes in which the subscriber is owed every change.
     fn owed_lanes(
         &self,
     ) -> impl Iterator<Item = (Option<&'f str>, &'c Lane<'f, 'a>)> + use<'c, 'f, 'a> {
-        let is_per_key = self.stream.subscription.order == EventOrder::PerKey
-            || self.delivery() == Delivery::Latest;
+        let is_per_key = self.stream.subscription.order == EventOrder::PerKey;
         let (skipped, taken) = if is_per_key { (1, usize::MAX) } else { (0, 1) };
         self.lanes
             .0
@@ -433,32 +409,5 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
                 first.chain([missing.call, put, call]),
             );
         }
-    }
-
-    /// Finds the last acknowledged change of a lane that the subscriber gave up waiting for.
-    fn find_overdue_change(&self) -> Option<(&'a Call, &'f Change<'f, 'a>)> {
-        let call = self.stream.overdue?;
-        let mut reached: FxHashMap<Option<&str>, u64> = FxHashMap::default();
-        for change in self
-            .delivered
-            .keys()
-            .filter_map(|it| self.changes.by_position.get(it))
-        {
-            for key in [None, Some(change.key)] {
-                let highest = reached.entry(key).or_default();
-                *highest = change.position.max(*highest);
-            }
-        }
-        let overdue = self.owed_lanes().find_map(|(key, lane)| {
-            let last = lane
-                .last_acknowledged
-                .filter(|it| it.acknowledged() < Some(call.invoked.index))?;
-            let is_owed = match self.stream.subscription.after {
-                Some(after) => last.position > after,
-                None => last.write.map(|write| write.invoked.index) > self.stream.call.returned(),
-            };
-            (is_owed && reached.get(&key) < Some(&last.position)).then_some(last)
-        });
-        Some((call, overdue?))
     }
 }

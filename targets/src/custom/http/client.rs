@@ -1,25 +1,24 @@
-//! One HTTP/1.1 connection, and the client that sends the requests of the suite.
+//! The client that sends the requests of the suite.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, Response, header};
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
+use hyper::Request;
+use hyper::body::Bytes;
 use serde_json::Value as Json;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, Outcome, Reason};
 
-use super::events::{ServerEvents, receive_notices};
+use super::connection::HttpConnection;
+use super::events::{self, ServerEvents, receive_notices};
 use super::fill::OperationVariables;
-use super::{HttpApi, HttpOperation, HttpTls};
+use super::{HttpApi, HttpOperation};
 use crate::target::{Client, ClientSpec, Failure, Pending, unknown};
+
+/// How many redirects `subscribe` follows; the limit of the Fetch standard.
+const REDIRECTS_MAX: usize = 20;
 
 struct HttpClient {
     api: Arc<HttpApi>,
@@ -85,7 +84,9 @@ impl HttpClient {
                 return receive_notices(&mut self.events).await;
             }
             (Some(WatchOperation::Subscribe(subscription)), Some(call)) => {
-                let subscribed = self.subscribe(call, operation, subscription.after).await;
+                let position = subscription.after.map(|after| after.to_string());
+                let cursor = subscription.last_event_id.or(position);
+                let subscribed = self.subscribe(call, operation, cursor.as_deref()).await;
                 return subscribed.unwrap_or_else(|failure| Outcome::Fail(failure.reason()));
             }
             _ => {}
@@ -110,32 +111,30 @@ impl HttpClient {
         &mut self,
         call: &HttpOperation,
         operation: &Operation,
-        after: Option<u64>,
+        cursor: Option<&str>,
     ) -> Result<Outcome, Failure> {
         self.events = None;
         // In a path, a missing start position is empty, not `null`.
         let mut filled = operation.clone();
-        if let (Operation::Custom { value, .. }, None) = (&mut filled, after) {
-            value["after"] = "".into();
+        if let Operation::Custom { value, .. } = &mut filled
+            && value["after"].is_null()
+        {
+            value["after"] = cursor.unwrap_or_default().into();
         }
         let mut request = self
             .build_request(call, &filled)
             .map_err(Failure::not_sent)?;
-        let headers = request.headers_mut();
-        headers.insert(
-            header::ACCEPT,
-            header::HeaderValue::from_static("text/event-stream"),
-        );
-        headers.extend(after.map(|after| {
-            (
-                header::HeaderName::from_static("last-event-id"),
-                after.into(),
-            )
-        }));
-        let mut connection = connect(&self.api, self.address, &self.authority)
-            .await
-            .map_err(Failure::not_sent)?;
-        let response = connection.begin_request(request).await?;
+        events::add_headers(request.headers_mut(), cursor)?;
+        let mut redirects = 0..REDIRECTS_MAX;
+        let (connection, response) = loop {
+            let mut connection = connect(&self.api, self.address, &self.authority)
+                .await
+                .map_err(Failure::not_sent)?;
+            let response = connection.begin_request(request.clone()).await?;
+            if redirects.next().is_none() || !events::follow_redirect(&mut request, &response)? {
+                break (connection, response);
+            }
+        };
         let status = response.status().as_u16();
         if status != 200 {
             let outcome = call.custom_outcome(operation, status, &[]);
@@ -144,18 +143,7 @@ impl HttpClient {
                 reason.unwrap_or_else(|| Reason::new(format!("status-{status}"), "")),
             ));
         }
-        // A browser would fail the connection, too.
-        let kind = response
-            .headers()
-            .get(header::CONTENT_TYPE)
-            .and_then(|it| it.to_str().ok());
-        if !kind.is_some_and(|it| it.to_ascii_lowercase().starts_with("text/event-stream")) {
-            let text = format!(
-                "the Content-Type is {}, not text/event-stream",
-                kind.unwrap_or("missing")
-            );
-            return Err(Failure::Refused(Reason::new("content-type", text)));
-        }
+        events::check_content_type(response.headers())?;
         let pointer = call.value.as_deref().unwrap_or_default();
         self.events = Some(ServerEvents::new(connection, response.into_body(), pointer));
         Ok(Outcome::Ok(Answer::Custom(Json::Null)))
@@ -285,129 +273,5 @@ impl HttpOperation {
             // The status reported success, so an unreadable result cannot make a mutation `fail`.
             Err(error) => unknown(operation, Reason::new("bad-answer", error)),
         }
-    }
-}
-
-/// The longest body that is read, in bytes.
-const BODY_MAX: usize = 1 << 20;
-
-#[derive(Debug)]
-pub(crate) struct HttpConnection {
-    sender: SendRequest<Full<Bytes>>,
-    /// The background task that performs the connection's I/O until the connection is closed.
-    driver: JoinHandle<()>,
-    host: String,
-}
-
-#[derive(Debug)]
-pub(crate) struct HttpResponse {
-    pub(crate) status: u16,
-    pub(crate) body: Bytes,
-}
-
-async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-impl HttpConnection {
-    /// Connects without sending anything.
-    pub(crate) async fn open(address: SocketAddr) -> io::Result<Self> {
-        Self::from_stream(connect_tcp(address).await?, address.to_string()).await
-    }
-
-    /// Connects with TLS to the server whose name is in `authority` (`HOST:PORT`).
-    pub(crate) async fn open_tls(
-        address: SocketAddr,
-        authority: &str,
-        tls: &HttpTls,
-    ) -> io::Result<Self> {
-        let (host, port) = authority.rsplit_once(':').unwrap_or((authority, "443"));
-        let host = tls.server_name.as_deref().unwrap_or(host);
-        let stream = tls.handshake_tls(connect_tcp(address).await?, host).await?;
-        let header = if port == "443" {
-            host.to_owned()
-        } else {
-            format!("{host}:{port}")
-        };
-        Self::from_stream(stream, header).await
-    }
-
-    async fn from_stream(
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        host: String,
-    ) -> io::Result<Self> {
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = handshake.map_err(io::Error::other)?;
-        let driver = tokio::spawn(async move {
-            // The error can be ignored here, since the caller that waits for a response receives
-            // it, too.
-            let _ = connection.await;
-        });
-        Ok(Self {
-            sender,
-            driver,
-            host,
-        })
-    }
-
-    /// Returns a request builder with the `Host` header. The caller adds the method, path and other
-    /// headers.
-    pub(crate) fn request_builder(&self) -> hyper::http::request::Builder {
-        Request::builder().header(header::HOST, &self.host)
-    }
-
-    /// Sends a request, and waits for the head of the response.
-    pub(crate) async fn begin_request(
-        &mut self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, Failure> {
-        self.sender.ready().await.map_err(Failure::not_sent)?;
-        let response = self.sender.send_request(request).await;
-        response.map_err(|e| match e.is_canceled() {
-            // hyper cancels a request only if it has not started to write it.
-            true => Failure::not_sent(e),
-            // Any other error may come after the server received the request.
-            false => Failure::lost(e),
-        })
-    }
-
-    /// Sends a request, and waits for the complete response.
-    pub(crate) async fn send_request(
-        &mut self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<HttpResponse, Failure> {
-        let response = self.begin_request(request).await?;
-        let status = response.status().as_u16();
-        // The server has received the request by now, so every later error is indeterminate.
-        let body = Limited::new(response.into_body(), BODY_MAX).collect().await;
-        let body = body.map_err(|e| {
-            if e.is::<LengthLimitError>() {
-                Failure::bad_answer(format!("the body is longer than {BODY_MAX} bytes"))
-            } else {
-                Failure::lost(e)
-            }
-        });
-        let body = body?.to_bytes();
-        Ok(HttpResponse { status, body })
-    }
-
-    /// Sends a GET, and waits for the complete response.
-    pub(crate) async fn send_get(&mut self, path: &str) -> io::Result<HttpResponse> {
-        let request = self.request_builder().uri(path).body(Full::default());
-        Ok(self
-            .send_request(request.map_err(io::Error::other)?)
-            .await?)
-    }
-
-    pub(crate) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
-    }
-}
-
-impl Drop for HttpConnection {
-    fn drop(&mut self) {
-        self.driver.abort();
     }
 }

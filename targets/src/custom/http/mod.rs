@@ -3,12 +3,15 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`fill`] | substitutes variables in requests |
-//! | `client` | one connection, and the client that sends the suite's requests (feature `http`) |
+//! | `client` | the client that sends the suite's requests (feature `http`) |
+//! | `connection` | one HTTP/1.1 connection |
 //! | `events` | subscriptions to server-sent events |
 //! | `tls` | HTTPS |
 
 #[cfg(feature = "http")]
 pub(crate) mod client;
+#[cfg(feature = "http")]
+pub(crate) mod connection;
 #[cfg(feature = "http")]
 pub(crate) mod events;
 pub mod fill;

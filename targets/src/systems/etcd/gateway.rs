@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tribunal_results::{LockGrant, Reason};
 
 use super::{LockProof, Options};
-use crate::custom::http::client::{HttpConnection, HttpResponse};
+use crate::custom::http::connection::{HttpConnection, HttpResponse};
 use crate::target::Failure;
 
 /// How many characters of an invalid answer an error quotes.

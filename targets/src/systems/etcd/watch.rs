@@ -9,7 +9,7 @@ use tribunal_results::Answer;
 use tribunal_results::operation::watch::{Notice, Subscription, WatchOperation};
 
 use super::gateway::{Gateway, decode_base64, encode_base64, parse_integer};
-use crate::custom::http::client::HttpConnection;
+use crate::custom::http::connection::HttpConnection;
 use crate::custom::http::events::NoticeSource;
 use crate::target::Failure;
 

@@ -36,7 +36,7 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 
 use self::client::NatsReadMode;
 use self::members::NatsMembership;
-use crate::custom::http::client::HttpConnection;
+use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, MemberChange, NodeSpec, Status};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};

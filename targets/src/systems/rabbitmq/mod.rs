@@ -34,7 +34,7 @@ use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{NodeId, OperationKind, Reason};
 
 use self::connection::USER;
-use crate::custom::http::client::HttpConnection;
+use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::serialized_name;
 use crate::target::program::Program;

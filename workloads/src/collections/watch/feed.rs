@@ -1,13 +1,24 @@
-//! What the clients have learned about the positions of their feed.
+//! What the clients have learned about the writes and positions of their feed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::RngExt as _;
 use rand_pcg::Pcg64Mcg;
+use tribunal_results::operation::watch::Notice;
 
 /// How many events a subscription may start in the past.
 const PAST_MAX: usize = 500;
+
+#[derive(Debug)]
+pub(super) struct PutState {
+    pub(super) key: String,
+    /// The value of the newest put that had begun when this one was acknowledged.
+    pub(super) concurrent_until: Option<u64>,
+    /// The highest known position when it began.
+    head: Option<u64>,
+    position: Option<u64>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct FeedState {
@@ -19,10 +30,64 @@ pub(super) struct FeedState {
     pub(super) last_delete: Option<u64>,
     /// The position of the last compaction that was requested.
     pub(super) compacted: Option<u64>,
+    /// By value. Values grow with each put, so they also tell which put began first.
+    pub(super) puts: BTreeMap<u64, PutState>,
+    /// The highest acknowledged value of each key.
+    pub(super) acknowledged: BTreeMap<String, u64>,
+    has_ids: bool,
+    has_irregular_positions: bool,
 }
 
 impl FeedState {
-    pub(super) fn learn(&mut self, position: u64, key: Option<&str>) {
+    pub(super) fn last_value(&self) -> u64 {
+        self.puts.keys().next_back().copied().unwrap_or(0)
+    }
+
+    /// Whether the feed has event ids that are no positions. A subscriber can then only send back its own.
+    pub(super) const fn is_opaque(&self) -> bool {
+        self.has_ids && self.has_irregular_positions
+    }
+
+    pub(super) fn begin_put(&mut self, key: String, value: u64) {
+        let put = PutState {
+            key,
+            concurrent_until: None,
+            head: self.head(),
+            position: None,
+        };
+        self.puts.insert(value, put);
+    }
+
+    pub(super) fn acknowledge_put(&mut self, key: &str, value: u64, position: Option<u64>) {
+        let newest = self.last_value();
+        self.puts
+            .entry(value)
+            .and_modify(|put| put.concurrent_until = Some(newest));
+        let highest = self.acknowledged.entry(key.to_owned()).or_default();
+        *highest = value.max(*highest);
+        if let Some(position) = position {
+            self.learn(position, Some(key), Some(value));
+        }
+    }
+
+    pub(super) fn observe(&mut self, notice: &Notice) {
+        self.has_ids |= matches!(notice, Notice::EventId(_) | Notice::Unnumbered { .. });
+        self.has_irregular_positions |= notice.is_opaque();
+        if let Notice::Event {
+            position,
+            key,
+            value,
+        } = notice
+        {
+            self.learn(*position, key.as_deref(), *value);
+        }
+    }
+
+    pub(super) fn learn(&mut self, position: u64, key: Option<&str>, value: Option<u64>) {
+        if let Some(put) = value.and_then(|value| self.puts.get_mut(&value)) {
+            self.has_irregular_positions |=
+                Some(position) <= put.head || *put.position.get_or_insert(position) != position;
+        }
         self.recent.insert(position);
         if self.recent.len() > PAST_MAX {
             self.recent.pop_first();

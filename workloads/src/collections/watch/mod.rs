@@ -3,13 +3,17 @@
 //! The first threads are subscribers, and the others write. Both share what they have learned about
 //! the feed's positions, so that subscribers can start in its past or future.
 //!
+//! At the end, the subscribers catch up. One more put then shows that the feed still delivers.
+//!
 //! | module | what it does |
 //! |---|---|
-//! | `feed` | the known positions |
+//! | `feed` | the known writes and positions |
+//! | `session` | what a subscriber has received, and where it resumes |
 //! | `writers` | puts, deletes and compactions |
 //! | `subscriber` | subscribes, receives, stalls, disconnects and resumes |
 
 mod feed;
+mod session;
 mod subscriber;
 mod writers;
 
@@ -21,10 +25,12 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, Nanos, OperationKind};
 
 use self::feed::SharedFeed;
-use self::subscriber::Subscriber;
+use self::subscriber::{Subscriber, SubscriberPhase};
 use self::writers::Writers;
 use crate::ReadBackGoal;
-use crate::generator::{EachThread, Reserve, Seed, Stagger, TimeLimit};
+use crate::generator::{
+    EachThread, Generator, Reserve, Seed, Sequence, Stagger, TimeLimit, UntilOk,
+};
 use crate::skew::KeySkew;
 use crate::workload::{
     FINALE_MAX, LoadContext, TypedWorkload, WorkloadContext, WorkloadGenerators, WorkloadOptions,
@@ -32,6 +38,8 @@ use crate::workload::{
 };
 
 const SUBSCRIBERS_SHARE: f64 = 0.5;
+/// The pause between attempts of the final put.
+const RETRY_PAUSE: Nanos = 50_000_000;
 
 /// Where a new subscription starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -56,7 +64,7 @@ pub(crate) struct Options {
     delete_share: f64,
     /// The mean time between compactions. 0 means none.
     compact_ms: u64,
-    /// How long a subscriber waits at the end for an event that it is owed.
+    /// How long a subscriber may stay silent, without faults, while it is owed an event.
     catch_up_ms: u64,
 }
 
@@ -74,6 +82,18 @@ impl Default for Options {
             compact_ms: 1_000,
             catch_up_ms: 5_000,
         }
+    }
+}
+
+impl Options {
+    /// How long a subscriber waits at the end. The margin is for stalls, which the checker subtracts.
+    const fn final_wait(&self) -> Nanos {
+        self.catch_up_ms * 1_250_000 + 1_000_000_000
+    }
+
+    /// The time limit of each final phase of the subscribers.
+    const fn final_phase_time(&self) -> Nanos {
+        FINALE_MAX + 2 * self.final_wait()
     }
 }
 
@@ -117,7 +137,7 @@ impl TypedWorkload for WatchWorkload {
     const CROSS_OBSERVATIONS: u64 = 0;
 
     fn extra_finale_time(options: &Options) -> Nanos {
-        FINALE_MAX + 2 * options.catch_up_ms * 1_000_000
+        FINALE_MAX + 2 * options.final_phase_time()
     }
 
     fn read_back(_: &Assumptions, _: usize) -> Option<ReadBackGoal> {
@@ -133,18 +153,37 @@ impl TypedWorkload for WatchWorkload {
         let count = options
             .subscribers
             .unwrap_or_else(|| count_readers(context.clients, SUBSCRIBERS_SHARE));
-        let finale_time = Self::extra_finale_time(&options);
         let (options, feed) = (
             Arc::new(options),
             SharedFeed::new(context.object_names().name("feed").to_string()),
         );
-        let mut final_subscribers: Vec<Subscriber> = Vec::new();
-        let subscribers = EachThread::new(count, |number| {
-            let subscriber = Subscriber::new(number, &options, &feed, seed);
-            final_subscribers.push(subscriber.in_final_phase());
-            Box::new(subscriber)
-        });
-        let finale = EachThread::new(count, |_| Box::new(final_subscribers.remove(0)));
+        let subscribers: Vec<_> = (0..count)
+            .map(|number| Subscriber::new(number, &options, &feed, seed))
+            .collect();
+        let in_phase = |phase| {
+            EachThread::new(count, |number| {
+                Box::new(subscribers[number].in_phase(phase))
+            })
+        };
+        let final_phase = |phase| -> Box<dyn Generator> {
+            Box::new(TimeLimit::new(options.final_phase_time(), in_phase(phase)))
+        };
+        let final_put = UntilOk::new(
+            u64::MAX,
+            RETRY_PAUSE,
+            Writers::new(&options, &feed, seed).in_final_phase(),
+        );
+        // The subscribers' threads stay idle, because a failed put would end their subscriptions.
+        let final_put = Reserve::new(
+            seed.named("reserve"),
+            vec![(count, Box::new(Sequence::new(Vec::new())))],
+            Box::new(TimeLimit::new(FINALE_MAX, final_put)),
+        );
+        let finale = Sequence::phases(vec![
+            final_phase(SubscriberPhase::CatchUp),
+            Box::new(final_put),
+            final_phase(SubscriberPhase::Last),
+        ]);
         let writers = Stagger::new(
             seed.named("rate"),
             context.rate,
@@ -152,12 +191,12 @@ impl TypedWorkload for WatchWorkload {
         );
         let main = Reserve::new(
             seed.named("reserve"),
-            vec![(count, Box::new(subscribers))],
+            vec![(count, Box::new(in_phase(SubscriberPhase::Main)))],
             Box::new(writers),
         );
         WorkloadGenerators {
             main: Box::new(context.limit_main_phase(main)),
-            finale: Box::new(TimeLimit::new(finale_time, finale)),
+            finale: Box::new(finale),
         }
     }
 }

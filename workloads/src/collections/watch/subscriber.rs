@@ -1,18 +1,19 @@
 //! One subscriber. It receives until its subscription ends or it chooses to disconnect, and then
-//! resumes or starts elsewhere. In the final phase, it receives until it has caught up.
+//! resumes or starts elsewhere. In the final phases, it receives until it has caught up.
 //!
-//! Of every three subscribers, one never disconnects, one does so often, and one rarely.
+//! Of every three subscribers, one never disconnects, one does so often, and one rarely. None
+//! disconnects or stalls while it waits for an event, because that would hide a silent subscription.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_pcg::Pcg64Mcg;
-use tribunal_results::operation::watch::{Notice, Subscription, WatchOperation};
+use tribunal_results::operation::watch::{EventOrder, Notice, Subscription, WatchOperation};
 use tribunal_results::{Answer, Nanos, Outcome};
 
 use super::feed::{FeedState, SharedFeed, draw_scale};
+use super::session::SessionProgress;
 use super::{Options, Start};
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 
@@ -22,33 +23,34 @@ const RECEIVE_PAUSE: Nanos = 20 * MS;
 const STALL_PROBABILITY: f64 = 0.01;
 /// How many positions a subscription may start in the future.
 const FUTURE_MAX: u64 = 20_000;
-/// In the final phase, a subscriber that seems to have every event stops after this much silence.
+/// In the last phase, a subscriber that seems to have every event stops after this much silence.
 const FINAL_SILENCE: Nanos = 400 * MS;
 /// How many subscriptions a subscriber may give up in the final phase.
 const FINAL_ATTEMPTS: u32 = 2;
 
-#[derive(Debug)]
-struct OpenSubscription {
-    /// The subscriber is not owed the events up to this position.
-    floor: Option<u64>,
-    /// The position of the last event of each key, if events name their keys.
-    reached: BTreeMap<String, u64>,
-    ends_at: Nanos,
-    /// Whether it was opened in the final phase, so that no fault can have silenced it.
-    is_final: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SubscriberPhase {
+    Main,
+    /// Catches up before the final put, which might wake up a stuck subscription.
+    CatchUp,
+    /// Receives the final put.
+    Last,
 }
 
 #[derive(Debug)]
 struct SubscriberState {
     rng: TurnRng,
-    open: Option<OpenSubscription>,
-    /// The position after which the subscriber resumes.
-    cursor: Option<u64>,
+    /// When the subscriber disconnects; `None` while it has no subscription.
+    open_until: Option<Nanos>,
+    /// The session of the open subscription, or the one to resume.
+    session: Option<SessionProgress>,
+    lacks_cursor: bool,
     next_at: Nanos,
-    /// In the final phase, since when the subscriber has been served no new event.
+    /// In a final phase, since when the subscriber has been served no new event.
     silent_since: Option<Nanos>,
     abandoned: u32,
-    is_done: bool,
+    /// The last phase in which it has caught up.
+    finished: Option<SubscriberPhase>,
 }
 
 #[derive(Clone)]
@@ -56,9 +58,9 @@ pub(super) struct Subscriber {
     number: usize,
     options: Arc<Options>,
     feed: SharedFeed,
-    /// Shared by both phases, so that a subscription stays open between them.
+    /// Shared by all phases, so that a subscription stays open between them.
     state: Arc<Mutex<SubscriberState>>,
-    is_final: bool,
+    phase: SubscriberPhase,
 }
 
 impl Subscriber {
@@ -70,25 +72,26 @@ impl Subscriber {
     ) -> Self {
         let state = SubscriberState {
             rng: TurnRng::new(seed.named("subscriber").numbered(number as u64)),
-            open: None,
-            cursor: None,
+            open_until: None,
+            session: None,
+            lacks_cursor: false,
             next_at: 0,
             silent_since: None,
             abandoned: 0,
-            is_done: false,
+            finished: None,
         };
         Self {
             number,
             options: Arc::clone(options),
             feed: feed.clone(),
             state: Arc::new(Mutex::new(state)),
-            is_final: false,
+            phase: SubscriberPhase::Main,
         }
     }
 
-    pub(super) fn in_final_phase(&self) -> Self {
+    pub(super) fn in_phase(&self, phase: SubscriberPhase) -> Self {
         Self {
-            is_final: true,
+            phase,
             ..self.clone()
         }
     }
@@ -100,7 +103,12 @@ impl Subscriber {
     fn draw_start(&self, feed: &FeedState, rng: &mut Pcg64Mcg) -> Option<u64> {
         // The first subscriber follows the feed closely, so that every event has a witness.
         let is_witness = self.number == 0 && self.options.from.contains(&Start::Present);
-        match self.options.from.choose(rng).filter(|_| !is_witness)? {
+        match self
+            .options
+            .from
+            .choose(rng)
+            .filter(|_| !is_witness && !feed.is_opaque())?
+        {
             Start::Present => None,
             Start::Future => feed.head()?.checked_add(draw_scale(rng, 1, FUTURE_MAX)),
             Start::Past => match feed.compacted.filter(|_| rng.random()) {
@@ -112,19 +120,25 @@ impl Subscriber {
 
     fn draw_operation(&self, state: &SubscriberState, time: Nanos) -> WatchOperation {
         let (feed, rng) = (self.feed.lock(), &mut state.rng.draws());
-        let Some(open) = &state.open else {
+        let session = state.session.as_ref();
+        if state.open_until.is_none() {
             let mut subscription = Subscription::default();
             (subscription.feed, subscription.subscriber) = (feed.name.clone(), self.number);
             (subscription.delivery, subscription.order) =
                 (self.options.delivery, self.options.order);
             subscription.progress = rng.random();
-            subscription.after = state.cursor.or_else(|| self.draw_start(&feed, rng));
+            subscription.catch_up_ms = Some(self.options.catch_up_ms);
+            subscription.lacks_cursor = state.lacks_cursor;
+            let cursor = session.and_then(|session| session.cursor(&feed));
+            (subscription.after, subscription.last_event_id) =
+                cursor.unwrap_or_else(|| (self.draw_start(&feed, rng), None));
             return WatchOperation::Subscribe(subscription);
-        };
+        }
         let silence = state
             .silent_since
             .map_or(0, |since| time.saturating_sub(since));
-        let overdue = silence >= self.options.catch_up_ms * MS && is_behind(state, open, &feed);
+        let overdue = silence >= self.options.final_wait()
+            && session.is_some_and(|session| session.is_behind(&feed));
         WatchOperation::Receive {
             feed: feed.name.clone(),
             subscriber: self.number,
@@ -132,7 +146,12 @@ impl Subscriber {
         }
     }
 
-    fn open_subscription(&self, state: &mut SubscriberState, after: Option<u64>, time: Nanos) {
+    fn open_subscription(
+        &self,
+        state: &mut SubscriberState,
+        subscription: &Subscription,
+        time: Nanos,
+    ) {
         let rng = &mut state.rng.draws();
         // The kinds rotate, so that each node of three gets all of them.
         let lifetime = match (self.number + self.number / 3) % 3 {
@@ -140,85 +159,96 @@ impl Subscriber {
             1 => draw_scale(rng, 20 * MS, 500 * MS),
             _ => draw_scale(rng, 500 * MS, 30_000 * MS),
         };
-        state.cursor = after;
-        state.open = Some(OpenSubscription {
-            floor: after.or(self.feed.lock().head()),
-            reached: BTreeMap::new(),
-            ends_at: time.saturating_add(lifetime),
-            is_final: self.is_final,
-        });
-        state.silent_since = state.silent_since.or(self.is_final.then_some(time));
+        state.open_until = Some(time.saturating_add(lifetime));
+        // With `per-key`, resuming at the highest position may skip events of other keys.
+        let is_continued = subscription.last_event_id.is_some()
+            || (subscription.after.is_some() && self.options.order == EventOrder::Global);
+        if state.session.is_none() || !is_continued {
+            state.session = Some(SessionProgress::new(subscription.after, &self.feed.lock()));
+        }
     }
 
     /// Ends the subscription. The pause lets events pile up that the next one must deliver.
     fn disconnect(&self, state: &mut SubscriberState, resumes: bool, time: Nanos) {
-        let was_final = state.open.take().is_some_and(|it| it.is_final);
-        state.cursor = state.cursor.filter(|_| resumes && self.options.resume);
+        state.open_until = None;
+        state.session.take_if(|_| !resumes || !self.options.resume);
+        let unresumable = state
+            .session
+            .take_if(|session| session.cursor(&self.feed.lock()).is_none());
+        state.lacks_cursor = unresumable.is_some_and(|session| session.has_events());
         // A server that closes idle subscriptions must not restart the wait.
-        state.silent_since = state
-            .silent_since
-            .filter(|_| was_final && state.cursor.is_some());
+        state.silent_since = state.silent_since.filter(|_| state.session.is_some());
         state.next_at = time + draw_scale(&mut state.rng.draws(), 10 * MS, 200 * MS);
     }
 
-    fn take_notices(&self, state: &mut SubscriberState, notices: Vec<Notice>, time: Nanos) {
+    /// Returns whether one of the notices is a new event.
+    fn take_notices(&self, state: &mut SubscriberState, notices: &[Notice], time: Nanos) -> bool {
+        let mut has_news = false;
+        state.next_at = time + RECEIVE_PAUSE;
         for notice in notices {
-            match notice {
-                Notice::Event { position, key, .. } => {
-                    self.feed.lock().learn(position, key.as_deref());
-                    let mut is_new = Some(position) > state.cursor;
-                    state.cursor = state.cursor.max(Some(position));
-                    if let Some((open, key)) = state.open.as_mut().zip(key) {
-                        let reached = open.reached.entry(key).or_default();
-                        is_new |= position > *reached;
-                        *reached = position.max(*reached);
-                    }
-                    if is_new {
-                        state.silent_since = self.is_final.then_some(time);
-                    }
-                }
-                Notice::Progress(_) => {}
-                ended => return self.disconnect(state, ended != Notice::Compacted, time),
+            if matches!(notice, Notice::Closed | Notice::Compacted) {
+                self.disconnect(state, *notice == Notice::Closed, time);
+            } else if let Some(session) = &mut state.session {
+                let mut feed = self.feed.lock();
+                feed.observe(notice);
+                has_news |= session.add(notice, &feed, self.options.delivery);
+            }
+        }
+        has_news
+    }
+
+    /// Decides what follows a successful `receive`.
+    fn plan_next(&self, state: &mut SubscriberState, has_news: bool, time: Nanos) {
+        let (Some(session), rng) = (&state.session, &mut state.rng.draws()) else {
+            return;
+        };
+        let feed = self.feed.lock();
+        let (is_behind, has_void_start, is_opaque) = (
+            session.is_behind(&feed),
+            session.has_void_start(&feed),
+            feed.is_opaque(),
+        );
+        drop(feed);
+        if has_void_start {
+            self.disconnect(state, false, time);
+        } else if self.phase != SubscriberPhase::Main {
+            state.silent_since.take_if(|_| has_news);
+            let silence = time - *state.silent_since.get_or_insert(time);
+            if !is_behind && (self.phase == SubscriberPhase::CatchUp || silence >= FINAL_SILENCE) {
+                (state.finished, state.silent_since) = (Some(self.phase), None);
+            }
+        } else if let Some(end) = state.open_until.filter(|_| has_news || !is_behind) {
+            // With opaque ids, the only way into the past is to resume after a long absence.
+            let is_past_resumed =
+                is_opaque && time >= end && self.options.from.contains(&Start::Past);
+            if time >= end {
+                self.disconnect(
+                    state,
+                    rng.random_bool(if is_past_resumed { 0.8 } else { 0.3 }),
+                    time,
+                );
+            }
+            if rng.random_bool(if is_past_resumed {
+                0.1
+            } else {
+                STALL_PROBABILITY
+            }) {
+                state.next_at = time + draw_scale(rng, 100 * MS, 2_000 * MS);
             }
         }
     }
-
-    /// Decides what follows a `receive` that left the subscription open.
-    fn plan_next(&self, state: &mut SubscriberState, was_abandoned: bool, time: Nanos) {
-        let (Some(open), rng) = (&state.open, &mut state.rng.draws()) else {
-            return;
-        };
-        state.next_at = time + RECEIVE_PAUSE;
-        if was_abandoned {
-            state.abandoned += 1;
-            state.is_done = state.abandoned == FINAL_ATTEMPTS;
-            state.silent_since = None;
-            self.disconnect(state, true, time);
-        } else if self.is_final {
-            let is_behind = is_behind(state, open, &self.feed.lock());
-            state.is_done =
-                !is_behind && time - *state.silent_since.get_or_insert(time) >= FINAL_SILENCE;
-        } else if time >= open.ends_at {
-            self.disconnect(state, rng.random_bool(0.3), time);
-        } else if rng.random_bool(STALL_PROBABILITY) {
-            state.next_at = time + draw_scale(rng, 100 * MS, 2_000 * MS);
-        }
-    }
-}
-
-/// Whether the subscriber lacks an event that is known to exist.
-fn is_behind(state: &SubscriberState, open: &OpenSubscription, feed: &FeedState) -> bool {
-    let lacks_key = |(key, head): (&String, &u64)| {
-        Some(*head) > open.floor && open.reached.get(key) < Some(head)
-    };
-    feed.head() > state.cursor.max(open.floor)
-        || (!open.reached.is_empty() && feed.heads.iter().any(lacks_key))
 }
 
 impl Generator for Subscriber {
     fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let state = self.lock();
-        if state.is_done {
+        // A subscriber that never caught up would only wait a second time.
+        let is_done = match self.phase {
+            SubscriberPhase::Main => false,
+            SubscriberPhase::CatchUp => state.finished.is_some(),
+            SubscriberPhase::Last => state.finished != Some(SubscriberPhase::CatchUp),
+        };
+        if is_done || state.abandoned == FINAL_ATTEMPTS {
             return Offer::Exhausted;
         }
         context.propose_on_free_thread(state.next_at, |_| {
@@ -248,18 +278,24 @@ impl Generator for Subscriber {
             notices,
         ) {
             (Some(WatchOperation::Subscribe(subscription)), Outcome::Ok(_), _) => {
-                self.open_subscription(state, subscription.after, time)
+                self.open_subscription(state, &subscription, time)
             }
             (Some(WatchOperation::Receive { overdue, .. }), _, Some(notices)) => {
-                let was_abandoned = overdue && notices.iter().all(Notice::is_idle);
-                self.take_notices(state, notices, time);
-                self.plan_next(state, was_abandoned, time);
+                let has_news = self.take_notices(state, &notices, time);
+                if overdue && notices.iter().all(Notice::is_idle) {
+                    state.abandoned += 1;
+                    state.silent_since = None;
+                    self.disconnect(state, true, time);
+                } else {
+                    self.plan_next(state, has_news, time);
+                }
             }
             // A system that refuses a start position would refuse it again.
             (_, outcome, _) => {
                 let is_refused = outcome
                     .reason()
                     .is_some_and(|it| it.refusal_answer().is_some() || it.code == "compacted");
+                state.silent_since = None;
                 self.disconnect(state, !is_refused, time);
             }
         }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rand::RngExt as _;
-use tribunal_results::Nanos;
 use tribunal_results::operation::watch::{WatchOperation, returned_position};
+use tribunal_results::{Nanos, Outcome};
 
 use super::Options;
 use super::feed::SharedFeed;
@@ -15,6 +15,7 @@ pub(super) struct Writers {
     feed: SharedFeed,
     rng: TurnRng,
     may_delete: bool,
+    is_final: bool,
     /// When the next compaction is due; `None` before the first write.
     compact_at: Option<Nanos>,
 }
@@ -26,7 +27,18 @@ impl Writers {
             feed: feed.clone(),
             rng: TurnRng::new(seed.named("writers")),
             may_delete: true,
+            is_final: false,
             compact_at: (options.compact_ms == 0).then_some(Nanos::MAX),
+        }
+    }
+
+    /// Only puts, one at a time.
+    pub(super) fn in_final_phase(self) -> Self {
+        Self {
+            may_delete: false,
+            is_final: true,
+            compact_at: Some(Nanos::MAX),
+            ..self
         }
     }
 
@@ -53,7 +65,7 @@ impl Writers {
             None => WatchOperation::Put {
                 feed,
                 key,
-                value: self.rng.turn() + 1,
+                value: self.rng.turn().max(state.last_value()) + 1,
             },
         }
     }
@@ -61,17 +73,26 @@ impl Writers {
 
 impl Generator for Writers {
     fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        // A final phase that was built anew does not know which values are taken.
+        if self.is_final && self.feed.lock().puts.is_empty() {
+            return Offer::Exhausted;
+        }
+        if self.is_final && !context.all_free() {
+            return Offer::Pending;
+        }
         context.propose_on_free_thread(context.time, |_| {
             self.draw_operation(context.time).to_operation()
         })
     }
 
     fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
-        if let Some(WatchOperation::Compact { position, .. }) =
-            WatchOperation::of(&proposal.operation)
-        {
-            self.feed.lock().compacted = Some(position);
-            self.compact_at = None;
+        match WatchOperation::of(&proposal.operation) {
+            Some(WatchOperation::Compact { position, .. }) => {
+                self.feed.lock().compacted = Some(position);
+                self.compact_at = None;
+            }
+            Some(WatchOperation::Put { key, value, .. }) => self.feed.lock().begin_put(key, value),
+            _ => {}
         }
         let pause = self.rng.number(0) % (2 * self.options.compact_ms * 1_000_000 + 1);
         self.compact_at.get_or_insert(context.time + pause);
@@ -94,10 +115,12 @@ impl Generator for Writers {
             (Some(WatchOperation::Delete { .. }), _) if is_unsupported => self.may_delete = false,
             (Some(WatchOperation::Delete { key, .. }), Some(position)) => {
                 feed.last_delete = Some(position);
-                feed.learn(position, Some(&key));
+                feed.learn(position, Some(&key), None);
             }
-            (Some(WatchOperation::Put { key, .. }), Some(position)) => {
-                feed.learn(position, Some(&key))
+            (Some(WatchOperation::Put { key, value, .. }), position)
+                if matches!(completion.outcome, Outcome::Ok(_)) =>
+            {
+                feed.acknowledge_put(&key, value, position);
             }
             _ => {}
         }

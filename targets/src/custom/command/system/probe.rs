@@ -58,7 +58,7 @@ pub(super) async fn http_get_value(
     pointer: &str,
     tls: Option<&HttpTls>,
 ) -> io::Result<String> {
-    use crate::custom::http::client::HttpConnection;
+    use crate::custom::http::connection::HttpConnection;
     use serde_json::Value as Json;
 
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));

@@ -1,4 +1,12 @@
 //! Verifies the anomalies of feeds, by evaluating each one's definition on the calls that it lists.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `calls` | reads writes and events |
+//! | `sessions` | verifies the anomalies that span resumed subscriptions |
+
+mod calls;
+mod sessions;
 
 use std::collections::HashMap;
 
@@ -8,55 +16,10 @@ use tribunal_results::operation::watch::{
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{Call, History};
 
-use super::answers::custom_answer;
+use self::calls::{
+    Content, is_same, notices_of, positions_of, precedes, subscription_of, written_by,
+};
 use super::{AnomalyClaim, VerificationError, refute_unless};
-
-/// A write or an event: its key, if it names one, and its value, unless it is a delete.
-type Content = (Option<String>, Option<u64>);
-
-fn notices_of(call: &Call) -> Vec<Notice> {
-    let is_receive = matches!(
-        WatchOperation::of(&call.operation),
-        Some(WatchOperation::Receive { .. })
-    );
-    let answer = custom_answer(call).filter(|_| is_receive);
-    answer
-        .and_then(|it| Notice::parse_all(it).ok())
-        .unwrap_or_default()
-}
-
-fn written_by(call: &Call) -> Option<Content> {
-    match WatchOperation::of(&call.operation)? {
-        WatchOperation::Put { key, value, .. } => Some((Some(key), Some(value))),
-        WatchOperation::Delete { key, .. } => Some((Some(key), None)),
-        _ => None,
-    }
-}
-
-/// The positions that a call shows, each with its content.
-fn positions_of(call: &Call) -> Vec<(u64, Content)> {
-    let events = notices_of(call)
-        .into_iter()
-        .filter_map(|notice| match notice {
-            Notice::Event {
-                position,
-                key,
-                value,
-            } => Some((position, (key, value))),
-            _ => None,
-        });
-    events
-        .chain(returned_position(&call.outcome).zip(written_by(call)))
-        .collect()
-}
-
-fn is_same(one: &Content, other: &Content) -> bool {
-    one.1 == other.1 && (one.0.is_none() || other.0.is_none() || one.0 == other.0)
-}
-
-fn precedes(first: &Call, second: &Call) -> bool {
-    first.is_ok() && first.returned() < Some(second.invoked.index)
-}
 
 /// The calls that an anomaly lists, and the history.
 struct FeedClaim<'a> {
@@ -108,9 +71,11 @@ pub(super) fn prove_feed_anomaly(claim: &AnomalyClaim<'_>) -> Result<Proof, Veri
     let holds = match claim.name() {
         "phantom-event" => feed.has_phantom(),
         "inconsistent-position" => feed.has_position_conflict(),
-        name => feed
-            .find_stream()
-            .is_some_and(|stream| feed.breaks_promise(name, &stream)),
+        name => {
+            feed.find_stream()
+                .is_some_and(|stream| feed.breaks_promise(name, &stream))
+                || sessions::is_shown(name, &claim.calls, claim.history())
+        }
     };
     refute_unless(
         holds,
@@ -127,13 +92,7 @@ impl<'a> FeedClaim<'a> {
     }
 
     fn subscriptions(&self) -> impl Iterator<Item = Subscription> {
-        self.history
-            .calls()
-            .iter()
-            .filter_map(|call| match WatchOperation::of(&call.operation)? {
-                WatchOperation::Subscribe(subscription) => Some(subscription),
-                _ => None,
-            })
+        self.history.calls().iter().filter_map(subscription_of)
     }
 
     fn has_phantom(&self) -> bool {
@@ -142,10 +101,16 @@ impl<'a> FeedClaim<'a> {
             .filter_map(|write| Some((write, written_by(write)?)))
             .collect();
         self.calls.iter().any(|receive| {
-            positions_of(receive).iter().any(|(position, event)| {
+            notices_of(receive).iter().any(|notice| {
+                let Some((key, value)) = notice.content() else {
+                    return false;
+                };
+                let event = &(key.map(str::to_owned), value);
                 !writes.iter().any(|(write, content)| {
                     let is_elsewhere = event.1.is_none()
-                        && returned_position(&write.outcome).is_some_and(|it| it != *position);
+                        && returned_position(&write.outcome)
+                            .zip(notice.position())
+                            .is_some_and(|(returned, received)| returned != received);
                     is_same(content, event)
                         && !is_elsewhere
                         && Some(write.invoked.index) < receive.returned()
@@ -196,10 +161,6 @@ impl<'a> FeedClaim<'a> {
     }
 
     fn find_stream(&self) -> Option<Stream<'a>> {
-        let subscription_of = |call: &Call| match WatchOperation::of(&call.operation)? {
-            WatchOperation::Subscribe(subscription) => Some(subscription),
-            _ => None,
-        };
         let (call, subscription) = self
             .calls
             .iter()
@@ -316,9 +277,6 @@ impl<'a> FeedClaim<'a> {
                     && (is_new || delivery == Delivery::Latest)
                     && is_ordered(&one.2, &later.2)
             }),
-            ("stalled-subscriber", _) => {
-                self.is_stalled(stream, is_per_key || delivery == Delivery::Latest)
-            }
             (_, Delivery::Latest) => false,
             ("missing-event", _) => {
                 let mut missing = self
@@ -375,51 +333,5 @@ impl<'a> FeedClaim<'a> {
                 && !is_received(missing, false)
                 && received().any(|put| precedes(missing, put))
         })
-    }
-
-    fn is_stalled(&self, stream: &Stream<'_>, is_per_key: bool) -> bool {
-        let is_overdue = |call: &Call| {
-            matches!(
-                WatchOperation::of(&call.operation),
-                Some(WatchOperation::Receive { overdue: true, .. })
-            )
-        };
-        let Some(overdue) = self
-            .calls
-            .iter()
-            .find(|call| is_overdue(call) && call.is_ok() && call.process == stream.call.process)
-        else {
-            return false;
-        };
-        let received = stream
-            .notices
-            .iter()
-            .filter(|(call, _)| call.invoked <= overdue.invoked);
-        self.calls
-            .iter()
-            .filter(|write| precedes(write, overdue))
-            .any(|write| {
-                self.positions_of_write(write).any(|owed| {
-                    let is_owed = stream
-                        .subscription
-                        .after
-                        .map_or(precedes(stream.call, write), |after| owed > after);
-                    is_owed
-                        && !received.clone().any(|(_, notice)| match notice {
-                            Notice::Event {
-                                position,
-                                key,
-                                value,
-                            } => {
-                                *position >= owed
-                                    && (!is_per_key
-                                        || written_by(write).is_some_and(|it| {
-                                            it.0 == self.key_of(&(key.clone(), *value))
-                                        }))
-                            }
-                            other => !other.is_idle(),
-                        })
-                })
-            })
     }
 }
