@@ -162,8 +162,8 @@ struct QueueLoad {
     skew: KeySkew,
     rng: TurnRng,
     ledger: Ledger,
-    /// Threads whose last operation was indeterminate. They only enqueue, because every indeterminate
-    /// dequeue can hide a lost element.
+    /// Threads whose last operation was indeterminate or found no connection. They only enqueue,
+    /// because every indeterminate dequeue can hide a lost element.
     cut_off: BTreeSet<usize>,
 }
 
@@ -196,6 +196,11 @@ impl Generator for QueueLoad {
         self.ledger.observe(completion);
         match completion.outcome {
             Outcome::Info(_) => self.cut_off.insert(completion.thread),
+            Outcome::Fail(reason)
+                if matches!(reason.code.as_str(), "no-connection" | "not-sent") =>
+            {
+                self.cut_off.insert(completion.thread)
+            }
             _ => self.cut_off.remove(&completion.thread),
         };
     }
