@@ -290,7 +290,5 @@ fn has_messages(poll_answer: &Json) -> bool {
 
 fn has_events(receive_answer: &Json) -> bool {
     let notices = Notice::parse_all(receive_answer).unwrap_or_default();
-    notices
-        .iter()
-        .any(|notice| matches!(notice, Notice::Event { .. }))
+    notices.iter().any(|notice| notice.content().is_some())
 }
