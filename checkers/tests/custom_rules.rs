@@ -111,8 +111,51 @@ fn a_rule_that_accepts_every_damaged_history_is_named() {
 }
 
 #[test]
-fn rules_are_not_asked_about_rounded_numbers() {
-    let outcomes = [answer("[18446744073709551617]".parse().unwrap())];
-    let found = judge(&outcomes, &CustomSpec::default(), |_| unreachable!());
-    assert_eq!(found.unwrap().unknown.unwrap().code, "unsupported");
+fn with_rounded_numbers_only_violations_among_other_calls_count() {
+    let results: [Json; 2] = ["[18446744073709551617]".parse().unwrap(), json!(1)];
+    let calls = results.map(|result| (custom("list", json!({})), answer(result)));
+    let history = history(&sequential(calls.into()));
+    for (violations, expected) in [
+        (json!([]), Validity::Unknown),
+        (json!([{ "reason": "r" }]), Validity::Unknown),
+        (
+            json!([{ "reason": "r", "calls": [0, 2] }]),
+            Validity::Unknown,
+        ),
+        (json!([{ "reason": "r", "calls": [2] }]), Validity::Invalid),
+    ] {
+        let mut program =
+            Function(|_: &Json| json!({ "rules": [{ "name": "mine", "violations": violations }] }));
+        let found = check_rules(&mut program, &history, &CustomSpec::default()).unwrap();
+        assert_eq!(found.validity, expected, "{violations}");
+        assert!(
+            found
+                .unknown
+                .is_none_or(|reason| reason.code == "unsupported")
+        );
+    }
+}
+
+#[test]
+fn a_final_answer_that_looks_consumed_needs_read_only() {
+    let page = |ids: &[u64]| json!({ "status": "ok", "ids": ids });
+    for (rounds, expected) in [
+        (json!([["a", "a"], []]), Validity::Unknown),
+        (json!([2, 0, 0]), Validity::Unknown),
+        (json!([page(&[1]), page(&[]), page(&[])]), Validity::Unknown),
+        (json!([[], ["a"], ["a", "b"]]), Validity::Valid),
+        (json!([["a"], ["a"], []]), Validity::Valid),
+        (
+            json!([[{ "done": false }], [{ "done": true }]]),
+            Validity::Valid,
+        ),
+    ] {
+        let outcomes = Vec::from_iter(rounds.as_array().unwrap().iter().cloned().map(answer));
+        let validity = |spec: &CustomSpec| judge(&outcomes, spec, |_| Vec::new()).unwrap().validity;
+        let mut spec = CustomSpec::default();
+        spec.finals.insert("list".into());
+        assert_eq!(validity(&spec), expected, "{rounds}");
+        spec.read_only.insert("list".into());
+        assert_eq!(validity(&spec), Validity::Valid, "{rounds}");
+    }
 }

@@ -129,7 +129,11 @@ fn judge_after_plain_ids(step: Step, args: &Json, (name, read): (&str, Json)) ->
     let mut calls =
         Vec::from_iter(outcomes.map(|outcome| (custom("create", args.clone()), outcome)));
     calls.push((custom(name, args.clone()), answer(read)));
-    judge(step, &json!([]), &sequential(calls), &CustomSpec::default()).validity
+    let found = judge(step, &json!([]), &sequential(calls), &CustomSpec::default());
+    for anomaly in &found.anomalies {
+        assert!(anomaly.facts.concat().contains("assumes `opaque_ids`"));
+    }
+    found.validity
 }
 
 #[test]
@@ -236,4 +240,18 @@ fn a_model_may_list_its_outcomes_in_any_order() {
         Budget::default(),
     );
     assert_eq!(found.unwrap().validity, Validity::Valid);
+}
+
+#[test]
+fn a_large_double_does_not_hide_a_violation_among_other_calls() {
+    let write = |value: Json| {
+        (
+            custom("write", json!({ "value": value })),
+            answer(Json::Null),
+        )
+    };
+    let read = (custom("read", json!({})), answer(json!(2)));
+    let ops = sequential(vec![write(json!(1e30)), write(json!(1)), read]);
+    let found = judge(register, &Json::Null, &ops, &CustomSpec::default());
+    assert_eq!(found.validity, Validity::Invalid);
 }

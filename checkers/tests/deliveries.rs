@@ -201,6 +201,44 @@ fn a_delete_between_two_puts_must_arrive() {
     }
 }
 
+fn event_with_id(id: u64, value: u64) -> Json {
+    json!({ "position": id, "event_id": id.to_string(), "value": value })
+}
+
+#[test]
+fn ids_must_grow_if_puts_return_them() {
+    for is_returned in [true, false] {
+        let mut script = HistoryScript::default();
+        script.subscribe(0, &json!({}));
+        for value in 1..=2 {
+            script.put(value, is_returned.then_some(7));
+            script.receive(0, &json!([event_with_id(7, value)]));
+        }
+        assert_eq!(script.judge("watch") == Validity::Invalid, is_returned);
+    }
+}
+
+#[test]
+fn an_early_ping_id_is_a_violation_only_if_an_event_is_lost() {
+    for (resumes, expected) in [(true, Validity::Invalid), (false, Validity::Valid)] {
+        let mut script = HistoryScript::default();
+        script.subscribe(0, &json!({}));
+        (1..=3).for_each(|value| script.put(value, Some(value)));
+        script.receive(0, &json!([event_with_id(1, 1), { "event_id": "2" }]));
+        if resumes {
+            script.receive(0, &json!(["closed"]));
+            script.subscribe(0, &json!({ "after": 2, "last_event_id": "2" }));
+        } else {
+            script.receive(0, &json!([event_with_id(2, 2)]));
+        }
+        script.receive(0, &json!([event_with_id(3, 3)]));
+        script.subscribe(0, &json!({ "after": 3, "last_event_id": "3" }));
+        script.put(4, Some(4));
+        script.receive(0, &json!([event_with_id(4, 4)]));
+        assert_eq!(script.judge("watch"), expected);
+    }
+}
+
 fn numbered(value: u64) -> Json {
     json!([{ "position": value, "value": value }])
 }

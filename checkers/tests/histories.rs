@@ -107,17 +107,18 @@ fn the_operations_of_a_history_tell_which_checkers_apply() {
                 let bare = !["token", "icket", "Request"]
                     .iter()
                     .any(|word| calls.contains(word));
-                let those: &[&str] = match (bare, calls.contains("Renew")) {
-                    (true, false) => &["mutual-exclusion"],
-                    (true, true) => &["mutual-exclusion", "leases"],
-                    (false, _) => &[
-                        "mutual-exclusion",
-                        "fencing",
-                        "fifo",
-                        "reentrancy",
-                        "leases",
-                    ],
-                };
+                let mut those = vec!["mutual-exclusion"];
+                if !bare {
+                    those.extend(["fencing", "fifo", "reentrancy"]);
+                }
+                let has_refusal = record(&case).history.calls().iter().any(|call| {
+                    call.operation.kind().name() == "release"
+                        && call.is_fail()
+                        && call.outcome.reason().unwrap().code == "precondition-failed"
+                });
+                if calls.contains("Request") || calls.contains("Renew") || (has_refusal && !bare) {
+                    those.push("leases");
+                }
                 assert_eq!(names, those, "{}", case.name);
             }
             _ => {}

@@ -110,8 +110,9 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             | OperationKind::Pop
             | OperationKind::Append
             | OperationKind::Elements => &["linearizable"],
-            OperationKind::Renew if is_plain_lock_call(call) => &["mutual-exclusion", "leases"],
-            OperationKind::TryAcquire | OperationKind::Release if is_plain_lock_call(call) => {
+            OperationKind::TryAcquire | OperationKind::Renew | OperationKind::Release
+                if is_plain_lock_call(call) =>
+            {
                 &["mutual-exclusion"]
             }
             OperationKind::Request
@@ -119,13 +120,7 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             | OperationKind::TryAcquire
             | OperationKind::Renew
             | OperationKind::Release
-            | OperationKind::GuardedWrite => &[
-                "mutual-exclusion",
-                "fencing",
-                "fifo",
-                "reentrancy",
-                "leases",
-            ],
+            | OperationKind::GuardedWrite => &["mutual-exclusion", "fencing", "fifo", "reentrancy"],
             OperationKind::Members => &["linearizable", "set-full"],
             OperationKind::Increment | OperationKind::Count => &["linearizable", "counter"],
             OperationKind::Drain => &["linearizable", "total-queue"],
@@ -143,9 +138,21 @@ pub fn checkers_for_calls(calls: &[Call]) -> Vec<&'static dyn Checker> {
             names.extend(applicable_names);
         }
     }
+    names.extend(calls.iter().any(implies_leases).then_some("leases"));
     let is_selected = |checker: &&&dyn Checker| names.contains(&checker.name());
     // Filtering `ALL` removes duplicates and gives a stable order.
     ALL.iter().filter(is_selected).copied().collect()
+}
+
+/// Whether a call shows that the lock is more than a mutex, whose late release may succeed.
+fn implies_leases(call: &Call) -> bool {
+    match (call.operation.kind(), &call.outcome) {
+        (OperationKind::Request | OperationKind::Renew, _) => true,
+        (OperationKind::Release, Outcome::Fail(reason)) => {
+            reason.code == locks::leases::NOT_HELD && !is_plain_lock_call(call)
+        }
+        _ => false,
+    }
 }
 
 /// Checks linearizability of a history that is given in parts with disjoint keys. This is sound

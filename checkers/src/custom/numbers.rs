@@ -4,7 +4,7 @@
 //! Different ones then look equal, which could hide a violation or cause a false one.
 
 use serde_json::{Number, Value as Json};
-use tribunal_results::Call;
+use tribunal_results::{Call, History};
 
 use super::calls::{Ending, arguments_of};
 use super::program::clip;
@@ -33,6 +33,12 @@ pub(super) fn describe_rounded_call(calls: &[&Call]) -> Option<String> {
         "{} has a number beyond 64 bits, which cannot be compared exactly; use strings for such numbers",
         clip(&call.to_string())
     ))
+}
+
+/// Whether a violation names calls, and none of them has a number that may have been rounded.
+pub(super) fn names_only_exact_calls(history: &History, ids: &[u64]) -> bool {
+    let calls: Vec<&Call> = ids.iter().filter_map(|id| history.call_at(*id)).collect();
+    !calls.is_empty() && describe_rounded_call(&calls).is_none()
 }
 
 fn has_rounded_number(value: &Json) -> bool {

@@ -1,7 +1,7 @@
 //! `custom-rules`: functions of the user examine the whole history, and name the calls that break
 //! them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 use serde::Deserialize;
@@ -15,7 +15,7 @@ use super::calls::{
     find_unsuccessful, name_of,
 };
 use super::damage::damage_copies;
-use super::numbers::describe_rounded_call;
+use super::numbers::{describe_rounded_call, names_only_exact_calls};
 use super::program::{Program, ProgramError, ask_one, clip, parse_answer};
 use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain::pluralize;
@@ -62,10 +62,25 @@ pub fn check_rules(
     {
         return Ok(Verdict::unknown(RULES, "insufficient", text));
     }
-    let calls = select_calls(history, spec);
-    if let Some(text) = describe_rounded_call(&calls) {
-        return Ok(Verdict::unknown(RULES, "unsupported", text));
+    if let Some(text) = describe_consumed(history, spec) {
+        return Ok(Verdict::unknown(RULES, "ambiguous", text));
     }
+    let calls = select_calls(history, spec);
+    let verdict = judge_calls(program, history, spec, &calls);
+    match (verdict, describe_rounded_call(&calls)) {
+        (Ok(verdict), _) if !verdict.anomalies.is_empty() => Ok(verdict),
+        // Rounding may have hidden a violation, or made a rule fail.
+        (_, Some(text)) => Ok(Verdict::unknown(RULES, "unsupported", text)),
+        (verdict, None) => verdict,
+    }
+}
+
+fn judge_calls(
+    program: &mut dyn Program,
+    history: &History,
+    spec: &CustomSpec,
+    calls: &[&Call],
+) -> Result<Verdict, ProgramError> {
     let encoded = calls.iter().map(|call| encode_call(call, spec));
     let question = encode_question(encoded.clone());
     let line = ask_one(program, &question)?;
@@ -74,6 +89,12 @@ pub fn check_rules(
     // The order, wording and choice of violations may follow the order of a hash map.
     if list_broken(&rules) != list_broken(&parse_rules(&again)?) {
         return Err(ProgramError::unstable("the whole history", &line, &again));
+    }
+    if describe_rounded_call(calls).is_some() {
+        for rule in &mut rules {
+            rule.violations
+                .retain(|violation| names_only_exact_calls(history, &violation.calls));
+        }
     }
     let repeats = describe_repeats(history, spec);
     let verdict = if !list_broken(&rules).is_empty() {
@@ -192,6 +213,79 @@ fn describe_repeats(history: &History, spec: &CustomSpec) -> Option<String> {
     Some(format!(
         "after the final operations were repeated for {seconds:.1} s"
     ))
+}
+
+/// Describes a final operation without `read_only` that may have consumed what it returned.
+fn describe_consumed(history: &History, spec: &CustomSpec) -> Option<String> {
+    let result_of = |call: &Call| match Ending::of(call) {
+        Ending::Ok(result) => result,
+        _ => Json::Null,
+    };
+    let mut changes: BTreeMap<&str, AnswerChanges> = BTreeMap::new();
+    for (operation, calls) in group_final_answers(history, spec) {
+        let name = name_of(operation);
+        if spec.read_only.contains(name) || spec.mutating_finals.contains(name) {
+            continue;
+        }
+        for pair in calls.windows(2) {
+            changes
+                .entry(name)
+                .or_default()
+                .compare("", &result_of(pair[0]), &result_of(pair[1]));
+        }
+    }
+    let (name, _) = changes
+        .iter()
+        .find(|(_, fields)| !fields.shrunk.is_subset(&fields.repeated))?;
+    Some(format!(
+        "the answer of {name} shrank when it was repeated, so it may consume what it returns; \
+         set `read_only` for {name}: false if it does, true if not"
+    ))
+}
+
+/// The paths of the fields that lost content between two rounds, and of those that kept it. Fields
+/// count separately, since a constant status beside an emptied list proves nothing.
+#[derive(Default)]
+struct AnswerChanges {
+    shrunk: BTreeSet<String>,
+    repeated: BTreeSet<String>,
+}
+
+impl AnswerChanges {
+    fn compare(&mut self, path: &str, before: &Json, after: &Json) {
+        let has_shrunk = match (before, after) {
+            _ if is_empty_answer(before) => return,
+            (Json::Object(fields), _) => {
+                for (name, field) in fields {
+                    self.compare(&format!("{path}/{name}"), field, &after[name.as_str()]);
+                }
+                return;
+            }
+            (Json::Array(old), Json::Array(new)) => {
+                let kept: BTreeSet<String> = new.iter().map(Json::to_string).collect();
+                // A record that differs may only have been updated.
+                let is_lost = |item: &Json| {
+                    !item.is_object() && !item.is_array() && !kept.contains(&item.to_string())
+                };
+                new.len() < old.len() || old.iter().any(is_lost)
+            }
+            _ => is_empty_answer(after),
+        };
+        if has_shrunk {
+            self.shrunk.insert(path.to_owned());
+        } else if before == after {
+            self.repeated.insert(path.to_owned());
+        }
+    }
+}
+
+fn is_empty_answer(answer: &Json) -> bool {
+    match answer {
+        Json::Array(items) => items.is_empty(),
+        Json::Object(fields) => fields.is_empty(),
+        Json::String(text) => text.is_empty(),
+        _ => answer.is_null() || answer.as_f64() == Some(0.0),
+    }
 }
 
 /// Names the repeated operations of which the suite does not say whether they change the state.

@@ -36,7 +36,7 @@ define_checker! {
 }
 
 /// The error code for "this client does not hold the lock with this token".
-const NOT_HELD: &str = "precondition-failed";
+pub(crate) const NOT_HELD: &str = "precondition-failed";
 
 struct LeasesFold {
     tracker: HoldTracker,

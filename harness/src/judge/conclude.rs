@@ -2,6 +2,7 @@
 //! the checkers' verdicts and from how the run ended.
 
 use serde::{Deserialize, Serialize};
+use tribunal_checkers::custom::RULES;
 use tribunal_results::record::CAVEAT;
 use tribunal_results::verdict::LIVENESS;
 use tribunal_results::verdict::gates::{self, GateOutcome};
@@ -33,6 +34,8 @@ pub struct FrozenRun {
 }
 
 pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome) -> RunVerdict {
+    let unsettled = withdraw_unsettled_rules(plan, judgement, execution);
+    let judgement = unsettled.as_ref().unwrap_or(judgement);
     let gates = gates::judge(&plan.gates, &judgement.evidence);
     let conclusion = match classify_run(plan, judgement, execution) {
         // Gates are skipped if the run expects an anomaly: the anomaly may end the run early, which
@@ -56,6 +59,29 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let signatures = Signature::of(&verdict, workload, target, plan.target.bug.as_deref());
     verdict.signatures = signatures.iter().map(Signature::to_string).collect();
     verdict
+}
+
+/// The judgement without its broken rules, if the run was interrupted before background work had
+/// its time to satisfy them.
+fn withdraw_unsettled_rules(
+    plan: &Plan,
+    judgement: &Judgement,
+    execution: &ExecutionOutcome,
+) -> Option<Judgement> {
+    if !execution.interrupted || plan.custom_options()?.catch_up_time().is_none() {
+        return None;
+    }
+    let mut judgement = judgement.clone();
+    for verdict in &mut judgement.verdicts {
+        if verdict.checker == RULES && verdict.validity == Validity::Invalid {
+            let text = format!(
+                "the run was interrupted while it waited for the rules to hold: {}",
+                verdict.summary
+            );
+            *verdict = Verdict::unknown(RULES, "unsettled", text);
+        }
+    }
+    Some(judgement)
 }
 
 /// Appends caveats to the first line of a claim.
@@ -324,6 +350,24 @@ mod tests {
                     ResultClass::Violation
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_broken_rule_does_not_count_if_catching_up_was_interrupted() {
+        use ResultClass::{Interrupted, Violation};
+        let mut plan = plan("lock-manager-holds");
+        let mut broken = invalid("rule-violated");
+        broken.checker = RULES.into();
+        let [ended, _, stopped] = endings();
+        for (catch_up_ms, expected) in [(1000, Interrupted), (0, Violation)] {
+            let workload = serde_json::json!({
+                "type": "custom", "rules": ["rules"], "catch_up_ms": catch_up_ms,
+                "operations": { "submit": {}, "status": { "final": true } },
+            });
+            plan.workload = serde_json::from_value(workload).unwrap();
+            assert_eq!(class(&plan, vec![broken.clone()], &stopped), expected);
+            assert_eq!(class(&plan, vec![broken.clone()], &ended), Violation);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
+use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::{Client, ClientSpec, System, Target, unknown};
@@ -80,6 +81,8 @@ impl Session {
                 Err(reason) => return Outcome::Fail(reason),
             },
         };
+        let stripped = strip_checker_fields(operation);
+        let operation = stripped.as_ref().unwrap_or(operation);
         let limit = client.time_for(operation).unwrap_or(self.spec.timeout);
         let node = &self.spec.node;
         let expired = async {
@@ -130,4 +133,33 @@ async fn open_with_timeout(
 
 fn keep_if_usable(mut client: Box<dyn Client>) -> Option<Box<dyn Client>> {
     client.is_usable().then_some(client)
+}
+
+/// A `subscribe` without the fields that only the checker reads, since a client may reject unknown
+/// ones; `None` for other operations.
+fn strip_checker_fields(operation: &Operation) -> Option<Operation> {
+    let WatchOperation::Subscribe(mut subscription) = WatchOperation::of(operation)? else {
+        return None;
+    };
+    subscription.catch_up_ms = None;
+    subscription.lacks_cursor = false;
+    Some(WatchOperation::Subscribe(subscription).to_operation())
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_results::operation::watch::Subscription;
+
+    use super::*;
+
+    #[test]
+    fn clients_do_not_get_the_fields_of_the_checker() {
+        let mut subscription = Subscription::default();
+        subscription.last_event_id = Some("a".into());
+        let sent = WatchOperation::Subscribe(subscription.clone()).to_operation();
+        subscription.catch_up_ms = Some(5000);
+        subscription.lacks_cursor = true;
+        let recorded = WatchOperation::Subscribe(subscription).to_operation();
+        assert_eq!(strip_checker_fields(&recorded), Some(sent));
+    }
 }

@@ -4,8 +4,9 @@
 //! subscriber's event. Each subscription is then compared with the changes, in one pass. A resumed
 //! subscription is simply one that starts after the last position of the previous one.
 //!
-//! Event ids are opaque. They serve as positions only if all of them behave as positions do. In any
-//! case, a feed with ids is checked by *sessions*: chains of subscriptions that resume each other.
+//! Event ids are opaque. They serve as positions only if puts return them, or all of them behave as
+//! positions do. In any case, a feed with ids is checked by *sessions*: chains of
+//! subscriptions that resume each other.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -25,7 +26,8 @@ mod silence;
 mod stream;
 mod writes;
 
-use tribunal_results::operation::watch::Notice;
+use rustc_hash::FxHashMap;
+use tribunal_results::operation::watch::{Notice, returned_position};
 use tribunal_results::record::CAVEAT;
 use tribunal_results::{RunRecord, Verdict};
 
@@ -74,8 +76,8 @@ fn check_events<'f, 'a>(feed: &'f Feed<'a>, findings: &mut RankedFindings) -> Wr
     let has_ids = feed
         .notices()
         .any(|notice| matches!(notice, Notice::EventId(_)));
-    let is_numbered =
-        !feed.notices().any(Notice::is_opaque) && !(has_ids && has_position_conflict(feed));
+    let is_numbered = !feed.notices().any(Notice::is_opaque)
+        && (!has_ids || puts_return_event_ids(feed) || !has_position_conflict(feed));
     let changes = is_numbered.then(|| FeedChanges::find(feed, findings));
     if let Some(changes) = &changes {
         let lanes = FeedLanes::new(changes);
@@ -94,6 +96,28 @@ fn check_events<'f, 'a>(feed: &'f Feed<'a>, findings: &mut RankedFindings) -> Wr
         sessions::check_sessions(feed, &writes, findings);
     }
     writes
+}
+
+/// Whether puts return positions, and each such put that arrived did so with its position as the id.
+fn puts_return_event_ids(feed: &Feed<'_>) -> bool {
+    let returned: FxHashMap<u64, u64> = feed
+        .writes
+        .iter()
+        .filter_map(|write| write.value.zip(returned_position(&write.call.outcome)))
+        .collect();
+    let mut matches: FxHashMap<u64, bool> = FxHashMap::default();
+    for notice in feed.notices() {
+        if let Notice::Event {
+            position,
+            value: Some(value),
+            ..
+        } = notice
+            && let Some(expected) = returned.get(value)
+        {
+            *matches.entry(*value).or_default() |= position == expected;
+        }
+    }
+    !matches.is_empty() && matches.values().all(|is_equal| *is_equal)
 }
 
 fn has_position_conflict(feed: &Feed<'_>) -> bool {

@@ -39,7 +39,7 @@ use self::search::ObjectModel;
 use self::transitions::SearchMode;
 use super::MODEL;
 use super::calls::{CustomSpec, describe_insufficiency};
-use super::numbers::describe_rounded_call;
+use super::numbers::{describe_rounded_call, names_only_exact_calls};
 use super::program::{Program, ProgramError, clip};
 use crate::checker::Budget;
 use crate::findings::explain::{call_with_result, pluralize};
@@ -83,7 +83,7 @@ pub fn check_model(
                 Budget { steps, ..budget },
             );
             let (violations, undecided) = (tally.anomalies.len(), tally.undecided.len());
-            tally.judge_object(&mut model, object)?;
+            tally.judge_object(&mut model, object, history)?;
             tally.steps += model.into_spent_steps();
             oracle.finish_object(tally.anomalies.len() > violations)?;
             let reason = tally.undecided.get(undecided);
@@ -143,12 +143,31 @@ impl ModelTally {
         &mut self,
         model: &mut ObjectModel<'_, '_, '_>,
         object: &ModelObject<'_>,
+        history: &History,
+    ) -> Result<(), ProgramError> {
+        let Some(text) = describe_rounded_call(&object.calls) else {
+            return self.search_object(model, object);
+        };
+        // Rounding may hide a violation, cause one among its calls, or make the model fail.
+        let mut trial = Self::default();
+        match (trial.search_object(model, object), trial.anomalies.pop()) {
+            (Ok(()), Some(anomaly)) if names_only_exact_calls(history, &anomaly.calls) => {
+                self.anomalies.push(anomaly)
+            }
+            _ => {
+                let reason = trial.undecided.pop().filter(|(code, _)| *code == "budget");
+                self.undecided.push(reason.unwrap_or(("unsupported", text)));
+            }
+        }
+        Ok(())
+    }
+
+    fn search_object(
+        &mut self,
+        model: &mut ObjectModel<'_, '_, '_>,
+        object: &ModelObject<'_>,
     ) -> Result<(), ProgramError> {
         use LinearizationSearchOutcome::{Exhausted, Linearizable, Stuck, TooWide};
-        if let Some(text) = describe_rounded_call(&object.calls) {
-            self.undecided.push(("unsupported", text));
-            return Ok(());
-        }
         let (name, ops) = (object.name(), model.ops.clone());
         let mut result = model.search(&ops, SearchMode::Strict)?;
         if let Stuck(at) = result.finding
@@ -176,7 +195,10 @@ impl ModelTally {
             Linearizable => {}
             Stuck(at) => {
                 let is_listed = self.anomalies.len() < ANOMALIES_LISTED_MAX;
-                let anomaly = explain::explain_violation(model, object, at, is_listed)?;
+                // The explanation makes further guesses, on which the verdict does not rest.
+                let assumption = model.transitions().describe_assumption();
+                let mut anomaly = explain::explain_violation(model, object, at, is_listed)?;
+                anomaly.facts.extend(assumption);
                 self.anomalies.push(anomaly);
             }
             Exhausted(event) => {

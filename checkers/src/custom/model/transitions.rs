@@ -95,6 +95,8 @@ pub(super) struct Transitions<'a, 'o, 'p> {
     successors: FxHashMap<(TextId, u32), Rc<Successors>>,
     /// The names of the operations whose result was guessed, and whether each returns plain ids.
     pub(super) guessed: BTreeMap<&'a str, bool>,
+    /// The operations whose guesses count as complete only because `opaque_ids` was inferred.
+    assumed_opaque: BTreeSet<&'a str>,
     revealed: RevealedValues,
     /// Whether a revealed value has added transitions, so that the search must start again.
     pub(super) has_new_guesses: bool,
@@ -116,6 +118,7 @@ impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
             samples,
             successors: FxHashMap::default(),
             guessed: BTreeMap::new(),
+            assumed_opaque: BTreeSet::new(),
             revealed: RevealedValues::default(),
             has_new_guesses: false,
         };
@@ -185,6 +188,16 @@ impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
         }
     }
 
+    /// States what the searches so far have assumed without a declaration.
+    pub(super) fn describe_assumption(&self) -> Option<String> {
+        let names = Vec::from_iter(self.assumed_opaque.iter().copied()).join(" or ");
+        (!names.is_empty()).then(|| format!(
+            "This assumes `opaque_ids`, which the model does not declare: that an unknown result of \
+             {names} has only ids, like the known ones, and that the model only stores and compares \
+             them. Otherwise, handle calls without a result in the model (`has_result`)."
+        ))
+    }
+
     fn class(&self, step: u32) -> &StepClass<'a> {
         &self.classes[step as usize]
     }
@@ -241,6 +254,9 @@ impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
                 *entry.or_insert_with(|| self.samples.returns_plain_ids(name, self.calls));
             let is_opaque = self.oracle.has_opaque_ids() || has_plain_ids && !guesses.may_derive;
             next.is_incomplete = !(guesses.is_complete && is_opaque);
+            if !next.is_incomplete && !self.oracle.has_opaque_ids() {
+                self.assumed_opaque.insert(name);
+            }
         }
         Ok(next)
     }

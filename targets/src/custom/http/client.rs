@@ -28,6 +28,7 @@ struct HttpClient {
     authority: String,
     /// The subscription, which has a connection of its own.
     events: Option<ServerEvents>,
+    learned_types: events::LearnedTypes,
 }
 
 /// Connects to a node. Sends nothing, so a dead node behind a proxy is noticed only by the first
@@ -58,6 +59,7 @@ pub(crate) async fn open_with_authority(
         address,
         authority,
         events: None,
+        learned_types: Arc::default(),
     }))
 }
 
@@ -145,7 +147,12 @@ impl HttpClient {
         }
         events::check_content_type(response.headers())?;
         let pointer = call.value.as_deref().unwrap_or_default();
-        self.events = Some(ServerEvents::new(connection, response.into_body(), pointer));
+        self.events = Some(ServerEvents::new(
+            connection,
+            response.into_body(),
+            pointer,
+            Arc::clone(&self.learned_types),
+        ));
         Ok(Outcome::Ok(Answer::Custom(Json::Null)))
     }
 

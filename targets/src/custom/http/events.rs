@@ -1,6 +1,8 @@
 //! A subscription whose notices arrive in the body of an HTTP response, such as server-sent events.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -28,6 +30,12 @@ const BATCH_MAX: usize = 1000;
 
 /// Event types whose data is ignored.
 const HEARTBEATS: [&str; 4] = ["ping", "heartbeat", "keepalive", "keep-alive"];
+
+/// Event types that always carry writes.
+const WRITE_TYPES: [&str; 4] = ["", "message", "put", "delete"];
+
+/// The further event types that have carried a write in any subscription of a client.
+pub(super) type LearnedTypes = Arc<Mutex<BTreeSet<String>>>;
 
 /// A source of notices, in their recorded form.
 pub(crate) trait NoticeSource: Send {
@@ -157,17 +165,24 @@ pub(super) struct ServerEvents {
     events: Pin<Box<SseByteStream<LossyText>>>,
     /// A JSON pointer to the write in an event's data.
     pointer: String,
+    learned_types: LearnedTypes,
     _connection: HttpConnection,
 }
 
 impl ServerEvents {
-    pub(super) fn new(connection: HttpConnection, body: Incoming, pointer: &str) -> Self {
+    pub(super) fn new(
+        connection: HttpConnection,
+        body: Incoming,
+        pointer: &str,
+        learned_types: LearnedTypes,
+    ) -> Self {
         Self {
             events: Box::pin(SseByteStream::new(LossyText {
                 body,
                 pending: Vec::new(),
             })),
             pointer: pointer.to_owned(),
+            learned_types,
             _connection: connection,
         }
     }
@@ -176,25 +191,34 @@ impl ServerEvents {
 impl NoticeSource for ServerEvents {
     async fn next_notices(&mut self) -> Option<Vec<Json>> {
         let event = std::future::poll_fn(|context| self.events.as_mut().poll_next(context)).await;
-        Some(Vec::from_iter(to_notice(event?.ok()?, &self.pointer)))
+        let mut learned = self
+            .learned_types
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        Some(Vec::from_iter(to_notice(
+            event?.ok()?,
+            &self.pointer,
+            &mut learned,
+        )))
     }
 }
 
-/// Converts a block of the stream. Its id counts whatever else it holds. Data that is no write is passed
-/// on if it has an id, so that the checker reports it; without one, it is a greeting or the like.
-fn to_notice(event: Sse, pointer: &str) -> Option<Json> {
+/// Converts a block of the stream. Its id moves the cursor whatever else it holds. An unreadable write is
+/// passed on if it has an id, so that the checker reports it; without one, it is a greeting or the like.
+fn to_notice(event: Sse, pointer: &str, learned: &mut BTreeSet<String>) -> Option<Json> {
     let kind = event.event.as_deref().unwrap_or_default();
     if kind == "compacted" {
         return Some(Notice::Compacted.to_json());
     }
+    let is_write_type = WRITE_TYPES.contains(&kind) || learned.contains(kind);
     let position = event.id.as_deref().and_then(position_of_id);
     let Some(data) = event
         .data
         .filter(|data| !data.is_empty() && !HEARTBEATS.contains(&kind))
     else {
         return event.id.map(|id| match position {
-            Some(position) => json!({ "progress": position, "event_id": id }),
-            None => Notice::EventId(id).to_json(),
+            Some(position) if is_write_type => json!({ "progress": position, "event_id": id }),
+            _ => Notice::EventId(id).to_json(),
         });
     };
     let data = serde_json::from_str(&data).unwrap_or(Json::String(data));
@@ -208,9 +232,20 @@ fn to_notice(event: Sse, pointer: &str) -> Option<Json> {
     if let Some(position) = position {
         notice["position"] = position.into();
     }
-    if event.id.as_deref().is_none_or(str::is_empty) && Notice::parse_all(&json!([notice])).is_err()
-    {
+    let has_id = event.id.as_deref().is_some_and(|id| !id.is_empty());
+    let is_expected = is_write_type
+        || write.get("value").is_some()
+        || write["deleted"] == true
+        || (!pointer.is_empty() && data.pointer(pointer).is_some());
+    let is_write = match Notice::parse_all(&json!([notice])) {
+        Ok(_) => has_id || is_expected,
+        Err(_) => has_id && is_expected,
+    };
+    if !is_write {
         return event.id.map(|id| Notice::EventId(id).to_json());
+    }
+    if !is_write_type {
+        learned.insert(kind.to_owned());
     }
     Some(notice)
 }
@@ -238,6 +273,7 @@ mod tests {
             value: Some(5),
         };
         let progress = || vec![Notice::Progress(7), id("7")];
+        let learned = &mut BTreeSet::new();
         for (event, pointer, expected) in [
             (event("7", "5"), "", seventh(None, Some(5))),
             (
@@ -268,15 +304,33 @@ mod tests {
             ),
             (Sse::default().data("ping"), "", vec![]),
             (Sse::default().data("5"), "", vec![unnumbered()]),
-            (event("7", "1798283000").event("ping"), "", progress()),
+            (event("7", "1798283000").event("ping"), "", vec![id("7")]),
             (event("a-1", "5").event("ping"), "", vec![id("a-1")]),
             (event("007", "5"), "", vec![unnumbered(), id("007")]),
             (event("", "hello"), "", vec![id("")]),
         ] {
-            let notices = Notice::parse_all(&Vec::from_iter(to_notice(event, pointer)).into());
+            let notices =
+                Notice::parse_all(&Vec::from_iter(to_notice(event, pointer, learned)).into());
             assert_eq!(notices.unwrap(), expected);
         }
-        assert!(Notice::parse_all(&json!([to_notice(event("a-1", "five"), "")])).is_err());
+        assert!(Notice::parse_all(&json!([to_notice(event("a-1", "five"), "", learned)])).is_err());
+    }
+
+    #[test]
+    fn unrelated_named_events_only_move_the_cursor() {
+        let mut learned = BTreeSet::new();
+        let mut convert = |event: Sse| to_notice(event, "", &mut learned);
+        let number = || Sse::default().data("3");
+        let greeting = Sse::default().event("connected").id("7").data("hello");
+        assert_eq!(convert(greeting), Some(json!({ "event_id": "7" })));
+        for write in [
+            number().event("row").id("8"),
+            number().event("row"),
+            Sse::default().event("change").data(r#"{"value":3}"#),
+        ] {
+            assert_eq!(convert(write).unwrap()["value"], 3);
+        }
+        assert_eq!(convert(number().event("viewers")), None);
     }
 
     #[test]
