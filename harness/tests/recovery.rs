@@ -19,7 +19,7 @@ runs:
       options:
         command: [python3, {STORE}, {folder}, {mode}, "{{{{node.host}}}}", "{{{{node.port}}}}"]
         client: {{ adapter: [python3, {STORE}, {folder}, {mode}], operations: [read, write] }}
-    workload: {{ type: register, readers_share: 0, liveness: {{ {liveness} }} }}
+    workload: {{ type: register, liveness: {{ {liveness} }} }}
     nodes: {nodes}
     clients: 3
     time: 3s

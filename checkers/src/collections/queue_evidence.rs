@@ -99,7 +99,12 @@ impl<'a> QueueEvidence<'a> {
                     && is_empty_answer(call)
                     && self.disturbances.is_calm(call.invoked.time, Nanos::MAX)
             });
-        let empty_since = polls.last().map_or(Nanos::MAX, |call| end_time(call));
+        // A few "empty" answers in quick succession are no such wait: the element may have been hidden.
+        let end = calls.last().map_or(0, |call| end_time(call));
+        let empty_since = polls.last().map(|call| end_time(call));
+        let empty_since = empty_since
+            .filter(|since| end.saturating_sub(*since) >= LINGER_TIME)
+            .unwrap_or(Nanos::MAX);
         let latest_effect = |dequeue: &&Call| {
             let (start, end) = (
                 dequeue.invoked.time,
