@@ -321,7 +321,7 @@ fn an_element_is_lost_only_if_the_queue_stays_empty_without_faults() {
         ("empty stall empty", Validity::Unknown),
         ("info killed starting ready empty", Validity::Valid),
         ("killed info starting ready empty", Validity::Unknown),
-        ("empty info empty", Validity::Unknown),
+        ("empty info wait empty", Validity::Unknown),
     ] {
         let mut script = HistoryScript::default();
         (1..=2).for_each(|value| script.queue("enqueue", "ok", Some(value)));
@@ -333,6 +333,7 @@ fn an_element_is_lost_only_if_the_queue_stays_empty_without_faults() {
                 "lag" => script.fault("delay", |script| script.queue("dequeue", "ok", None)),
                 "fail" | "info" => script.queue("dequeue", step, None),
                 "stall" => script.stall(2000),
+                "wait" => script.ms += 2000,
                 state => script.node(state),
             }
         }
