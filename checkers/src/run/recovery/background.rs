@@ -63,6 +63,8 @@ pub(super) struct BackgroundWork {
     waiting_since: Option<Nanos>,
     /// The queues, logs and feeds that have delivered something in this period.
     delivering: BTreeSet<Output>,
+    /// The value of this period's first put. Values increase, and a frozen feed still replays older ones.
+    first_put: Option<u64>,
     longest_delay: Nanos,
     /// How much work was done in this period, and how much was accepted.
     done: u64,
@@ -109,11 +111,19 @@ impl BackgroundWork {
             (Operation::Dequeue { key }, Answer::Value(element)) => {
                 (Output::Queue(key.clone()), Some(element.is_some()))
             }
-            (Operation::Custom { name, .. }, answer) => match (name.as_str(), answer) {
+            (Operation::Custom { name, value }, answer) => match (name.as_str(), answer) {
                 ("send", _) => (Output::Log, None),
                 ("poll", Answer::Custom(answer)) => (Output::Log, Some(has_messages(answer))),
-                ("put", _) => (Output::Feed, None),
-                ("receive", Answer::Custom(answer)) => (Output::Feed, Some(has_events(answer))),
+                ("put", _) => {
+                    if period.is_some() && self.first_put.is_none() {
+                        (self.first_put, self.waiting_since) =
+                            (value["value"].as_u64(), Some(span.1));
+                    }
+                    (Output::Feed, None)
+                }
+                ("receive", Answer::Custom(answer)) => {
+                    (Output::Feed, Some(has_put_since(answer, self.first_put?)))
+                }
                 _ => return None,
             },
             _ => return None,
@@ -216,7 +226,7 @@ impl BackgroundWork {
                 self.unfinished.entry(output).or_insert(outage);
             }
         }
-        (self.last_done, self.waiting_since) = (None, None);
+        (self.last_done, self.waiting_since, self.first_put) = (None, None, None);
         (self.done, self.accepted) = (0, 0);
         self.delivering.clear();
     }
@@ -288,7 +298,11 @@ fn has_messages(poll_answer: &Json) -> bool {
     logs.any(|(_, messages)| messages.get(0).is_some())
 }
 
-fn has_events(receive_answer: &Json) -> bool {
+fn has_put_since(receive_answer: &Json, first_value: u64) -> bool {
     let notices = Notice::parse_all(receive_answer).unwrap_or_default();
-    notices.iter().any(|notice| notice.content().is_some())
+    notices.iter().any(|notice| {
+        notice
+            .content()
+            .is_some_and(|(_, value)| value >= Some(first_value))
+    })
 }

@@ -137,21 +137,22 @@ impl OperationProgress {
         attempt: Attempt<'_>,
         period: &QuietPeriod,
     ) -> Option<Outage> {
-        // While nothing works, no single part is to blame.
-        let parts = self
-            .parts
-            .as_mut()
-            .filter(|_| self.overall.answered.is_some())?;
-        let ended = Part::of_call(process, operation).filter_map(|part| {
-            // An indeterminate call is the last of its client.
-            let is_gone = matches!((&part, outcome), (Part::Client(_), Outcome::Info(_)));
-            let streak = parts.observe(
-                &part,
-                invoked,
-                if is_gone { Attempt::Succeeded } else { attempt },
-            )?;
-            Some((part, streak))
-        });
+        let parts = self.parts.as_mut()?;
+        // While nothing works, no single client is to blame. A key may be, if the workload uses no other.
+        let is_judged =
+            |part: &Part| matches!(part, Part::Key(_)) || self.overall.answered.is_some();
+        let ended = Part::of_call(process, operation)
+            .filter(is_judged)
+            .filter_map(|part| {
+                // An indeterminate call is the last of its client.
+                let is_gone = matches!((&part, outcome), (Part::Client(_), Outcome::Info(_)));
+                let streak = parts.observe(
+                    &part,
+                    invoked,
+                    if is_gone { Attempt::Succeeded } else { attempt },
+                )?;
+                Some((part, streak))
+            });
         let (part, streak) = ended.max_by_key(|(_, streak)| streak.duration())?;
         let outage = self.find_outage_of_part(&part, &streak, period)?;
         Some(Outage {
@@ -200,7 +201,7 @@ impl OperationProgress {
                     .filter_map(|(part, streak)| self.find_outage_of_part(part, streak, period)),
             );
         }
-        if !period.follows_fault() {
+        if period.is_baseline {
             self.is_served_by_each_node = self.have_nodes_served_together();
             let is_reliable = self.is_served_by_each_node
                 || (self.nodes.len() == 1 && self.overall.is_reliable());

@@ -114,6 +114,8 @@ pub(super) struct QuietPeriod {
     pub(super) start: Nanos,
     /// `None` if the period lasts until the end of the record.
     pub(super) end: Option<Nanos>,
+    /// Whether no fault has come between the start of the workload and this period.
+    pub(super) is_baseline: bool,
     pub(super) first_invocation: Option<Nanos>,
     /// The last fault before this period, and when it was healed.
     pub(super) last_heal: Option<(String, Nanos)>,

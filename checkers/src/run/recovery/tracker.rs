@@ -163,6 +163,8 @@ impl ProgressTracker {
             return;
         };
         period.end = end;
+        period.is_baseline =
+            !period.follows_fault() || period.first_invocation == self.first_invocation;
         for progress in self.operations.values_mut() {
             self.outages.extend(progress.end_period(&period));
         }
