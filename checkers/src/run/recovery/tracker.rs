@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rustc_hash::FxHashMap;
 use tribunal_results::{
     Call, EventBody, FaultEvent, History, HistoryEvent, Nanos, NodeEvent, NodeId, Operation,
     Outcome, Process, Reason,
@@ -69,7 +70,7 @@ impl ProgressTracker {
 
     /// Follows a whole history to its end.
     pub(super) fn from_history(history: &History, policy: RecoveryPolicy) -> Self {
-        // The read-back retries single objects. Its failures say nothing about the operation as such.
+        // The read-back retries single objects, and its own checker reports those that stay unreadable.
         let is_of_load =
             |call: &&Call| !policy.has_read_back || !is_used_by_read_back(&call.operation);
         let load_end = history
@@ -77,6 +78,16 @@ impl ProgressTracker {
             .iter()
             .rfind(is_of_load)
             .map_or(0, |call| call.invoked.index);
+        let final_calls = history
+            .calls()
+            .iter()
+            .filter(|call| call.invoked.index > load_end && call.is_ok());
+        let last_successes: FxHashMap<_, _> = final_calls
+            .map(|call| (&call.operation, call.invoked.index))
+            .collect();
+        let stays_unreadable = |call: &Call| {
+            call.invoked.index > *last_successes.get(&call.operation).unwrap_or(&load_end)
+        };
         let mut tracker = Self::new(policy);
         for (end, stall) in history.standstills() {
             tracker.stalls.add(*end, stall);
@@ -95,9 +106,7 @@ impl ProgressTracker {
                 }
                 RecordedEvent::Completion(call) => {
                     let attempt = match Attempt::of(&call.operation, &call.outcome) {
-                        Attempt::Failed(_) if call.invoked.index > load_end => {
-                            Attempt::Uninformative
-                        }
+                        Attempt::Failed(_) if stays_unreadable(call) => Attempt::Uninformative,
                         attempt => attempt,
                     };
                     tracker.observe_completion(
