@@ -48,6 +48,7 @@ mod defects;
 #[cfg(feature = "serve")]
 #[path = "../../results/tests/devtools/mod.rs"]
 mod devtools;
+mod disks;
 mod explore;
 mod exports;
 #[cfg(target_os = "linux")]

@@ -86,6 +86,11 @@ pub struct Injection {
 }
 
 impl Injection {
+    /// Whether this strikes the first start of a node, which comes before the schedule.
+    pub(crate) fn is_at_first_start(&self) -> bool {
+        self.detail.get("first_start_points").is_some()
+    }
+
     /// Decodes the fault's choices from `detail`.
     pub(crate) fn decode_detail<T: DeserializeOwned>(&self) -> Result<T, String> {
         decode(&self.detail).map_err(|e| format!("cannot parse the recorded injection: {e}"))
@@ -205,6 +210,12 @@ pub trait Fault: Send + Sync {
         }
     }
 
+    /// Whether the fault stays active while faults of other kinds strike its nodes. By default, a later
+    /// fault first heals it.
+    fn shares_nodes(&self) -> bool {
+        false
+    }
+
     /// Whether the affected links carry no traffic. Reports draw such links as cut.
     fn cuts_links(&self) -> bool {
         false
@@ -232,6 +243,15 @@ pub trait Fault: Send + Sync {
 pub trait AimedFault: Send + Sync {
     /// Starts to observe the run, before the first injection.
     fn observe(&self, context: &FaultContext);
+
+    /// Returns a variant of `injection` for each point of its node's first start, in random order.
+    fn plan_first_start<'a>(
+        &'a self,
+        _injection: &'a Injection,
+        _context: &'a FaultContext,
+    ) -> Pending<'a, Result<Vec<Injection>, String>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
 
     /// Waits for a point, and holds it. May be cancelled. Fails if no point occurs in time.
     fn aim<'a>(

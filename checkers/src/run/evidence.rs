@@ -173,7 +173,9 @@ pub fn gather(record: &RunRecord) -> Evidence {
         evidence.operations.insert(kind.name().into(), counts);
         add_counts(&mut evidence.total, counts);
     }
-    let spans = history.fault_spans();
+    let mut spans = history.fault_spans();
+    // These came before the workload, so they are no evidence of its behaviour under faults.
+    spans.retain(|span| coverage::first_start_points(span).is_none());
     for span in &spans {
         let tally = match (&span.skipped, span.bit) {
             (Some(_), _) => &mut evidence.faults_skipped,

@@ -259,7 +259,7 @@ fn flush_mapped_files(call: &HeldSyscall, directory: &Path) -> io::Result<()> {
 }
 
 /// Serves `sync` and `syncfs` calls until all filtered processes have exited.
-fn serve_sync_calls(listener: OwnedFd, disk: &Disk, runtime: &Handle) {
+fn serve_sync_calls(listener: OwnedFd, disk: &Arc<Disk>, runtime: &Handle) {
     let listener = Arc::new(listener);
     loop {
         let mut waiting = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
@@ -283,10 +283,10 @@ fn serve_sync_calls(listener: OwnedFd, disk: &Disk, runtime: &Handle) {
         let written = flush_mapped_files(&call, disk.root());
         match written.and_then(|()| disk.sync_all()) {
             Ok(None) => call.reply_with(Ok(())),
-            Ok(Some(delay)) => drop(runtime.spawn(async move {
-                tokio::time::sleep(delay).await;
-                call.reply_with(Ok(()));
-            })),
+            Ok(Some(delay)) => {
+                let synced = disk.sync_all_after(delay);
+                runtime.spawn(async move { call.reply_with(synced.await) });
+            }
             Err(e) => call.reply_with(Err(e)),
         }
     }

@@ -81,17 +81,10 @@ impl Cluster {
         limit.saturating_mul(1 + u32::from(has_restarts))
     }
 
-    /// Marks what the nodes have written so far as synced. Setup scripts rarely sync, and a real
-    /// machine writes their files back long before its first power failure.
-    ///
-    /// Must be called before clients connect. An embedded store is exempt: it has no setup script, and
-    /// its first commits may depend on what it wrote when it was opened.
+    /// Marks what setup scripts have written as synced. Must be called before clients connect.
     pub(crate) fn sync_setup(&self) {
-        if self.context.target.name() == "embedded" {
-            return;
-        }
         let disks = self.nodes.iter().filter_map(|node| node.disk.as_ref().ok());
-        disks.for_each(|disk| disk.settle());
+        disks.for_each(|disk| disk.end_first_start());
     }
 
     /// Shortens the back-off of restarts, since all faults are healed.

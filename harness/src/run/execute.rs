@@ -1,12 +1,13 @@
 //! Executes one run, from its plan to its report. [`execute`] lists the steps.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tribunal_nemesis::schedule::StepTriggers;
-use tribunal_nemesis::{FaultContext, schedule};
+use tribunal_nemesis::{FaultContext, FaultRequirement, schedule};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{FaultEvent, ResultClass, RunVerdict};
 use tribunal_workloads::generator::Generator;
@@ -169,6 +170,14 @@ pub(super) async fn prepare_load(
     let (plan, mut stop) = (run.plan, run.context.stop.clone());
     let sections = Arc::new(CriticalSections::new(*system.recorder.clock()));
     let fault_context = system.fault_context(plan, &sections).await;
+    if plan.nemesis.needs().contains(&FaultRequirement::Disk) {
+        phases
+            .measure(
+                "first start",
+                strike_first_start(run, system, &fault_context),
+            )
+            .await;
+    }
     let mut clients = open_clients(plan, system, &fault_context, sections)?;
     let facts = system_facts(plan, &system.target, run.key_suffix)?;
     let generators = build_generators(plan, &facts)?;
@@ -191,6 +200,36 @@ pub(super) async fn prepare_load(
         clients,
         fault_context,
     }))
+}
+
+/// Lets the plan's crash faults strike while the node creates its files.
+async fn strike_first_start(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    context: &FaultContext,
+) {
+    /// Each fault gets a quarter of the plan's time for that, up to this limit.
+    const BUDGET_MAX: Duration = Duration::from_secs(15);
+    let plan = run.plan;
+    let context = FaultContext {
+        recovery: plan.ready.0.max(plan.recovery.0),
+        ..context.clone()
+    };
+    let settings = (
+        seed::stream(plan.seed, "nemesis"),
+        (plan.time.0 / 4).min(BUDGET_MAX),
+    );
+    // The directory of a container also holds its mount points.
+    if system.target.images(&plan.target.options).is_empty() {
+        schedule::strike_first_start(
+            &plan.nemesis,
+            &context,
+            settings,
+            &system.fault_reports,
+            run.context.stop.clone(),
+        )
+        .await;
+    }
 }
 
 /// Steps 3 to 5: runs the workload under faults, heals them, and runs the final operations. Sets

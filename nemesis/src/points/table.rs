@@ -310,6 +310,14 @@ impl<H> PointTable<H> {
         coverage
     }
 
+    /// Stops recording the points of a fault, and returns those that were recorded.
+    pub(crate) fn take_points(&self, fault: &'static str) -> Vec<String> {
+        self.with_points(fault, std::mem::take)
+            .points
+            .into_keys()
+            .collect()
+    }
+
     pub(super) fn with_points<R>(
         &self,
         fault: &'static str,

@@ -3,7 +3,8 @@
 //!
 //! Two active faults never affect the same node or directed link. If a new fault conflicts with an
 //! active one, the active fault is healed first (for example, a paused node is resumed before it is
-//! killed). Each fault therefore heals only its own damage.
+//! killed). Each fault therefore heals only its own damage. The exception is `slow-fsync`, during
+//! which a node can crash.
 //!
 //! A [`DisruptionBudget`] limits how many nodes are unavailable at the same time. A fault that
 //! would exceed the budget waits until enough nodes are healed. A fault that exceeds the budget
@@ -55,6 +56,8 @@ impl DisruptionBudget {
 #[derive(Clone, Debug)]
 pub(super) struct FaultClaim {
     nodes: Vec<NodeId>,
+    /// The fault's name, if it reserves its nodes only against faults of its own kind.
+    shared_as: Option<&'static str>,
     links: Vec<(NodeId, NodeId)>,
     /// The nodes that cannot serve requests while the fault is active.
     disabled: BTreeSet<NodeId>,
@@ -74,6 +77,7 @@ impl FaultClaim {
             } else {
                 injection.nodes.clone()
             },
+            shared_as: fault.shares_nodes().then(|| fault.name()),
             links: injection.links.clone(),
             disabled: fault.disables(injection, context).into_iter().collect(),
             node_count: context.nodes.len(),
@@ -81,7 +85,8 @@ impl FaultClaim {
     }
 
     fn conflicts_with(&self, other: &Self) -> bool {
-        self.nodes.iter().any(|node| other.nodes.contains(node))
+        (self.shared_as == other.shared_as
+            && self.nodes.iter().any(|node| other.nodes.contains(node)))
             || self.links.iter().any(|link| other.links.contains(link))
     }
 }

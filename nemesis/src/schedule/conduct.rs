@@ -106,7 +106,7 @@ async fn wait_for_plan_change(tasks: &mut JoinSet<()>, changes: &mut NemesisChan
 
 type NemesisChanges = watch::Receiver<Option<NemesisChange>>;
 
-enum InjectionSource {
+pub(super) enum InjectionSource {
     /// A recorded injection.
     Given(Injection),
     /// The fault chooses an injection with its own random stream.
@@ -123,7 +123,7 @@ impl InjectionSource {
     }
 }
 
-struct NemesisRunner {
+pub(super) struct NemesisRunner {
     plan: NemesisPlan,
     context: FaultContext,
     seed: u64,
@@ -131,11 +131,11 @@ struct NemesisRunner {
     triggers: Arc<StepTriggers>,
     admission: FaultAdmission,
     recovering: RecoveringNodes,
-    next_id: AtomicU64,
+    pub(super) next_id: AtomicU64,
 }
 
 impl NemesisRunner {
-    fn new(
+    pub(super) fn new(
         plan: &NemesisPlan,
         context: &FaultContext,
         seed: u64,
@@ -195,6 +195,7 @@ impl NemesisRunner {
             () = begins => {}
         }
         let chosen = match &step.act {
+            StepAction::Given { injection } if injection.is_at_first_start() => return,
             StepAction::Given { injection } => {
                 let source = InjectionSource::Given(refreshed(injection, &self.context));
                 let fault = self.plan.require_fault(&injection.fault, "injection.fault");
@@ -279,7 +280,7 @@ impl NemesisRunner {
     /// Runs one fault from injection to healing. Returns whether it took effect, or `None` if it
     /// was skipped. A `step` has its own id; another fault gets the next free one. `recovery` is how
     /// long it has waited for nodes to recover.
-    async fn run_fault(
+    pub(super) async fn run_fault(
         &self,
         fault: &'static dyn Fault,
         source: InjectionSource,

@@ -28,16 +28,40 @@ pub(super) fn describe_coverage(spans: &[FaultSpan]) -> Option<String> {
     }
     let describe = |(fault, recorded): (&String, _)| {
         let coverage = Coverage::deserialize(recorded).ok()?;
-        Some(format!("{fault}: {}", coverage.describe()))
+        let at_first_start: Vec<u64> = spans
+            .iter()
+            .filter(|span| span.fault == *fault)
+            .filter_map(first_start_points)
+            .collect();
+        let first_start = at_first_start.first().map(|known| {
+            format!(
+                " (and {} of {known} at the first start)",
+                at_first_start.len()
+            )
+        });
+        Some(format!(
+            "{fault}: {}",
+            coverage.describe(&first_start.unwrap_or_default())
+        ))
     };
     let texts: Vec<String> = last.into_iter().filter_map(describe).collect();
     (!texts.is_empty()).then(|| texts.join("; "))
 }
 
+/// If the fault struck the first start of a node, the number of points that this has.
+pub(super) fn first_start_points(span: &FaultSpan) -> Option<u64> {
+    span.proof
+        .iter()
+        .find_map(|proof| proof["first_start_points"].as_u64())
+}
+
 impl Coverage {
-    fn describe(&self) -> String {
+    fn describe(&self, first_start: &str) -> String {
         let more = if self.has_more { "more than " } else { "" };
-        let mut text = format!("{} of {more}{} points tried", self.tried, self.known);
+        let mut text = format!(
+            "{} of {more}{} points tried{first_start}",
+            self.tried, self.known
+        );
         if let Some(named) = self.untried.chunks(NAMED_MAX).next() {
             let rest = match self.known.saturating_sub(self.tried + named.len()) {
                 0 => String::new(),

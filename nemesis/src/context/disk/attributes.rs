@@ -98,11 +98,14 @@ impl PassThrough {
                 .open(self.real_path(inode)?)?
                 .into(),
         };
-        self.disk
-            .fail_if_injected(DiskCall::Write, length > file.metadata()?.len())?;
+        // A longer file only has a hole more, which takes no space.
+        self.disk.fail_if_injected(DiskCall::Write, false)?;
         // Save the part that a truncation cuts off, so that a power failure can restore it.
         let mut content = lock_mutex(&self.disk.content);
-        content.prepare_change(inode.0, &file, length, u64::MAX)?;
+        let is_growing = length > file.metadata()?.len();
+        let cut = if is_growing { 0..0 } else { length..u64::MAX };
+        content.deallocate(inode.0, &cut);
+        content.prepare_erasure(inode.0, &file, cut)?;
         content.unsynced.resized(inode.0, length);
         file.set_len(length)
     }

@@ -2,16 +2,19 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
-use fuser::INodeNo;
+use fuser::{FileHandle, INodeNo};
 use procfs_core::FromRead as _;
 use procfs_core::process::Status;
 use rustix::io::Errno;
 
 use super::directory_log::SyncScope;
-use super::points::{FileCall, Killed};
+use super::points::{CallPart, FileCall, Killed};
 use super::session::PassThrough;
+use super::split_writes::{WriteCall, find_end_of_call};
+use super::syncs::SyncRequest;
 use crate::lock_mutex;
 
 /// The number of threads whose process is remembered.
@@ -25,9 +28,85 @@ impl PassThrough {
     pub(super) fn perform<T>(
         &self,
         thread: u32,
-        (call, operands): (FileCall, &[Operand<'_>]),
+        call: (FileCall, &[Operand<'_>]),
         perform: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
+        self.perform_part(
+            thread,
+            call,
+            CallPart {
+                is_first: true,
+                is_last: true,
+            },
+            perform,
+        )
+    }
+
+    /// As [`perform`](Self::perform), for one request of a write call. `write` returns how many of the
+    /// `bytes` it has written.
+    pub(super) fn perform_write(
+        &self,
+        thread: u32,
+        (inode, handle): (INodeNo, FileHandle),
+        (bytes, is_synchronous): (Range<u64>, bool),
+        write: impl FnOnce() -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        let unfinished = lock_mutex(&self.session).writes.remove(&thread);
+        let mut call = unfinished
+            .filter(|call| call.is_continued_by(handle.0, bytes.start))
+            .unwrap_or_else(|| WriteCall {
+                handle: handle.0,
+                written: bytes.start..bytes.start,
+                end: if self.disk.observer.is_attached() {
+                    find_end_of_call(thread, &bytes)
+                } else {
+                    bytes.end
+                },
+                is_synchronous,
+            });
+        let part = CallPart {
+            is_first: call.written.is_empty(),
+            is_last: bytes.end >= call.end,
+        };
+        let result = self.perform_part(thread, (FileCall::Write, &[(inode, None)]), part, write);
+        call.written.end += result.as_ref().map_or(0, |count| *count as u64);
+        // An error or a short write ends the call.
+        if call.written.end < bytes.end {
+            call.end = call.written.end;
+        }
+        if call.is_unfinished() && !call.written.is_empty() {
+            lock_mutex(&self.session).writes.insert(thread, call);
+        }
+        result
+    }
+
+    /// What an fsync of `thread` covers. It may be the last request of a synchronous write.
+    pub(super) fn file_sync_request(
+        &self,
+        thread: u32,
+        handle: FileHandle,
+        scope: SyncScope,
+    ) -> io::Result<SyncRequest> {
+        let write = lock_mutex(&self.session).writes.remove(&thread);
+        let write = write.filter(|call| call.is_synchronous && call.handle == handle.0);
+        Ok(SyncRequest::File(
+            scope,
+            self.file_for_handle(handle)?.file,
+            write.map(|call| call.written),
+        ))
+    }
+
+    fn perform_part<T>(
+        &self,
+        thread: u32,
+        (call, operands): (FileCall, &[Operand<'_>]),
+        part: CallPart,
+        perform: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.disk.note_writer(
+            || self.process_of(thread),
+            operands.iter().map(|(inode, _)| inode.0),
+        );
         let observer = &self.disk.observer;
         // A file without a name does not survive a crash, so its changes are no points.
         let paths = observer
@@ -35,7 +114,7 @@ impl PassThrough {
             .then(|| self.describe_operands(operands));
         match paths.flatten() {
             Some(paths) => observer
-                .observe(self.process_of(thread), (call, paths), perform)
+                .observe(self.process_of(thread), (call, paths), part, perform)
                 .unwrap_or_else(|Killed| Err(Errno::IO.into())),
             None => perform(),
         }

@@ -21,7 +21,9 @@ use rand::RngExt as _;
 use rand_pcg::Pcg64Mcg;
 
 use super::Guarantees;
+use super::extents::PAGE;
 use super::tree::DirectoryName;
+use super::unsynced::UnsyncedFile;
 
 /// Limits on the pending operations, and on the size of the removed files that they keep. Beyond
 /// them, the oldest operations become durable, as they would on a real disk.
@@ -34,6 +36,8 @@ pub(super) struct RemovedEntry {
     pub(super) inode: u64,
     pub(super) metadata: Metadata,
     pub(super) content: RemovedContent,
+    /// The changes that were not synced when the file lost its last name.
+    pub(super) unsynced: Option<UnsyncedFile>,
 }
 
 #[derive(Debug)]
@@ -146,7 +150,26 @@ impl DirectoryLog {
             .pending
             .iter()
             .filter_map(|it| it.operation.removed.as_ref());
-        removed.map(|it| it.metadata.len()).sum()
+        let saved_pages = |entry: &RemovedEntry| {
+            entry
+                .unsynced
+                .as_ref()
+                .map_or(0, |file| file.pages.len() as u64)
+        };
+        removed
+            .map(|entry| entry.metadata.len() + saved_pages(entry) * PAGE)
+            .sum()
+    }
+
+    /// Adds a file's unsynced changes to the operation that has just removed it.
+    pub(super) fn keep_unsynced_changes(&mut self, inode: u64, changes: Option<UnsyncedFile>) {
+        let removed = self
+            .pending
+            .back_mut()
+            .and_then(|pending| pending.operation.removed.as_mut());
+        if let Some(removed) = removed.filter(|removed| removed.inode == inode) {
+            removed.unsynced = changes;
+        }
     }
 
     pub(super) fn clear(&mut self) {

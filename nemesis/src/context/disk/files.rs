@@ -1,17 +1,19 @@
-//! File content: reading, writing and syncing it, and discarding unsynced writes.
+//! File content: reading and writing it, and the space that it takes.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::Duration;
 
-use fuser::{FileHandle, INodeNo, OpenAccMode, OpenFlags};
+use fuser::{FileHandle, INodeNo, OpenAccMode, OpenFlags, WriteFlags};
+use rangemap::RangeSet;
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
 
-use super::directory_log::{DirectoryLog, SyncScope};
+use super::directory_log::DirectoryLog;
+use super::extents::{PAGE, data_extents, pages_of, read_up_to};
 use super::session::{OpenFile, PassThrough};
 use super::tree::InodeTable;
 use super::unsynced::UnsyncedFiles;
@@ -25,6 +27,8 @@ pub(super) struct DiskContent {
     pub(super) names: DirectoryLog,
     /// The inode numbers of files whose content in the kernel's page cache may be outdated.
     stale: HashSet<u64>,
+    /// The blocks that `fallocate` has reserved in each file. They look like holes until they are written.
+    preallocated: HashMap<u64, RangeSet<u64>>,
 }
 
 impl DiskContent {
@@ -33,24 +37,49 @@ impl DiskContent {
         self.names.clear();
     }
 
-    /// Makes the names durable that a sync covers, including those of the directories above.
-    fn sync_names(&mut self, scope: SyncScope) {
-        self.names.sync(scope);
-        for ancestor in self.tree.ancestors(scope.inode()) {
-            self.names.sync(SyncScope::File(ancestor));
-        }
-    }
-
-    /// Saves the content of bytes `from..to` of a file, before they change.
-    pub(super) fn prepare_change(
+    /// Saves the content of bytes that are about to be cut off or zeroed.
+    pub(super) fn prepare_erasure(
         &mut self,
         inode: u64,
         file: &File,
-        from: u64,
-        to: u64,
+        bytes: Range<u64>,
     ) -> io::Result<()> {
         self.names.persist_removal(inode);
-        self.unsynced.changing(inode, file, from, to)
+        self.unsynced.erasing(inode, file, bytes)
+    }
+
+    /// Frees the preallocated blocks that lie wholly in `bytes`.
+    pub(super) fn deallocate(&mut self, inode: u64, bytes: &Range<u64>) {
+        let blocks = bytes.start.div_ceil(PAGE)..bytes.end / PAGE;
+        if let Some(preallocated) = self
+            .preallocated
+            .get_mut(&inode)
+            .filter(|_| !blocks.is_empty())
+        {
+            preallocated.remove(blocks);
+        }
+    }
+
+    /// How many of `bytes`, from their start, lie in blocks that the file already has.
+    fn allocated_prefix(&self, inode: u64, file: &File, bytes: &Range<u64>) -> u64 {
+        let mut block = bytes.start / PAGE;
+        while block * PAGE < bytes.end {
+            let preallocated = self
+                .preallocated
+                .get(&inode)
+                .and_then(|blocks| blocks.get(&block))
+                .cloned();
+            let written = || {
+                Some(pages_of(
+                    &data_extents(file, block * PAGE..bytes.end).next()?,
+                ))
+            };
+            match preallocated.or_else(written) {
+                Some(blocks) if blocks.contains(&block) => block = blocks.end,
+                _ => break,
+            }
+        }
+        (block * PAGE).min(bytes.end).saturating_sub(bytes.start)
     }
 
     /// Removes all state that is kept for a file, if the file has no directory entry left.
@@ -58,6 +87,7 @@ impl DiskContent {
         if self.tree.forget_if_unlinked(inode) {
             self.unsynced.synced(inode);
             self.stale.remove(&inode);
+            self.preallocated.remove(&inode);
         }
     }
 }
@@ -92,31 +122,6 @@ impl Disk {
             return Err(Errno::NOSPC.into());
         }
         Ok(())
-    }
-
-    /// Marks all files as synced, as `sync` does. Returns how long to delay the reply.
-    ///
-    /// # Errors
-    /// Fails if the rules make fsync fail.
-    pub fn sync_all(&self) -> io::Result<Option<Duration>> {
-        self.fail_if_injected(DiskCall::Fsync, false)?;
-        Ok(self.record_fsync(DiskContent::mark_all_synced))
-    }
-
-    /// Counts an fsync, and calls `mark_synced` to remove the synced files from the undo log.
-    /// Returns how long to delay the reply to the fsync, if a rule slows it down.
-    pub(super) fn record_fsync(
-        &self,
-        mark_synced: impl FnOnce(&mut DiskContent),
-    ) -> Option<Duration> {
-        mark_synced(&mut lock_mutex(&self.content));
-        let delay = lock_mutex(&self.rules).fsync_takes;
-        let mut tally = lock_mutex(&self.tally);
-        tally.fsyncs += 1;
-        tally.slowed += u64::from(delay.is_some());
-        // Multiples of the golden ratio spread the delays evenly over the range, without an RNG.
-        let share = (tally.slowed as f64 * 0.618_033_988_75).fract();
-        delay.map(|delay| delay.at(share))
     }
 }
 
@@ -153,62 +158,46 @@ impl PassThrough {
         size: u32,
     ) -> io::Result<Vec<u8>> {
         self.disk.fail_if_injected(DiskCall::Read, false)?;
-        let file = self.file_for_handle(handle)?.file;
-        let mut bytes = vec![0; size as usize];
-        let mut filled = 0;
-        while filled < bytes.len() {
-            match file.read_at(&mut bytes[filled..], offset + filled as u64)? {
-                0 => break,
-                length => filled += length,
-            }
-        }
-        bytes.truncate(filled);
-        Ok(bytes)
+        read_up_to(&self.file_for_handle(handle)?.file, offset, size as usize)
     }
 
+    /// Writes `data`, or on a full disk as much of it as needs no new block. Returns how much that is.
     pub(super) fn write_range(
         &self,
         handle: FileHandle,
         offset: u64,
-        data: &[u8],
-        clears_set_id: bool,
-    ) -> io::Result<()> {
-        self.disk.fail_if_injected(DiskCall::Write, true)?;
+        mut data: &[u8],
+        flags: WriteFlags,
+    ) -> io::Result<usize> {
         let OpenFile { number, file } = self.file_for_handle(handle)?;
-        let end = offset.saturating_add(data.len() as u64);
-        // Save the old content before it is overwritten.
-        lock_mutex(&self.disk.content).prepare_change(number, &file, offset, end)?;
+        // A mapped page gets its block when it is first changed, so its write-back needs no space.
+        if self.disk.rules().full && !flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            let bytes = offset..offset.saturating_add(data.len() as u64);
+            let room =
+                lock_mutex(&self.disk.content).allocated_prefix(number, &file, &bytes) as usize;
+            self.disk.update_counters(|tally| {
+                tally.refused += u64::from((1..data.len()).contains(&room))
+            });
+            data = &data[..room];
+        }
+        self.disk
+            .fail_if_injected(DiskCall::Write, data.is_empty())?;
+        // The lock keeps a delayed sync from coming between the copy and the write.
+        let mut content = lock_mutex(&self.disk.content);
+        content.names.persist_removal(number);
+        content.unsynced.changing(
+            number,
+            &file,
+            offset,
+            offset.saturating_add(data.len() as u64),
+        )?;
         file.write_all_at(data, offset)?;
-        if clears_set_id {
+        drop(content);
+        if flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) {
             self.clear_set_id(&file)?;
         }
         self.disk.update_counters(|tally| tally.writes += 1);
-        Ok(())
-    }
-
-    /// Syncs a file. Returns how long to delay the reply.
-    pub(super) fn fsync_file(
-        &self,
-        handle: FileHandle,
-        scope: SyncScope,
-    ) -> io::Result<Option<Duration>> {
-        self.disk.fail_if_injected(DiskCall::Fsync, false)?;
-        let OpenFile { number, file } = self.file_for_handle(handle)?;
-        file.sync_data()?;
-        Ok(self.disk.record_fsync(|content| {
-            // Writes may change the size or allocate blocks. `fdatasync` then commits all metadata.
-            content.sync_names(match content.unsynced.has_changes(number) {
-                true => SyncScope::File(number),
-                false => scope,
-            });
-            content.unsynced.synced(number);
-        }))
-    }
-
-    pub(super) fn fsync_directory(&self, scope: SyncScope) -> io::Result<()> {
-        self.disk.fail_if_injected(DiskCall::Fsync, false)?;
-        lock_mutex(&self.disk.content).sync_names(scope);
-        Ok(())
+        Ok(data.len())
     }
 
     /// Allocates or frees space of a file (`fallocate`).
@@ -221,22 +210,31 @@ impl PassThrough {
     ) -> io::Result<()> {
         let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
         let erases = mode.intersects(FallocateFlags::PUNCH_HOLE | FallocateFlags::ZERO_RANGE);
-        self.disk
-            .fail_if_injected(DiskCall::Write, !mode.contains(FallocateFlags::PUNCH_HOLE))?;
-        let OpenFile { number, file } = self.file_for_handle(handle)?;
-        // Plain allocation overwrites nothing. Passing an empty range then makes the undo log
-        // record only the file's synced length.
-        let erased_from = if erases { offset } else { u64::MAX };
-        lock_mutex(&self.disk.content).prepare_change(
-            number,
-            &file,
-            erased_from,
-            offset.saturating_add(length),
+        let frees = mode.contains(FallocateFlags::PUNCH_HOLE);
+        let (OpenFile { number, file }, bytes) = (
+            self.file_for_handle(handle)?,
+            offset..offset.saturating_add(length),
+        );
+        let mut content = lock_mutex(&self.disk.content);
+        self.disk.fail_if_injected(
+            DiskCall::Write,
+            !frees && content.allocated_prefix(number, &file, &bytes) < length,
         )?;
-        lock_mutex(&self.disk.content)
-            .unsynced
-            .resized(number, u64::MAX);
-        Ok(rustix::fs::fallocate(&file, mode, offset, length)?)
+        // With an empty range, the undo log records only the file's synced length.
+        content.prepare_erasure(number, &file, if erases { bytes.clone() } else { 0..0 })?;
+        content.unsynced.resized(number, u64::MAX);
+        rustix::fs::fallocate(&file, mode, offset, length)?;
+        if frees {
+            content.deallocate(number, &bytes);
+        } else {
+            // The range is not empty, or `fallocate` would have failed.
+            content
+                .preallocated
+                .entry(number)
+                .or_default()
+                .insert(pages_of(&bytes));
+        }
+        Ok(())
     }
 
     /// Finds the next data or hole (`SEEK_DATA`, `SEEK_HOLE`).

@@ -2,10 +2,12 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`unsynced`] | tracks unsynced writes, so that they can be undone |
+//! | [`unsynced`], `torn`, `extents` | track unsynced writes, and undo all or some of them |
+//! | `syncs` | makes changes durable, late, or never |
+//! | `first_start` | exempts what setup scripts write |
 //! | `directory_log`, `undo_names` | track unsynced directory operations, and undo them |
 //! | `power` | leaves the state of a power failure |
-//! | `calls`, `points` | report calls to aimed faults, and hold the call at which a node crashes |
+//! | `calls`, `split_writes`, `points` | report calls to aimed faults, and hold the call at which a node crashes |
 //! | `tree` | maps inode numbers to file names |
 //! | `session` | tracks the kernel's open file handles while a process runs |
 //! | `names`, `attributes`, `files` | perform each call on the real files, or inject an error |
@@ -20,8 +22,11 @@ mod attributes;
 mod calls;
 #[cfg(target_os = "linux")]
 mod directory_log;
+mod extents;
 #[cfg(target_os = "linux")]
 mod files;
+#[cfg(target_os = "linux")]
+mod first_start;
 #[cfg(target_os = "linux")]
 mod names;
 #[cfg(target_os = "linux")]
@@ -31,6 +36,11 @@ pub(crate) mod points;
 mod power;
 #[cfg(target_os = "linux")]
 mod session;
+#[cfg(target_os = "linux")]
+mod split_writes;
+#[cfg(target_os = "linux")]
+mod syncs;
+mod torn;
 #[cfg(target_os = "linux")]
 mod tree;
 #[cfg(target_os = "linux")]
@@ -134,6 +144,10 @@ pub struct Disk {
     counters_at_start: Mutex<BTreeMap<String, DiskCounters>>,
     #[cfg(target_os = "linux")]
     content: Mutex<files::DiskContent>,
+    #[cfg(target_os = "linux")]
+    first_start: Mutex<first_start::FirstStart>,
+    /// Changes when the processes that use the disk are killed.
+    kills: watch::Sender<()>,
     users: watch::Sender<usize>,
     observer: points::CallObserver,
     boot_id: Mutex<Option<String>>,
@@ -145,6 +159,9 @@ impl Disk {
         Self {
             #[cfg(target_os = "linux")]
             content: Mutex::new(files::DiskContent::default()),
+            #[cfg(target_os = "linux")]
+            first_start: Mutex::default(),
+            kills: watch::Sender::default(),
             root,
             rules: Mutex::default(),
             tally: Mutex::default(),
@@ -219,7 +236,16 @@ impl Disk {
     /// Marks all files as synced. Call it before changing files outside of the FUSE layer.
     pub fn settle(&self) {
         #[cfg(target_os = "linux")]
-        lock_mutex(&self.content).mark_all_synced();
+        {
+            self.evict_failed_pages();
+            lock_mutex(&self.content).mark_all_synced();
+        }
+    }
+
+    /// Call this when the directory was emptied, and no process uses the disk.
+    pub(crate) fn forget_files(&self) {
+        #[cfg(target_os = "linux")]
+        drop(std::mem::take(&mut *lock_mutex(&self.content)));
     }
 
     /// Restores every file to its last synced content. No process may be using the disk.
@@ -253,7 +279,7 @@ impl Disk {
         *lock_mutex(&self.boot_id) = std::fs::read_to_string("/proc/sys/kernel/random/uuid").ok();
     }
 
-    /// From now on, reports the calls of `node` to `table`, and logs its directory operations.
+    /// From now on, reports the calls of `node` to `table`.
     pub(crate) fn observe(&self, node: &NodeId, table: &Arc<points::FilePoints>) {
         self.observer.attach(node, table);
     }
@@ -263,11 +289,22 @@ impl Disk {
     #[doc(hidden)]
     pub fn note_kill(&self) {
         self.observer.release_killed();
+        self.kills.send_replace(());
     }
 
     #[cfg(target_os = "linux")]
     pub(super) fn update_counters(&self, update: impl FnOnce(&mut DiskCounters)) {
         update(&mut lock_mutex(&self.tally));
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+impl Disk {
+    /// Does nothing, since only Linux has disk faults.
+    pub const fn end_first_start(&self) {}
+
+    pub(crate) const fn is_first_start_repeatable(&self) -> bool {
+        false
     }
 }
 

@@ -68,16 +68,13 @@ impl PassThrough {
         Ok(created)
     }
 
-    /// Logs a directory operation, if a fault may undo it. `describe` gets the call with its paths.
+    /// Logs a directory operation, so that a power failure can undo it. `describe` gets the call with its paths.
     fn log_operation(
         &self,
         call: &str,
         names: &[&DirectoryName],
         describe: impl FnOnce(String) -> DirectoryOperation,
     ) {
-        if !self.disk.observer.is_attached() {
-            return;
-        }
         let operands: Vec<_> = names
             .iter()
             .map(|(parent, name)| (INodeNo(*parent), Some(&**name)))
@@ -107,10 +104,10 @@ impl PassThrough {
         );
     }
 
-    /// Saves an entry that is about to be removed, if a fault may undo that.
+    /// Saves an entry that is about to be removed.
     fn save_entry(&self, name: &DirectoryName, path: &Path) -> Option<RemovedEntry> {
         let inode = lock_mutex(&self.disk.content).tree.find_inode(name);
-        RemovedEntry::save(inode.filter(|_| self.disk.observer.is_attached())?, path)
+        RemovedEntry::save(inode?, path)
     }
 
     pub(super) fn create_and_open(
@@ -222,7 +219,7 @@ impl PassThrough {
         parent: INodeNo,
         name: &OsStr,
     ) -> io::Result<FileAttr> {
-        self.disk.fail_if_injected(DiskCall::Write, true)?;
+        self.disk.fail_if_injected(DiskCall::Write, false)?;
         let (_, to) = self.resolve_entry(parent, name)?;
         let is_held = lock_mutex(&self.session).held.contains_key(&inode.0);
         // An unnamed file is reached through `/proc/self/fd`, a link that must be followed.

@@ -22,6 +22,7 @@ use super::attributes::{AttributeChanges, file_attributes};
 use super::directory_log::SyncScope;
 use super::points::FileCall;
 use super::session::PassThrough;
+use super::syncs::SyncRequest;
 use crate::lock_mutex;
 
 /// How long the kernel may cache file attributes. Caching is safe because every change to a file
@@ -64,6 +65,20 @@ fn reply_xattr(value: io::Result<(usize, Vec<u8>)>, size: u32, reply: ReplyXattr
         Ok((length, _)) if size == 0 => reply.size(length as u32),
         Ok((_, value)) => reply.data(&value),
         Err(e) => reply.error(Errno::from(e)),
+    }
+}
+
+impl PassThrough {
+    fn sync_and_reply(&self, thread: u32, scope: SyncScope, sync: SyncRequest, reply: ReplyEmpty) {
+        match self.perform_sync(thread, scope, || self.disk.begin_sync(&sync)) {
+            // Reply from a task, so that a slow fsync does not block other requests.
+            Ok(Some(delay)) => {
+                let synced = self.disk.sync_after(sync, delay);
+                self.runtime
+                    .spawn(async move { reply_empty(synced.await, reply) });
+            }
+            result => reply_empty(result.map(drop), reply),
+        }
     }
 }
 
@@ -308,19 +323,22 @@ impl Filesystem for PassThrough {
         offset: u64,
         data: &[u8],
         write_flags: WriteFlags,
-        _flags: OpenFlags,
+        flags: OpenFlags,
         _owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let clears_set_id = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        let write = || self.write_range(fh, offset, data, clears_set_id);
+        let write = || self.write_range(fh, offset, data, write_flags);
         // Pages of a memory-mapped file were changed earlier, and survive a crash of the process.
-        let written = match write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            true => write(),
-            false => self.perform(request.pid(), (FileCall::Write, &[(ino, None)]), write),
+        let written = if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            write()
+        } else {
+            // `O_SYNC` includes the bit of `O_DSYNC`.
+            let is_synchronous = flags.0 & nix::libc::O_DSYNC != 0;
+            let bytes = offset..offset.saturating_add(data.len() as u64);
+            self.perform_write(request.pid(), (ino, fh), (bytes, is_synchronous), write)
         };
         match written {
-            Ok(()) => reply.written(data.len() as u32),
+            Ok(count) => reply.written(count as u32),
             Err(e) => reply.error(Errno::from(e)),
         }
     }
@@ -351,13 +369,8 @@ impl Filesystem for PassThrough {
             true => SyncScope::FileData(ino.0),
             false => SyncScope::File(ino.0),
         };
-        match self.perform_sync(request.pid(), scope, || self.fsync_file(fh, scope)) {
-            Ok(None) => reply.ok(),
-            // Reply from a task, so that a slow fsync does not block other requests.
-            Ok(Some(delay)) => drop(self.runtime.spawn(async move {
-                tokio::time::sleep(delay).await;
-                reply.ok();
-            })),
+        match self.file_sync_request(request.pid(), fh, scope) {
+            Ok(sync) => self.sync_and_reply(request.pid(), scope, sync, reply),
             Err(e) => reply.error(Errno::from(e)),
         }
     }
@@ -395,10 +408,7 @@ impl Filesystem for PassThrough {
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let scope = SyncScope::Directory(ino.0);
-        reply_empty(
-            self.perform_sync(request.pid(), scope, || self.fsync_directory(scope)),
-            reply,
-        );
+        self.sync_and_reply(request.pid(), scope, SyncRequest::Directory(scope), reply);
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {

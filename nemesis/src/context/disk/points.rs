@@ -48,6 +48,13 @@ impl FileCall {
     }
 }
 
+/// The place of a request among those into which the kernel has split a call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CallPart {
+    pub(super) is_first: bool,
+    pub(super) is_last: bool,
+}
+
 /// A call that waits for its process to be killed. If this is dropped first, the call continues.
 #[derive(Debug)]
 pub(crate) struct HeldCall(SyncSender<Release>);
@@ -67,6 +74,7 @@ enum Release {
 
 #[derive(Debug)]
 struct PreviousCall {
+    name: String,
     pattern: String,
     text: String,
     repetitions: u32,
@@ -102,11 +110,13 @@ impl CallObserver {
         }
     }
 
-    /// Offers the moments before and after a call to the faults, and performs the call in between.
+    /// Offers the moments before and after a call to the faults, and performs one of its requests in
+    /// between.
     pub(super) fn observe<T>(
         &self,
         process: u32,
         (call, paths): (FileCall, Vec<String>),
+        part: CallPart,
         perform: impl FnOnce() -> T,
     ) -> Result<T, Killed> {
         let attached = self.table.get();
@@ -118,7 +128,14 @@ impl CallObserver {
         let call = call.name();
         let text = format!("{call}({})", paths.join(", "));
         let pattern = format!("{call}({})", patterns.join(", "));
-        let (name, before) = self.name_point(process, pattern, &text);
+        let (name, before) = if part.is_first {
+            self.name_point(process, pattern, &text)
+        } else {
+            let name = lock_mutex(&self.previous)
+                .get(&process)
+                .map(|call| call.name.clone());
+            (name.unwrap_or(pattern), String::new())
+        };
         let mut occurrence = Occurrence {
             site: site.clone(),
             name,
@@ -127,8 +144,13 @@ impl CallObserver {
             paths,
             is_after: false,
         };
-        self.offer(&table, &occurrence)?;
+        if part.is_first {
+            self.offer(&table, &occurrence)?;
+        }
         let result = perform();
+        if !part.is_last {
+            return Ok(result);
+        }
         occurrence.name.insert_str(0, "the end of ");
         (occurrence.text, occurrence.is_after) = (format!("at the end of {text}"), true);
         self.offer(&table, &occurrence).map(|()| result)
@@ -163,6 +185,7 @@ impl CallObserver {
         calls.insert(
             process,
             PreviousCall {
+                name: name.clone(),
                 pattern,
                 text,
                 repetitions,

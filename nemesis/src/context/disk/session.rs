@@ -15,6 +15,7 @@ use rustix::io::Errno;
 use tokio::runtime::Handle as Runtime;
 
 use super::Disk;
+use super::split_writes::WriteCall;
 use super::tree::DirectoryName;
 use crate::lock_mutex;
 
@@ -38,6 +39,8 @@ pub(super) struct FuseSession {
     lookups: HashMap<u64, u64>,
     /// The process of each thread that has made a call.
     pub(super) processes: HashMap<u32, u32>,
+    /// The write call of each thread for which the kernel will send further requests.
+    pub(super) writes: HashMap<u32, WriteCall>,
 }
 
 impl FuseSession {
@@ -77,6 +80,8 @@ pub struct PassThrough {
 impl PassThrough {
     /// Creates the file system for a disk.
     pub fn new(disk: Arc<Disk>, runtime: Runtime) -> Self {
+        disk.note_mount();
+        disk.evict_failed_pages();
         Self {
             disk,
             session: Mutex::default(),
@@ -128,9 +133,11 @@ impl PassThrough {
         let mut content = lock_mutex(&self.disk.content);
         content.tree.remove_name(name);
         if let Some((number, file)) = pinned {
-            // An unlinked file does not survive a power failure, so the undo log need not keep its
-            // old content. The file may have a name that was never looked up, though.
+            // An unlinked file does not survive a power failure, unless that undoes its removal. The
+            // file may have a name that was never looked up, though.
             if file.metadata().is_ok_and(|metadata| metadata.nlink() == 0) {
+                let changes = content.unsynced.take(number);
+                content.names.keep_unsynced_changes(number, changes);
                 content.unsynced.made(number);
             }
             lock_mutex(&self.session)

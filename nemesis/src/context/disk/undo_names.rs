@@ -30,6 +30,7 @@ impl RemovedEntry {
             inode,
             metadata,
             content,
+            unsynced: None,
         })
     }
 

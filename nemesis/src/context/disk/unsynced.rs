@@ -1,28 +1,24 @@
 //! An undo log for writes since each file's last sync.
 //!
 //! For each changed file it keeps the synced length, and the old content of each page (4 KiB)
-//! within that length that was overwritten or truncated.
+//! within that length that was overwritten or truncated. Holes are not copied.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, btree_map};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use rand::RngExt as _;
-use rand_pcg::Pcg64Mcg;
 use serde::Serialize;
 
-use crate::rng::stream;
+use super::extents::{PAGE, data_pages, pages_of, read_up_to};
 
-const PAGE: u64 = 4096;
-/// The unit that a disk writes atomically, in bytes.
-const SECTOR: u64 = 512;
-/// A torn append consists of at most about this many pieces, which bounds the work.
-const PIECES_MAX: u64 = 256;
 /// Maximum size of the undo log, in pages (64 MiB). A file whose change exceeds this limit is
 /// treated as synced.
 const PAGES_MAX: usize = 16 << 10;
+
+type Pages = BTreeMap<u64, Vec<u8>>;
 
 /// The effect of a simulated power failure on one file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -38,41 +34,13 @@ pub struct LostWrites {
 #[derive(Debug)]
 pub(super) struct UnsyncedFile {
     /// The file's length at its last sync, in bytes.
-    length: u64,
+    pub(super) length: u64,
     /// The file's smallest length since then. Everything beyond it was appended.
-    shortest: u64,
+    pub(super) shortest: u64,
     /// Whether `truncate` or `fallocate` may have extended the file, which is atomic.
-    has_grown_at_once: bool,
+    pub(super) has_grown_at_once: bool,
     /// The synced content of each changed page, by page index. The file's last page may be partial.
-    pages: BTreeMap<u64, Vec<u8>>,
-}
-
-/// What a power failure does to the unsynced changes of one file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DataLoss {
-    Nothing,
-    Everything,
-    /// A truncation survives, but no write.
-    Writes,
-    /// The length survives, but no write. Appended data reads as zeros.
-    Data,
-    /// Some overwritten sectors survive, and a prefix of the appended data.
-    Suffix,
-    /// The length survives, and some sectors.
-    Sectors,
-}
-
-impl DataLoss {
-    pub(super) fn draw(has_zeros: bool, rng: &mut Pcg64Mcg) -> Self {
-        match rng.random_range(0..if has_zeros { 10 } else { 7 }) {
-            0 => Self::Nothing,
-            1..=3 => Self::Everything,
-            4 => Self::Writes,
-            5 | 6 => Self::Suffix,
-            7 => Self::Data,
-            _ => Self::Sectors,
-        }
-    }
+    pub(super) pages: Pages,
 }
 
 impl UnsyncedFile {
@@ -87,142 +55,70 @@ impl UnsyncedFile {
     }
 
     /// Restores the synced content.
-    fn restore(&self, file: &File) -> io::Result<()> {
-        // Restoring the length drops appended data; the saved pages restore the rest.
+    pub(super) fn restore(&self, file: &File) -> io::Result<()> {
+        // This drops appended data, also where it replaced a hole; the saved pages restore the rest.
+        file.set_len(self.shortest)?;
         file.set_len(self.length)?;
         let mut pages = self.pages.iter();
         pages.try_for_each(|(page, old)| file.write_all_at(old, page * PAGE))
     }
 
-    /// Undoes some of the changes. Describes what the file lost, if anything.
-    pub(super) fn apply_loss(
-        &self,
-        file: &File,
-        loss: DataLoss,
-        rng: &mut Pcg64Mcg,
-    ) -> io::Result<Option<String>> {
-        let length = file.metadata()?.len();
-        let is_unchanged = self.pages.is_empty() && length == self.length;
-        if loss == DataLoss::Nothing || is_unchanged {
-            return Ok(None);
+    /// Saves the durable content of a page, unless the log has it.
+    fn save_page(&mut self, file: &File, page: u64) -> io::Result<()> {
+        if let btree_map::Entry::Vacant(entry) = self.pages.entry(page) {
+            // An unsaved page beyond `shortest` was a hole, or did not exist.
+            let [intact, size] = [self.shortest, self.length].map(|end| bytes_in_page(page, end));
+            entry
+                .insert(read_up_to(file, page * PAGE, intact)?)
+                .resize(size, 0);
         }
-        if loss == DataLoss::Everything {
-            self.restore(file)?;
-            return Ok(Some(format!(
-                "lost its unsynced changes, and has {} bytes",
-                self.length
-            )));
-        }
-        let unit = if rng.random() { SECTOR } else { PAGE };
-        let kept_length = self.draw_kept_length(loss, length, unit, rng);
-        // One sector can have both overwritten and appended bytes, which then share their fate.
-        let seed = rng.random();
-        let is_lost = |offset: u64| match loss {
-            DataLoss::Suffix
-                if kept_length > self.shortest && offset / unit == self.shortest / unit =>
-            {
-                false
-            }
-            DataLoss::Suffix | DataLoss::Sectors => {
-                stream(seed, &[&(offset / unit).to_string()]).random()
-            }
-            _ => true,
-        };
-        let reverted = self.revert_overwrites(file, unit, is_lost)?;
-        file.set_len(kept_length)?;
-        let zeroed = match loss {
-            DataLoss::Data | DataLoss::Sectors => {
-                zero_pieces(file, (self.shortest, length), unit, is_lost)?
-            }
-            _ => 0,
-        };
-        let damage = [
-            (reverted, "overwritten bytes are as before"),
-            (
-                length.saturating_sub(kept_length),
-                "appended bytes are missing",
-            ),
-            (zeroed, "appended bytes are zeros"),
-        ];
-        let damage = damage.iter().filter(|(bytes, _)| *bytes > 0);
-        let damage: Vec<String> = damage
-            .map(|(bytes, text)| format!("{bytes} {text}"))
+        Ok(())
+    }
+
+    /// Makes the file's length durable, but none of the data that was written. Until their own sync,
+    /// appended pages then read as zeros after a power failure. Returns false if they are more than `room`.
+    fn commit_length(&mut self, file: &File, length: u64, room: usize) -> io::Result<bool> {
+        let appended: Vec<u64> = data_pages(file, self.shortest..length)
+            .take(room + 1)
             .collect();
-        Ok((!damage.is_empty()).then(|| {
-            format!(
-                "is torn, and has {kept_length} bytes: {}",
-                damage.join(", ")
-            )
-        }))
-    }
-
-    /// The length that a torn file keeps of its present `length`.
-    fn draw_kept_length(&self, loss: DataLoss, length: u64, unit: u64, rng: &mut Pcg64Mcg) -> u64 {
-        match loss {
-            DataLoss::Data | DataLoss::Sectors => length,
-            DataLoss::Suffix if self.has_grown_at_once => {
-                if rng.random() {
-                    length
-                } else {
-                    self.shortest
-                }
-            }
-            DataLoss::Suffix => (rng.random_range(self.shortest.min(length)..=length) / unit
-                * unit)
-                .max(self.shortest),
-            _ => self.shortest,
+        if appended.len() > room {
+            return Ok(false);
         }
-    }
-
-    /// Gives lost pieces of the overwritten pages their old content. Returns their size in bytes.
-    fn revert_overwrites(
-        &self,
-        file: &File,
-        unit: u64,
-        is_lost: impl Fn(u64) -> bool,
-    ) -> io::Result<u64> {
-        let mut reverted = 0;
-        for (page, old) in &self.pages {
-            // A truncation has removed the old content beyond `shortest`.
-            let remaining = self.shortest.saturating_sub(page * PAGE).min(PAGE);
-            let old = old.get(..remaining as usize).unwrap_or(old);
-            for (piece, i) in old.chunks(unit as usize).zip(0..) {
-                if is_lost(page * PAGE + i * unit) {
-                    file.write_all_at(piece, page * PAGE + i * unit)?;
-                    reverted += piece.len() as u64;
-                }
-            }
+        self.pages.split_off(&self.shortest.div_ceil(PAGE));
+        if let Some((page, old)) = self.pages.iter_mut().next_back() {
+            old.truncate(bytes_in_page(*page, self.shortest));
+            old.resize(bytes_in_page(*page, length), 0);
         }
-        Ok(reverted)
+        self.length = length;
+        appended
+            .into_iter()
+            .try_for_each(|page| self.save_page(file, page))?;
+        (self.shortest, self.has_grown_at_once) = (length, false);
+        Ok(true)
     }
 }
 
-/// Fills lost pieces of the bytes `from..to` with zeros. Returns their size in bytes.
-fn zero_pieces(
-    file: &File,
-    (from, to): (u64, u64),
-    unit: u64,
-    is_lost: impl Fn(u64) -> bool,
-) -> io::Result<u64> {
-    let unit = unit * (to.saturating_sub(from) / unit).div_ceil(PIECES_MAX).max(1);
-    let (mut start, mut zeroed) = (from, 0);
-    while start < to {
-        let end = (start + 1).next_multiple_of(unit).min(to);
-        if is_lost(start) {
-            for at in (start..end).step_by(PAGE as usize) {
-                file.write_all_at(&[0; PAGE as usize][..PAGE.min(end - at) as usize], at)?;
-            }
-            zeroed += end - start;
-        }
-        start = end;
-    }
-    Ok(zeroed)
+/// How many bytes of a page lie in a file of this length.
+fn bytes_in_page(page: u64, length: u64) -> usize {
+    length.saturating_sub(page * PAGE).min(PAGE) as usize
+}
+
+/// The pages of a file whose write-back has failed. They are readable but clean, so no sync writes them
+/// unless they change again.
+#[derive(Debug, Default)]
+struct FailedPages {
+    /// The durable content of each.
+    pages: Pages,
+    /// The bytes that the failed syncs should have appended.
+    appended: Range<u64>,
 }
 
 /// The undo logs of all files with unsynced changes, by inode number.
 #[derive(Debug, Default)]
 pub struct UnsyncedFiles {
     files: HashMap<u64, UnsyncedFile>,
+    failed: BTreeMap<u64, FailedPages>,
+    /// The number of pages in `files`.
     pages: usize,
 }
 
@@ -230,6 +126,7 @@ impl UnsyncedFiles {
     /// Registers a newly created file. Until it is synced, a power failure leaves it empty.
     pub fn made(&mut self, inode: u64) {
         self.synced(inode);
+        self.failed.remove(&inode);
         self.files.insert(inode, UnsyncedFile::new(0));
     }
 
@@ -238,30 +135,160 @@ impl UnsyncedFiles {
     /// # Errors
     /// Fails if the old content cannot be read.
     pub fn changing(&mut self, inode: u64, file: &File, from: u64, to: u64) -> io::Result<()> {
+        self.save_pages(inode, file, from..to, |bytes| pages_of(&bytes))
+    }
+
+    /// Like [`changing`](Self::changing), for bytes that are about to be cut off or zeroed.
+    pub(super) fn erasing(&mut self, inode: u64, file: &File, bytes: Range<u64>) -> io::Result<()> {
+        self.save_pages(inode, file, bytes, |bytes| data_pages(file, bytes))
+    }
+
+    fn save_pages<P: Iterator<Item = u64>>(
+        &mut self,
+        inode: u64,
+        file: &File,
+        bytes: Range<u64>,
+        select: impl FnOnce(Range<u64>) -> P,
+    ) -> io::Result<()> {
         let changed = match self.files.entry(inode) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(UnsyncedFile::new(file.metadata()?.len())),
         };
-        // Bytes beyond the synced length need no copy: restoring the length removes them.
-        let end = to.min(changed.length);
-        if from >= end {
+        self.pages -= changed.pages.len();
+        if let Some(failed) = self.failed.get_mut(&inode) {
+            for (page, mut old) in take_pages(&mut failed.pages, &bytes) {
+                old.resize(bytes_in_page(page, changed.length), 0);
+                changed.pages.insert(page, old);
+            }
+        }
+        // Bytes beyond the shortest length need no copy: restoring the length removes them.
+        let unsaved = select(bytes.start..bytes.end.min(changed.shortest))
+            .filter(|page| !changed.pages.contains_key(page));
+        let room = PAGES_MAX.saturating_sub(self.pages + changed.pages.len());
+        let unsaved: Vec<u64> = unsaved.take(room + 1).collect();
+        if unsaved.len() > room {
+            // Treating the file as synced is safe: a real disk may also persist writes before an fsync.
+            self.files.remove(&inode);
             return Ok(());
         }
-        for page in from / PAGE..end.div_ceil(PAGE) {
-            // Only the first copy of a page holds its synced content.
-            if changed.pages.contains_key(&page) {
-                continue;
+        let saved = unsaved
+            .into_iter()
+            .try_for_each(|page| changed.save_page(file, page));
+        self.pages += changed.pages.len();
+        saved
+    }
+
+    /// Makes the pages of `bytes` durable, with the length that is needed to read them.
+    pub(super) fn sync_range(
+        &mut self,
+        inode: u64,
+        file: &File,
+        bytes: &Range<u64>,
+    ) -> io::Result<()> {
+        self.keep_length(inode);
+        self.mark_clean(inode, file, bytes).map(drop)
+    }
+
+    /// Notes that the write-back of the pages of `bytes` has failed.
+    pub(super) fn fail_range(
+        &mut self,
+        inode: u64,
+        file: &File,
+        bytes: &Range<u64>,
+    ) -> io::Result<()> {
+        let new = self.mark_clean(inode, file, bytes)?;
+        let held: usize = self.failed.values().map(|failed| failed.pages.len()).sum();
+        // Beyond the limit, the pages reach the disk although the call fails.
+        if !new.pages.is_empty() && held + new.pages.len() <= PAGES_MAX {
+            let failed = self.failed.entry(inode).or_default();
+            failed.pages.extend(new.pages);
+            if failed.appended.end != new.appended.start {
+                failed.appended.start = new.appended.start;
             }
-            let mut old = vec![0; PAGE.min(changed.length - page * PAGE) as usize];
-            file.read_exact_at(&mut old, page * PAGE)?;
-            changed.pages.insert(page, old);
-            self.pages += 1;
-        }
-        // Treating the file as synced is safe: a real disk may also persist writes before an fsync.
-        if self.pages > PAGES_MAX {
-            self.synced(inode);
+            failed.appended.end = new.appended.end;
         }
         Ok(())
+    }
+
+    /// Removes the pages of `bytes` from the log. Returns what is lost if they do not reach the disk.
+    fn mark_clean(
+        &mut self,
+        inode: u64,
+        file: &File,
+        bytes: &Range<u64>,
+    ) -> io::Result<FailedPages> {
+        let Some(mut changed) = self.take(inode) else {
+            return Ok(FailedPages::default());
+        };
+        let (length, shortest, has_grown_at_once) = (
+            file.metadata()?.len(),
+            changed.shortest,
+            changed.has_grown_at_once,
+        );
+        let covered = bytes
+            .end
+            .min(length)
+            .next_multiple_of(PAGE)
+            .max(shortest)
+            .min(length);
+        let durable_length = if has_grown_at_once { length } else { covered };
+        if !changed.commit_length(
+            file,
+            durable_length,
+            PAGES_MAX.saturating_sub(self.pages + changed.pages.len()),
+        )? {
+            return Ok(FailedPages::default());
+        }
+        // The former last page is not dirty if it has failed and was not written again.
+        if self
+            .failed
+            .get(&inode)
+            .is_some_and(|failed| failed.pages.contains_key(&(shortest / PAGE)))
+        {
+            changed.pages.remove(&(shortest / PAGE));
+        }
+        let pages = take_pages(&mut changed.pages, bytes);
+        if !changed.pages.is_empty() || durable_length < length {
+            self.pages += changed.pages.len();
+            self.files.insert(inode, changed);
+        }
+        Ok(FailedPages {
+            pages,
+            appended: if has_grown_at_once { length } else { shortest }..durable_length,
+        })
+    }
+
+    /// Drops the failed pages from the cache, so that the files show what their disk holds. `open` opens
+    /// a file by its inode number. Returns the number of pages of each file.
+    pub(super) fn evict_failed(
+        &mut self,
+        open: impl Fn(u64) -> io::Result<Option<File>>,
+    ) -> io::Result<Vec<(u64, usize)>> {
+        let mut evicted = Vec::new();
+        for (inode, FailedPages { pages, appended }) in std::mem::take(&mut self.failed) {
+            let Some(file) = open(inode)?.filter(|_| !pages.is_empty()) else {
+                continue;
+            };
+            pages
+                .iter()
+                .try_for_each(|(page, old)| file.write_all_at(old, page * PAGE))?;
+            // As on xfs, a failed append leaves zeros only if later data was written behind it.
+            let tail = pages_of(&appended)
+                .rev()
+                .take_while(|page| pages.contains_key(page))
+                .last();
+            if let Some(page) = tail.filter(|_| !self.has_changes(inode))
+                && file.metadata()?.len() == appended.end
+            {
+                file.set_len(appended.start.max(page * PAGE))?;
+            }
+            evicted.push((inode, pages.len()));
+        }
+        Ok(evicted)
+    }
+
+    pub(super) fn changed_inodes(&self) -> Vec<u64> {
+        self.files.keys().copied().collect()
     }
 
     /// Notes that a file's length was set. Call it after [`changing`](Self::changing).
@@ -284,15 +311,29 @@ impl UnsyncedFiles {
 
     /// Drops the undo log of a file that was synced or removed.
     pub fn synced(&mut self, inode: u64) {
-        if let Some(changed) = self.files.remove(&inode) {
-            self.pages -= changed.pages.len();
+        if self.take(inode).is_some() {
+            self.keep_length(inode);
         }
+    }
+
+    /// Notes that a sync has succeeded since the last failed append, whose length may now be durable.
+    fn keep_length(&mut self, inode: u64) {
+        if let Some(failed) = self.failed.get_mut(&inode) {
+            failed.appended = 0..0;
+        }
+    }
+
+    pub(super) fn take(&mut self, inode: u64) -> Option<UnsyncedFile> {
+        self.files
+            .remove(&inode)
+            .inspect(|changed| self.pages -= changed.pages.len())
     }
 
     /// Marks all files as synced.
     pub fn clear(&mut self) {
-        self.files.clear();
-        self.pages = 0;
+        self.changed_inodes()
+            .into_iter()
+            .for_each(|inode| self.synced(inode));
     }
 
     /// Undoes all unsynced changes, and returns what each file lost. `open` opens a file by its
@@ -320,6 +361,18 @@ impl UnsyncedFiles {
         }
         Ok(losses)
     }
+}
+
+/// Removes the pages that `bytes` touch, and returns them.
+fn take_pages(pages: &mut Pages, bytes: &Range<u64>) -> Pages {
+    let taken: Vec<u64> = pages
+        .range(pages_of(bytes))
+        .map(|(page, _)| *page)
+        .collect();
+    taken
+        .iter()
+        .filter_map(|page| pages.remove_entry(page))
+        .collect()
 }
 
 #[cfg(test)]

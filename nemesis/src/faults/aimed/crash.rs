@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -11,7 +12,7 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
-use super::aim_and_strike;
+use super::{aim_and_strike, first_start};
 use crate::context::disk::points::{FileCall, HeldCall};
 use crate::context::disk::{Guarantees, PowerFailure, PowerLosses};
 use crate::context::{FaultContext, Processes, on_each, revive};
@@ -23,6 +24,7 @@ use crate::faults::aim::{NodeSelector, restrict_to_writing_groups};
 use crate::faults::process::{choose_running_nodes, proof_of, refreshed, replaced};
 use crate::faults::split_options;
 use crate::points::{AimSettings, Hit, PointFilter, Site, TrapScope};
+use crate::rng::stream;
 
 /// The time for the crashes during recovery that follow one crash.
 struct RecoveryLimits {
@@ -101,6 +103,8 @@ struct CrashDetail {
     seed: u32,
     /// The points that were struck: the first, and then those during recovery.
     points: Vec<String>,
+    /// If the injection strikes the node's first start: the number of points that this has.
+    first_start_points: Option<usize>,
 }
 
 impl Crash {
@@ -241,6 +245,30 @@ impl AimedFault for Crash {
         }
     }
 
+    fn plan_first_start<'a>(
+        &'a self,
+        injection: &'a Injection,
+        context: &'a FaultContext,
+    ) -> Pending<'a, Result<Vec<Injection>, String>> {
+        Box::pin(async move {
+            let detail: CrashDetail = injection.decode_detail()?;
+            self.observe(context);
+            let mut points =
+                first_start::learn_points(&self.scope(&injection.nodes, &detail.options), context)
+                    .await?;
+            let mut rng = stream(detail.seed.into(), &["first-start"]);
+            points.shuffle(&mut rng);
+            let strike_at = |point: &String| {
+                let mut injection = injection.clone();
+                injection.detail["points"] = json!([point]);
+                injection.detail["seed"] = rng.random::<u32>().into();
+                injection.detail["first_start_points"] = points.len().into();
+                injection
+            };
+            Ok(points.iter().map(strike_at).collect())
+        })
+    }
+
     fn aim<'a>(
         &'a self,
         injection: &'a Injection,
@@ -259,16 +287,20 @@ impl AimedFault for Crash {
                 self.scope(&injection.nodes, &detail.options),
             );
             let recorded = detail.points.first().map(String::as_str);
-            let hit = table
-                .await_point(&scope, recorded, settings)
-                .await
-                .ok_or_else(|| match recorded {
-                    Some(point) => format!("the recorded point did not occur: {point}"),
-                    None => format!(
-                        "no selected file call occurred in the data directory of {}",
-                        injection.nodes.join(",")
-                    ),
-                })?;
+            let (hit, occasion) = match recorded.filter(|_| detail.first_start_points.is_some()) {
+                Some(point) => (
+                    first_start::restart_until(point, &scope, context).await?,
+                    " at its first start,",
+                ),
+                None => (table.await_point(&scope, recorded, settings).await, ""),
+            };
+            let hit = hit.ok_or_else(|| match recorded {
+                Some(point) => format!("the recorded point did not occur: {point}"),
+                None => format!(
+                    "no selected file call occurred in the data directory of {}",
+                    injection.nodes.join(",")
+                ),
+            })?;
             let mut sequence = CrashSequence {
                 fault: *self,
                 injection: refreshed(injection, context),
@@ -288,7 +320,7 @@ impl AimedFault for Crash {
                 "crash"
             };
             sequence.injection.what = format!(
-                "{noun} of {} {}",
+                "{noun} of {}{occasion} {}",
                 injection.nodes.join(","),
                 hit.occurrence.text
             );
@@ -325,7 +357,10 @@ impl CrashSequence {
         }
         let points: Vec<&Json> = self.crashes.iter().map(|crash| &crash["point"]).collect();
         self.injection.detail["points"] = json!(points);
-        let proof = json!({ "point": point, "crashes": self.crashes });
+        let mut proof = json!({ "point": point, "crashes": self.crashes });
+        if let Some(count) = self.detail.first_start_points {
+            proof["first_start_points"] = count.into();
+        }
         (self.injection, InjectionOutcome::Installed(proof))
     }
 

@@ -8,6 +8,7 @@
 //! The evidence of an injection names its `point`, and that of the heal has the `coverage` so far.
 
 pub(super) mod crash;
+mod first_start;
 pub(super) mod lose_reply;
 
 use tribunal_targets::Pending;

@@ -33,6 +33,8 @@ pub trait DiskFault: Send + Sync + 'static {
     const ABOUT: &'static str;
     /// See [`crate::Fault::colour`].
     const COLOUR: &'static str;
+    /// Whether calls are only delayed. Other faults may then strike the node meanwhile.
+    const ONLY_DELAYS: bool = false;
     /// The fault's options besides `nodes`.
     type Options: DeserializeOwned + Send + Sync + 'static;
 
@@ -67,6 +69,7 @@ impl<F: DiskFault> ProcessFault for F {
     const ABOUT: &'static str = F::ABOUT;
     const COLOUR: &'static str = F::COLOUR;
     const NEEDS: Option<FaultRequirement> = Some(FaultRequirement::Disk);
+    const SHARES_NODES: bool = F::ONLY_DELAYS;
     type Options = F::Options;
 
     fn check(options: &Self::Options) -> Result<(), OptionError> {
@@ -89,7 +92,12 @@ impl<F: DiskFault> ProcessFault for F {
     async fn heal(node: AffectedNode) -> Result<Json, String> {
         let disk = node.disk()?;
         disk.change(<F as DiskFault>::heal);
-        let pid = node.revive().await?;
+        // A node that another fault has killed stays down until that one is healed.
+        let pid = if F::ONLY_DELAYS {
+            node.pid()
+        } else {
+            node.revive().await?
+        };
         let affected = disk.since(F::NAME, F::effect);
         Ok(json!({ "tier": TIER, "calls_affected": affected, "rules": disk.rules(), "pid": pid }))
     }

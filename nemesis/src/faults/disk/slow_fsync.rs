@@ -32,6 +32,7 @@ impl DiskFault for SlowFsync {
     const NAME: &'static str = "slow-fsync";
     const ABOUT: &'static str = "delays the fsync calls of nodes";
     const COLOUR: &'static str = "#d2a679";
+    const ONLY_DELAYS: bool = true;
     type Options = Options;
 
     fn check(options: &Options) -> Result<(), OptionError> {

@@ -179,6 +179,8 @@ pub trait ProcessFault: Send + Sync + 'static {
     const NEEDS: Option<FaultRequirement> = None;
     /// See [`Fault::requires`].
     const REQUIRES: Option<Requirement> = None;
+    /// See [`Fault::shares_nodes`].
+    const SHARES_NODES: bool = false;
     /// The default selection of nodes.
     const NODES: NodeSelector = NodeSelector::Random;
     /// The fault's options besides `nodes`.
@@ -259,6 +261,10 @@ impl<F: ProcessFault> Fault for F {
 
     fn needs(&self) -> Option<FaultRequirement> {
         F::NEEDS
+    }
+
+    fn shares_nodes(&self) -> bool {
+        F::SHARES_NODES
     }
 
     fn requires(&self) -> Option<Requirement> {

@@ -1,0 +1,101 @@
+//! Tells what a program creates at its first start from what a setup script prepares for it.
+//!
+//! Setup scripts rarely sync, and a real machine writes their files back long before its first power
+//! failure. A store that creates its own files must sync them. A process counts as setup if it is a
+//! shell, or if it has exited or become another program by the time the node is ready.
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+
+use super::Disk;
+use crate::lock_mutex;
+
+const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"];
+
+/// A process, and the program that it runs.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Writer {
+    pid: u32,
+    program: Option<PathBuf>,
+}
+
+impl Writer {
+    fn of(pid: u32) -> Self {
+        Self {
+            pid,
+            program: std::fs::read_link(format!("/proc/{pid}/exe")).ok(),
+        }
+    }
+
+    fn is_setup(&self) -> bool {
+        let is_shell = |program: &PathBuf| SHELLS.iter().any(|shell| program.ends_with(shell));
+        self.program.as_ref().is_none_or(is_shell) || *self != Self::of(self.pid)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FirstStart {
+    /// Whether the directory was empty when it was first mounted.
+    was_empty: Option<bool>,
+    /// The inodes that each process has changed.
+    writers: HashMap<Writer, HashSet<u64>>,
+    is_over: bool,
+    is_repeatable: bool,
+}
+
+impl Disk {
+    pub(super) fn note_mount(&self) {
+        let is_empty = || {
+            self.root()
+                .read_dir()
+                .is_ok_and(|mut entries| entries.next().is_none())
+        };
+        lock_mutex(&self.first_start)
+            .was_empty
+            .get_or_insert_with(is_empty);
+    }
+
+    /// Notes that a process changes a file or a directory, unless the first start is over.
+    pub(super) fn note_writer(
+        &self,
+        process: impl FnOnce() -> u32,
+        inodes: impl Iterator<Item = u64>,
+    ) {
+        let mut first_start = lock_mutex(&self.first_start);
+        if !first_start.is_over {
+            first_start
+                .writers
+                .entry(Writer::of(process()))
+                .or_default()
+                .extend(inodes);
+        }
+    }
+
+    /// Marks the work of setup scripts as synced. Call it when the node is first ready.
+    pub fn end_first_start(&self) {
+        let mut first_start = lock_mutex(&self.first_start);
+        let (setup, own): (Vec<_>, Vec<_>) = first_start
+            .writers
+            .drain()
+            .partition(|(writer, _)| writer.is_setup());
+        first_start.is_over = true;
+        first_start.is_repeatable =
+            setup.is_empty() && !own.is_empty() && first_start.was_empty == Some(true);
+        if setup.is_empty() {
+            return;
+        }
+        let mut content = lock_mutex(&self.content);
+        content.names.clear();
+        for inode in content.unsynced.changed_inodes() {
+            let has_changed = |(_, inodes): &(Writer, HashSet<u64>)| inodes.contains(&inode);
+            if setup.iter().any(has_changed) || !own.iter().any(has_changed) {
+                content.unsynced.synced(inode);
+            }
+        }
+    }
+
+    /// Whether the node's program has created all of its files, and so can start again without them.
+    pub(crate) fn is_first_start_repeatable(&self) -> bool {
+        lock_mutex(&self.first_start).is_repeatable
+    }
+}
