@@ -15,7 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::pump::ConnectionReset;
-use super::requests::{Protocol, RequestNamer, is_interim_reply};
+use super::requests::{
+    Protocol, RequestNamer, is_client_hello, is_interim_reply, precedes_final_response,
+};
 use crate::lock_mutex;
 use crate::points::{Occurrence, PointTable, Site};
 
@@ -25,6 +27,12 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first bytes of an HTTP/2 connection (RFC 9113, section 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
+/// The number of reads in which a TLS handshake is looked for. Many protocols negotiate it first.
+const HANDSHAKE_READS_MAX: usize = 8;
+const TLS_LIMITATION: &str = "TLS hides the requests, except by their position in a connection; \
+                              turn TLS off, as with PostgreSQL's `sslmode=disable`";
+/// The number of bytes of interim HTTP responses that are kept for one request.
+const INTERIM_BYTES_MAX: usize = 16 << 10;
 const GATEWAY_TIMEOUT: &[u8] =
     b"HTTP/1.1 504 Gateway Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
@@ -99,9 +107,11 @@ pub(crate) enum Speaker {
 
 #[derive(Debug, Default)]
 struct ConversationState {
-    has_begun: bool,
+    client_reads: usize,
     is_http2: bool,
     request: Vec<u8>,
+    /// The interim HTTP responses to `request` so far. The last may be incomplete.
+    interim: Vec<u8>,
     namer: RequestNamer,
     lost: Option<LostReply>,
 }
@@ -130,11 +140,18 @@ impl<'a> Conversation<'a> {
 
     pub(super) fn hear_request(&self, bytes: &[u8]) {
         let mut state = lock_mutex(&self.state);
-        if !state.has_begun && bytes.starts_with(HTTP2_PREFACE) {
+        if state.client_reads == 0 && bytes.starts_with(HTTP2_PREFACE) {
             state.is_http2 = true;
             (self.points.table).mark_unsupported(self.site, "HTTP/2 is not supported");
         }
-        state.has_begun |= !bytes.is_empty();
+        if state.client_reads < HANDSHAKE_READS_MAX && !bytes.is_empty() {
+            state.client_reads += 1;
+            if is_client_hello(bytes) {
+                self.points
+                    .table
+                    .mark_unsupported(self.site, TLS_LIMITATION);
+            }
+        }
         if self.is_observed() && !state.is_http2 {
             let room = REQUEST_BYTES_MAX - state.request.len();
             state.request.extend(bytes.get(..room).unwrap_or(bytes));
@@ -167,14 +184,21 @@ impl<'a> Conversation<'a> {
         may_lose: bool,
     ) -> Option<(oneshot::Receiver<LossOrder>, Vec<u8>)> {
         let mut state = lock_mutex(&self.state);
-        if state.request.is_empty() || is_interim_reply(reply) {
+        if state.request.is_empty() {
+            return None;
+        }
+        let reply = [&std::mem::take(&mut state.interim), reply].concat();
+        if is_interim_reply(&reply) {
+            if reply.starts_with(b"HTTP/1.") && reply.len() < INTERIM_BYTES_MAX {
+                state.interim = reply;
+            }
             return None;
         }
         let request = std::mem::take(&mut state.request);
         let table = &self.points.table;
         let named = state
             .namer
-            .name(&request, reply, |path| table.pattern_of(path));
+            .name(&request, &reply, |path| table.pattern_of(path));
         let named = named.filter(|_| may_lose)?;
         let occurrence = Occurrence {
             site: self.site.clone(),
@@ -222,14 +246,102 @@ impl LostReply {
         let _ = client.shutdown().await;
         if loss == ReplyLoss::Resend {
             sleep(delay).await;
-            let resend = async {
-                let mut connection = TcpStream::connect(server).await?;
-                connection.write_all(&self.request).await?;
-                connection.read(&mut [0]).await
-            };
+            let resend = resend_request(&self.request, server);
             if let Ok(Err(e)) = timeout(RESEND_TIMEOUT, resend).await {
                 tracing::warn!("cannot deliver a request to {server} again: {e}");
             }
+        }
+    }
+}
+
+/// Sends an HTTP request, and waits for its final status. Closing after a `100 Continue` would
+/// reset the connection before the server has read the body.
+async fn resend_request(request: &[u8], server: SocketAddr) -> std::io::Result<()> {
+    let mut connection = TcpStream::connect(server).await?;
+    connection.write_all(request).await?;
+    let mut reply = Vec::new();
+    while reply.len() < INTERIM_BYTES_MAX && precedes_final_response(&reply) {
+        if connection.read_buf(&mut reply).await? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REQUEST: &[u8] = b"PUT /a HTTP/1.1\r\nExpect: 100-continue\r\n\r\n";
+    const INTERIM: &[u8] =
+        b"HTTP/1.1 103 Early Hints\r\nLink: a\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n";
+    const FINAL: &[u8] = b"HTTP/1.1 200 OK\r\n\r\n";
+
+    fn site() -> Site {
+        Site {
+            from: Some("a".into()),
+            node: "b".into(),
+        }
+    }
+
+    #[test]
+    fn tls_is_reported_however_it_is_negotiated() {
+        let hello = &b"\x16\x03\x01\x02\0\x01\0"[..];
+        let postgres = &b"\0\0\0\x08\x04\xd2\x16\x2f"[..];
+        let mysql = [&[32, 0, 0, 1][..], &[0; 32], hello].concat();
+        for (reads, is_tls) in [
+            (vec![hello], true),
+            (vec![postgres, hello], true),
+            (vec![&mysql[..]], true),
+            (vec![&mysql[..36], hello], true),
+            (vec![postgres, b"\0\0\0\x09\0\x03\0\0\0"], false),
+        ] {
+            let (sites, points) = ([site()], ReplyPoints::default());
+            let conversation = Conversation::new(&sites[0], &points);
+            reads
+                .iter()
+                .for_each(|read| conversation.hear_request(read));
+            let reasons = points.table.describe_unsupported(&sites);
+            assert_eq!(
+                reasons.iter().any(|reason| reason.contains("TLS")),
+                is_tls,
+                "{reads:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn interim_responses_in_pieces_do_not_end_a_request() {
+        let (site, points) = (site(), ReplyPoints::default());
+        points.observe();
+        let conversation = Conversation::new(&site, &points);
+        for at in "HTTP/1.".len()..INTERIM.len() {
+            conversation.hear_request(REQUEST);
+            for piece in [&INTERIM[..at], &INTERIM[at..], FINAL] {
+                assert_eq!(lock_mutex(&conversation.state).request, REQUEST, "{at}");
+                conversation.offer_reply(piece, true);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_final_status_completes_a_repeated_request() {
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for last in [FINAL, b""] {
+            let serve = async {
+                let (mut connection, _) = server.accept().await.unwrap();
+                connection
+                    .read_exact(&mut [0; REQUEST.len()])
+                    .await
+                    .unwrap();
+                connection
+                    .write_all(&[INTERIM, last].concat())
+                    .await
+                    .unwrap();
+            };
+            let (result, ()) =
+                tokio::join!(resend_request(REQUEST, server.local_addr().unwrap()), serve);
+            assert_eq!(result.is_ok(), last == FINAL);
         }
     }
 }

@@ -12,6 +12,8 @@ const STATEMENTS_MAX: usize = 1000;
 /// Unknown requests are told apart up to this position, since the first ones are often a handshake.
 const POSITIONS_MAX: u32 = 4;
 const WORD_MAX: usize = 24;
+/// In MariaDB, this id stands for the statement that was prepared last.
+const LAST_STATEMENT: [u8; 4] = [0xFF; 4];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Protocol {
@@ -46,14 +48,36 @@ pub(super) struct RequestNamer {
 /// `CopyInResponse` and `NoticeResponse`, or MySQL's `LOCAL INFILE` request.
 pub(super) fn is_interim_reply(reply: &[u8]) -> bool {
     if reply.starts_with(b"HTTP/1.") {
-        let mut headers = [httparse::EMPTY_HEADER; 32];
-        let mut head = httparse::Response::new(&mut headers);
-        let is_alone = head.parse(reply) == Ok(httparse::Status::Complete(reply.len()));
-        return is_alone && matches!(head.code, Some(100 | 102..=199));
+        return precedes_final_response(reply);
     }
     let tags: Vec<u8> = postgres_messages(reply).map(|(tag, _)| tag).collect();
     let is_notice = !tags.is_empty() && tags.iter().all(|tag| *tag == b'N');
     is_notice || tags.last() == Some(&b'G') || matches!(reply, [_, _, 0, 1, 0xFB, ..])
+}
+
+/// Whether an HTTP server has sent no final status yet, only interim responses or parts of them.
+pub(super) fn precedes_final_response(mut bytes: &[u8]) -> bool {
+    loop {
+        let mut headers = [httparse::EMPTY_HEADER; 32];
+        let mut head = httparse::Response::new(&mut headers);
+        match (head.parse(bytes), head.code) {
+            (Ok(httparse::Status::Complete(length)), Some(100 | 102..=199)) => {
+                bytes = bytes.get(length..).unwrap_or_default();
+            }
+            (Ok(httparse::Status::Partial), None | Some(100 | 102..=199)) => return true,
+            _ => return false,
+        }
+    }
+}
+
+/// Whether a client begins a TLS handshake (RFC 8446, section 5.1). MySQL's `SSLRequest` has no
+/// reply, so it may come in the same read.
+pub(super) fn is_client_hello(bytes: &[u8]) -> bool {
+    let record = match bytes {
+        [32, 0, 0, 1, rest @ ..] => rest.get(32..).unwrap_or_default(),
+        _ => bytes,
+    };
+    matches!(record, [0x16, 3, 0..=4, _, _, 1, ..])
 }
 
 impl RequestNamer {
@@ -192,26 +216,32 @@ impl RequestNamer {
     /// See "Command Phase" in the documentation of MySQL's protocol.
     fn mysql_verb(&mut self, request: &[u8], reply: &[u8]) -> Option<String> {
         let mut rest = request;
-        // Closing a statement has no reply, so it may precede the command.
+        // Closing a statement has no reply, so it may precede the command. MariaDB's clients also
+        // prepare and execute a statement without waiting in between.
         let (command, body) = loop {
             let (&[a, b, c, 0], after) = rest.split_first_chunk()? else {
                 return None;
             };
-            let (packet, after) =
-                after.split_at_checked(u32::from_le_bytes([a, b, c, 0]) as usize)?;
-            match packet.split_first()? {
-                (command, body) if after.is_empty() => break (*command, body),
-                _ => rest = after,
+            // Only the start of a long request is kept.
+            let truncated = (self.protocol == Protocol::Mysql).then_some((after, &[][..]));
+            let length = u32::from_le_bytes([a, b, c, 0]) as usize;
+            let (packet, after) = after.split_at_checked(length).or(truncated)?;
+            let (&command, body) = packet.split_first()?;
+            if let (0x16, Some([1, 0, id @ ..])) = (command, reply.get(3..9)) {
+                self.remember_statement(id, body);
+                self.remember_statement(&LAST_STATEMENT, body);
             }
+            if after.is_empty() {
+                break (command, body);
+            }
+            rest = after;
         };
         // The reply is the second packet of the exchange.
         match (command, reply.get(3)?) {
             (0x03, 1) => Some(sql_verb(body.strip_prefix(&[0, 1]).unwrap_or(body))),
-            (0x16, 1) => {
-                self.remember_statement(reply.get(5..9)?, body);
-                Some("PREPARE".into())
-            }
-            (0x17, 1) => Some(self.verb_of_statement(body.get(..4)?)),
+            (0x16, 1) => Some("PREPARE".into()),
+            // `COM_STMT_EXECUTE`, and MariaDB's `COM_STMT_BULK_EXECUTE`.
+            (0x17 | 0xFA, 1) => Some(self.verb_of_statement(body.get(..4)?)),
             _ => None,
         }
     }
@@ -353,6 +383,20 @@ mod tests {
         );
         let request = [mysql(b"\x19\x04\0\0\0"), mysql(b"\x17\x05\0\0\0")].concat();
         assert_eq!(name(namer, &request, b"\x07\0\0\x01").unwrap(), "UPDATE");
+    }
+
+    #[test]
+    fn a_bulk_execution_has_the_verb_of_its_statement() {
+        let namer = &mut RequestNamer::default();
+        let direct = [mysql(b"\x16INSERT t"), mysql(b"\xfa\xff\xff\xff\xff\x80\0")].concat();
+        assert_eq!(
+            name(namer, &direct, b"\x0c\0\0\x01\0\x05\0\0\0").unwrap(),
+            "INSERT"
+        );
+        let bulk = mysql(b"\xfa\x05\0\0\0\x80\0rows");
+        for kept in [&bulk[..], &bulk[..12]] {
+            assert_eq!(name(namer, kept, b"\x07\0\0\x01").unwrap(), "INSERT");
+        }
     }
 
     #[test]
