@@ -8,13 +8,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options;
-use tribunal_results::options::forms::{As, FileNameFormat};
+use tribunal_results::options::forms::As;
 use tribunal_results::template;
 use tribunal_targets::System;
 
 use super::catalogue::Catalogue;
 use super::document::{Document, expect_mapping};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems, closest_name};
+use super::name::NameFormat;
 use super::naming::{self, PlanNamer};
 use super::plan::Plan;
 use super::{Overrides, compose, environment, expand, resolve};
@@ -139,8 +140,8 @@ fn load_plans(
 #[schemars(title = "Tribunal suite")]
 pub(super) struct SuiteFile {
     /// The name of the suite; by default that of the file.
-    #[serde(default, deserialize_with = "As::<FileNameFormat>::deserialize")]
-    #[schemars(with = "As<FileNameFormat>")]
+    #[serde(default, deserialize_with = "As::<NameFormat>::deserialize")]
+    #[schemars(with = "As<NameFormat>")]
     suite: Option<String>,
     /// A one-line description.
     #[serde(default, rename = "about")]

@@ -25,7 +25,7 @@
 //! | `environment` | `{{env.NAME}}`, and the secrets of stored plans |
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked |
-//! | `naming`, [`seed`] | names, selection and seeds |
+//! | `name`, `naming`, [`seed`] | names, selection and seeds |
 //! | `overrides` | options of the command line that replace those of the suite |
 //! | [`plan`], [`topology`], `liveness` | the fields of a run |
 //! | [`catalogue`] | the names that suites may use |
@@ -47,6 +47,7 @@ pub mod known;
 mod liveness;
 mod load;
 mod locate;
+mod name;
 mod naming;
 mod overrides;
 pub mod plan;

@@ -11,9 +11,7 @@ use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
-use tribunal_results::options::forms::{
-    As, FileNameFormat, IntegerFormat, PositiveDurationFormat, RateFormat,
-};
+use tribunal_results::options::forms::{As, IntegerFormat, PositiveDurationFormat, RateFormat};
 use tribunal_results::options::{HumanDuration, decode};
 use tribunal_results::verdict::EvidenceFloor;
 use tribunal_results::verdict::gates::Gates;
@@ -24,6 +22,7 @@ use tribunal_workloads::custom::CustomOptions;
 
 use super::catalogue::PlanParts;
 use super::liveness::Liveness;
+use super::name::NameFormat;
 use super::size::MemoryFormat;
 use super::topology::Topology;
 use crate::program::clock::nanos;
@@ -41,7 +40,7 @@ pub struct Plan {
     #[serde(skip)]
     pub suite: String,
     /// The name of the run, unique within the suite.
-    #[serde(with = "As::<FileNameFormat>")]
+    #[serde(with = "As::<NameFormat>")]
     pub name: String,
     /// The system under test.
     pub target: TargetPlan,

@@ -369,3 +369,13 @@ fn the_demo_takes_about_twenty_seconds() {
         "one run that holds, one that is found out"
     );
 }
+
+#[test]
+fn a_name_may_be_a_whole_number() {
+    let suite =
+        |name| format!("suite: 7\nruns: [{{name: {name}, target: lock-manager, workload: lock}}]");
+    let plans = plans(&suite("696"));
+    assert_eq!((&*plans[0].suite, &*plans[0].name), ("7", "696"));
+    let error = load_bytes(suite("3.10").as_bytes(), &Overrides::default()).unwrap_err();
+    assert!(error.to_string().contains("put it in quotes"), "{error}");
+}

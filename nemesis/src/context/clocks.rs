@@ -114,12 +114,17 @@ impl Serialize for ClockOffsetRange {
 
 impl<'de> Deserialize<'de> for ClockOffsetRange {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(d)?;
+        let value = serde_json::Value::deserialize(d)?;
+        let text = value.as_str().ok_or_else(|| {
+            D::Error::custom(format!(
+                "must be a duration with a unit, such as 10s, -10s or ±100ms..60s, not {value}"
+            ))
+        })?;
         let (ahead, rest) = match text.trim_start().chars().next() {
             Some('±') => (None, text.trim_start().trim_start_matches('±')),
             Some('-') => (Some(false), &text.trim_start()[1..]),
             Some('+') => (Some(true), &text.trim_start()[1..]),
-            _ => (Some(true), &*text),
+            _ => (Some(true), text),
         };
         let by =
             DurationRange::deserialize(serde::de::value::StrDeserializer::<D::Error>::new(rest))?;

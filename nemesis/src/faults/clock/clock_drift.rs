@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value as Json;
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
@@ -20,7 +22,19 @@ pub struct ClockDrift;
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The time gained or lost per second, sampled for each node.
+    #[serde(deserialize_with = "deserialize_rate")]
     rate: ClockOffsetRange,
+}
+
+/// Rejects a bare number, which could mean either the clock's speed or its error.
+fn deserialize_rate<'de, D: Deserializer<'de>>(d: D) -> Result<ClockOffsetRange, D::Error> {
+    match Json::deserialize(d)? {
+        text @ Json::String(_) => ClockOffsetRange::deserialize(text).map_err(D::Error::custom),
+        other => Err(D::Error::custom(format!(
+            "must be the duration that a clock gains per second, such as 100ms (10 % fast), \
+             -100ms (10 % slow) or ±10ms..500ms, not {other}"
+        ))),
+    }
 }
 
 impl Default for Options {
@@ -59,5 +73,19 @@ impl ClockFault for ClockDrift {
             ..Skew::default()
         };
         (skew, format!("by {} per second", signed(drift_ppb)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rate_without_a_unit_is_explained() {
+        let error = Options::deserialize(json!({ "rate": 0.1 })).unwrap_err();
+        assert!(error.to_string().contains("100ms (10 % fast)"), "{error}");
+        assert!(Options::deserialize(json!({ "rate": "-100ms" })).is_ok());
     }
 }
