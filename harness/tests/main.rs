@@ -45,6 +45,8 @@ mod databases;
 mod defaults;
 #[cfg(target_os = "linux")]
 mod defects;
+#[cfg(target_os = "linux")]
+mod dependent_nodes;
 #[cfg(feature = "serve")]
 #[path = "../../results/tests/devtools/mod.rs"]
 mod devtools;

@@ -15,7 +15,7 @@ use tribunal_targets::{ClientSpec, Session, find};
 /// What the node does with a request.
 #[derive(Clone, Copy)]
 enum Behaviour {
-    /// Accepts, and says nothing at all: like a proxy before a dead node.
+    /// Accepts, and says nothing at all: like a paused node.
     Mute,
     /// Says hello, then nothing.
     Silent,

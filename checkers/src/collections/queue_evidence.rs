@@ -110,7 +110,7 @@ impl<'a> QueueEvidence<'a> {
                 dequeue.invoked.time,
                 dequeue.completed.map_or(Nanos::MAX, |stamp| stamp.time),
             );
-            // A proxy accepts requests for a dead node, so that they end as indeterminate.
+            // A request for a dead node can end as indeterminate, as across a partition.
             let is_plausible = start <= empty_since && self.outages.calm_since(start) <= end;
             is_plausible.then(|| {
                 end.max(self.disturbances.calm_since(end))

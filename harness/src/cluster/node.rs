@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
+use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::node::service::lifecycle::Lifecycle;
 use tribunal_targets::{NodeSpec, System};
@@ -60,6 +61,7 @@ pub(super) struct ClusterContext {
     #[cfg(target_os = "linux")]
     pub(super) storage: super::container::RunStorage,
     pub(super) events: mpsc::UnboundedSender<NodeEvent>,
+    pub(super) fabric: Option<Arc<Fabric>>,
 }
 
 pub(super) struct ClusterNode {
@@ -153,6 +155,10 @@ impl ClusterNode {
 
     /// Updates the status, and reports a change of state. Does nothing if process `pid` has exited.
     pub(super) fn update_status(&self, pid: u32, update: impl FnOnce(&mut ProcessStatus)) {
+        // Proxies must accept before the node counts as ready, and refuse before it counts as dead.
+        if let Some(fabric) = &self.context.fabric {
+            fabric.probe_listener(self.id());
+        }
         self.status.send_if_modified(|status| {
             if status.pid != Some(pid) {
                 return false;

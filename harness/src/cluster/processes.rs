@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::context::HealDebt;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::Disk;
+use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::{FaultRequirement, Pending, Processes};
 use tribunal_results::run::RunDir;
@@ -80,12 +80,13 @@ impl Cluster {
     /// # Errors
     /// If the guard or any node cannot be started. Nodes that were started are stopped again.
     pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
-        Self::start_until(setup, std::future::pending()).await
+        Self::start_until(setup, None, std::future::pending()).await
     }
 
     /// Like [`Self::start`], but starts no more nodes once `interrupted` completes.
     pub(crate) async fn start_until(
         setup: ClusterSetup<'_>,
+        fabric: Option<Arc<Fabric>>,
         interrupted: impl Future<Output = ()>,
     ) -> Result<Arc<Self>, ClusterError> {
         let run = new_run_id(&setup.block, setup.dir.path());
@@ -115,6 +116,7 @@ impl Cluster {
             run,
             block: setup.block.lock(),
             events: setup.events,
+            fabric,
         });
         let disks = match context.needs.contains(&FaultRequirement::Disk) {
             true => can_break_disks(&context.program).await,
@@ -132,13 +134,8 @@ impl Cluster {
                 Some(home) => NodeLocation::in_own_network(home).map_err(prepare)?,
                 None => NodeLocation::on_loopback(&spawner, spec.listen),
             };
-            let node = ClusterNode::new(
-                spec,
-                location,
-                disk,
-                NodeLogFiles::in_directory(&dir),
-                Arc::clone(&context),
-            );
+            let logs = NodeLogFiles::in_directory(&dir);
+            let node = ClusterNode::new(spec, location, disk, logs, Arc::clone(&context));
             nodes.push(Arc::new(node));
         }
         let cluster = Self {
@@ -197,15 +194,7 @@ impl Cluster {
     /// can be started afterwards. Returns the errors; a second call returns none.
     pub async fn stop(&self) -> Vec<String> {
         self.context.phase.send_replace(ClusterPhase::Closed);
-        let mut tasks = JoinSet::new();
-        for node in &self.nodes {
-            let node = Arc::clone(node);
-            tasks.spawn(async move { node.shut_down().await });
-        }
-        let mut problems = Vec::new();
-        for closed in tasks.join_all().await {
-            problems.extend(closed.err());
-        }
+        let mut problems = self.stop_nodes().await;
         self.context.target.close().await;
         problems.extend(self.kill_stragglers().await);
         for node in &self.nodes {

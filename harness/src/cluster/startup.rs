@@ -1,9 +1,11 @@
-//! Starts the nodes of a run in the order of their dependencies, and waits for them.
+//! Starts the nodes of a run in the order of their dependencies, waits for them, and stops them in
+//! reverse order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tribunal_results::NodeId;
@@ -68,6 +70,30 @@ impl Cluster {
             result = all_started => result,
             () = interrupted => Ok(()),
         }
+    }
+
+    /// Stops each node once all nodes that need it have stopped, and returns the errors.
+    pub(super) async fn stop_nodes(&self) -> Vec<String> {
+        // A node holds a receiver of each node that it needs, until it has stopped.
+        let mut earlier: Vec<(&NodeId, watch::Sender<()>)> = Vec::new();
+        let mut stops = Vec::new();
+        for node in &self.nodes {
+            let needed = earlier
+                .iter()
+                .filter(|(other, _)| self.context.target.starts_after(node.id(), other));
+            let needed: Vec<_> = needed.map(|(_, sender)| sender.subscribe()).collect();
+            let dependents = watch::Sender::new(());
+            earlier.push((node.id(), dependents.clone()));
+            let node = Arc::clone(node);
+            stops.push(async move {
+                dependents.closed().await;
+                let result = node.shut_down().await;
+                drop(needed);
+                result
+            });
+        }
+        let results = JoinSet::from_iter(stops).join_all().await;
+        results.into_iter().filter_map(Result::err).collect()
     }
 
     /// How long a node may take to become ready for the first time: the plan's limit `ready`, and

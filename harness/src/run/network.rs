@@ -76,7 +76,8 @@ impl RunNetwork {
             FabricKind::Proxy => {
                 let opening =
                     Fabric::open_as(fabric_options, link_specs(nodes, &block, one_address), seed);
-                run.context.fabric.spawn(opening).await?
+                let following = async { opening.await.inspect(|fabric| fabric.follow_listeners()) };
+                run.context.fabric.spawn(following).await?
             }
             FabricKind::Switch => {
                 let private = run.context.private.clone().map_err(anyhow::Error::msg)?;

@@ -92,7 +92,8 @@ impl RunResources {
             let interrupted = async {
                 unless_stopped(&mut stop, std::future::pending::<()>()).await;
             };
-            let cluster = Cluster::start_until(setup, interrupted).await?;
+            let fabric = Some(Arc::clone(&network.fabric));
+            let cluster = Cluster::start_until(setup, fabric, interrupted).await?;
             let bypass = BypassMonitor::start(&cluster);
             let (cluster, _) = &*nodes.insert((cluster, bypass));
             let watched = stalls.watch_nodes(cluster);

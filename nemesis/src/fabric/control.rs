@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tribunal_results::NodeId;
@@ -17,7 +17,8 @@ use super::links::link::{Counters, Link, LinkSetup};
 use super::links::rule::LinkRule;
 use super::links::tap::{LinkTap, TapSetup};
 use super::links::timer::Timer;
-use super::proxy::listener::{ProxyListener, ProxyRoute, SocketOwners};
+use super::proxy::gate::{Gate, NodeGates};
+use super::proxy::listener::{ProxyListener, ProxyRoute, SocketOwners, wait_for_stop};
 use super::{FabricKind, ReplyPoints, switch};
 use crate::lock_mutex;
 use crate::points::Site;
@@ -40,6 +41,10 @@ pub struct LinkSpec {
 /// The owner name under which [`Fabric::set`] stores its rules. Each owner has at most one rule per
 /// link.
 const DEFAULT_OWNER: &str = "";
+
+/// How long to wait for aborted connections. One that takes longer is still connecting to its node,
+/// and notices the abort before it forwards anything.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) type DirectedLink = (NodeId, NodeId);
 
@@ -131,10 +136,7 @@ fn group_by_address(specs: Vec<LinkSpec>) -> Vec<Vec<LinkSpec>> {
 }
 
 /// Binds the address that these links share.
-async fn bind_shared_address(
-    shared: &[LinkSpec],
-    options: &FabricOptions,
-) -> std::io::Result<TcpListener> {
+fn bind_shared_address(shared: &[LinkSpec], options: &FabricOptions) -> std::io::Result<Arc<Gate>> {
     let Some(LinkSpec {
         from, to, listen, ..
     }) = shared.first()
@@ -155,7 +157,7 @@ async fn bind_shared_address(
             message,
         )));
     }
-    TcpListener::bind(listen).await.map_err(with_context)
+    Gate::bind(*listen).map(Arc::new).map_err(with_context)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,6 +179,7 @@ pub struct Fabric {
     pub(super) services: Vec<NodeId>,
     pub(super) stop: watch::Sender<bool>,
     pub(super) servers: Mutex<Vec<JoinHandle<()>>>,
+    pub(super) gates: BTreeMap<NodeId, Arc<NodeGates>>,
     /// The packet switch, if the fabric uses one. If it is `None`, the fabric uses no network
     /// namespaces.
     pub(super) switch: Option<switch::Switch>,
@@ -209,8 +212,10 @@ impl Fabric {
         let mut servers = Vec::new();
         let stop = watch::Sender::new(false);
         let replies: Arc<ReplyPoints> = Arc::default();
+        let gates_of = |spec: &LinkSpec| (spec.to.clone(), Arc::new(NodeGates::new(spec.dial)));
+        let gates: BTreeMap<_, _> = specs.iter().map(gates_of).collect();
         for shared in group_by_address(specs) {
-            let listener = bind_shared_address(&shared, &factory.options).await?;
+            let listener = bind_shared_address(&shared, &factory.options)?;
             let mut proxy = ProxyListener {
                 routes: Vec::new(),
                 owners: factory.options.owners.clone(),
@@ -226,6 +231,8 @@ impl Fabric {
                 };
                 let route = Arc::new(ProxyRoute {
                     to: spec.dial,
+                    gates: Arc::clone(&gates[&spec.to]),
+                    caller_gates: gates.get(&spec.from).cloned(),
                     forward: link(&spec.from, &spec.to),
                     reverse: link(&spec.to, &spec.from),
                     site: Site {
@@ -236,8 +243,9 @@ impl Fabric {
                 });
                 proxy.routes.push((Arc::clone(&spec.from), route));
                 let pair = (spec.from, spec.to);
-                addresses.entry(pair).or_insert(listener.local_addr()?);
+                addresses.entry(pair).or_insert(listener.address);
             }
+            proxy.register_gate(&listener);
             servers.push(tokio::spawn(
                 Arc::new(proxy).accept_connections(listener, stop.subscribe()),
             ));
@@ -250,6 +258,7 @@ impl Fabric {
             services: Vec::new(),
             stop,
             servers: Mutex::new(servers),
+            gates,
             switch: None,
             replies,
         }))
@@ -318,9 +327,49 @@ impl Fabric {
             services: Vec::new(),
             stop: watch::Sender::new(false),
             servers: Mutex::default(),
+            gates: BTreeMap::new(),
             switch: Some(switch),
             replies: Arc::default(),
         }))
+    }
+
+    /// From now on, proxies refuse connections while their node does not listen. All links to a node
+    /// must dial one loopback address. Call this once, on the runtime of the proxies.
+    #[doc(hidden)]
+    pub fn follow_listeners(&self) {
+        for gates in self.gates.values() {
+            let (following, mut stop) = (Arc::clone(gates).follow(), self.stop.subscribe());
+            lock_mutex(&self.servers).push(tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = wait_for_stop(&mut stop) => {}
+                    () = following => {}
+                }
+            }));
+        }
+    }
+
+    /// Makes the proxies of a node that may have started or stopped listening follow it at once.
+    #[doc(hidden)]
+    pub fn probe_listener(&self, node: &str) {
+        if let Some(gates) = self.gates.get(node) {
+            gates.probe();
+        }
+    }
+
+    /// Resets the connections of those `links` on which `owner` has a rule, and discards their
+    /// undelivered bytes.
+    pub(crate) async fn abort_connections(&self, owner: &str, links: &[DirectedLink]) {
+        let links = links.iter().filter_map(|pair| self.links.get(pair));
+        let links = links.filter(|link| link.has_rule_of(owner));
+        let aborts: Vec<_> = links.map(|link| link.abort_connections()).collect();
+        self.notify_switch();
+        let confirmed = async {
+            for abort in &aborts {
+                abort.closed().await;
+            }
+        };
+        let _ = tokio::time::timeout(ABORT_TIMEOUT, confirmed).await;
     }
 
     /// Restarts the random streams of all links from a new seed.
@@ -350,6 +399,12 @@ impl Fabric {
         }
     }
 
+    fn apply_rule_change(&self, from: &str, to: &str) {
+        let ends = [from, to].into_iter().filter_map(|end| self.gates.get(end));
+        ends.for_each(|gates| gates.apply_rules());
+        self.notify_switch();
+    }
+
     /// Sets the rule of the link from `from` to `to`, replacing the previous rule. The rule applies
     /// immediately, also to existing connections. Returns `false` if the link does not exist.
     pub fn set(&self, from: &str, to: &str, rule: LinkRule) -> bool {
@@ -367,7 +422,7 @@ impl Fabric {
             .find_link(from, to)
             .map(|link| link.set_rule(owner, rule))
             .is_some();
-        self.notify_switch();
+        self.apply_rule_change(from, to);
         is_link
     }
 
@@ -382,7 +437,7 @@ impl Fabric {
         if let Some(link) = self.find_link(from, to) {
             link.clear_rule(owner);
         }
-        self.notify_switch();
+        self.apply_rule_change(from, to);
     }
 
     /// Clears every rule.
@@ -390,6 +445,7 @@ impl Fabric {
         for link in self.links.values() {
             link.clear_all_rules();
         }
+        self.gates.values().for_each(|gates| gates.apply_rules());
         self.notify_switch();
     }
 

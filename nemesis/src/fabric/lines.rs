@@ -160,6 +160,7 @@ impl Fabric {
             services: endpoints.iter().filter(is_service).cloned().collect(),
             stop: watch::Sender::new(false),
             servers: std::sync::Mutex::default(),
+            gates: BTreeMap::new(),
             switch: None,
             replies: Arc::default(),
         }))

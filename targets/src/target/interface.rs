@@ -230,7 +230,7 @@ pub trait Target: Send + Sync {
     }
 
     /// Opens a connection, with a handshake that the node itself answers: a proxy accepts
-    /// connections even for a dead node.
+    /// connections even across a partition.
     ///
     /// # Errors
     /// The connection or the handshake failed. No operation has been sent.

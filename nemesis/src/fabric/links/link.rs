@@ -39,6 +39,8 @@ pub(crate) struct LinkSetup {
 pub(crate) struct Link {
     pub(crate) setup: LinkSetup,
     rule: watch::Sender<LinkRule>,
+    /// Signals once that the current connections must be reset, and is then replaced.
+    abort: Mutex<watch::Sender<()>>,
     imposed: Mutex<BTreeMap<String, ImposedRule>>,
     randomness: Mutex<LinkRandomness>,
     /// The time until which earlier bytes use up the link's limited bandwidth.
@@ -68,6 +70,7 @@ impl Link {
         };
         Self {
             rule: watch::Sender::new(setup.base),
+            abort: Mutex::default(),
             imposed: Mutex::default(),
             randomness: Mutex::new(randomness),
             busy_until: Mutex::default(),
@@ -139,6 +142,24 @@ impl Link {
     /// Subscribes to changes of the combined rule.
     pub(crate) fn subscribe_to_rule(&self) -> watch::Receiver<LinkRule> {
         self.rule.subscribe()
+    }
+
+    pub(crate) fn has_rule_of(&self, owner: &str) -> bool {
+        lock_mutex(&self.imposed)
+            .get(owner)
+            .is_some_and(|entry| entry.rule.is_some())
+    }
+
+    /// Subscribes to the next abort. Dropping the receiver confirms that forwarding has stopped.
+    pub(crate) fn subscribe_to_abort(&self) -> watch::Receiver<()> {
+        lock_mutex(&self.abort).subscribe()
+    }
+
+    /// Resets the current connections. The returned channel closes once all have confirmed.
+    pub(crate) fn abort_connections(&self) -> watch::Sender<()> {
+        let abort = std::mem::take(&mut *lock_mutex(&self.abort));
+        abort.send_replace(());
+        abort
     }
 
     pub(crate) fn counters(&self) -> Counters {

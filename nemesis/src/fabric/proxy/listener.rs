@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
 
+use super::gate::{Gate, NodeGates};
 use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
 use super::pump::{CHUNK_BYTES, ConnectionReset, Pump};
 use super::replies::{Conversation, ReplyPoints, Speaker};
@@ -43,10 +44,21 @@ pub(crate) struct ProxyListener {
 }
 
 impl ProxyListener {
+    /// Adds this proxy's gate to those of the node to which all its routes lead.
+    pub(crate) fn register_gate(&self, gate: &Arc<Gate>) {
+        let links = self
+            .routes
+            .iter()
+            .flat_map(|(_, route)| [&route.forward, &route.reverse]);
+        if let Some((_, route)) = self.routes.first() {
+            route.gates.add(gate, links.cloned().collect());
+        }
+    }
+
     /// Accepts connections until `stop` is set, then aborts them and waits for their tasks.
     pub(crate) async fn accept_connections(
         self: Arc<Self>,
-        listener: TcpListener,
+        listener: Arc<Gate>,
         mut stop: watch::Receiver<bool>,
     ) {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -114,7 +126,7 @@ impl ProxyListener {
 }
 
 /// Waits until the fabric is closed or dropped.
-async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
+pub(crate) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     // An error means that the fabric was dropped.
     let _ = stop.wait_for(|stopped| *stopped).await;
 }
@@ -129,6 +141,9 @@ pub(crate) struct ProxyRoute {
     pub(crate) forward: Arc<Link>,
     /// The link for bytes from the accepting side back to the connecting side.
     pub(crate) reverse: Arc<Link>,
+    pub(crate) gates: Arc<NodeGates>,
+    /// The gates of the connecting side, if it is a node.
+    pub(crate) caller_gates: Option<Arc<NodeGates>>,
     pub(crate) site: Site,
     pub(crate) replies: Arc<ReplyPoints>,
 }
@@ -137,6 +152,14 @@ impl ProxyRoute {
     /// Forwards one connection until it closes. Resets both ends on an error, or if a rule demands
     /// it.
     pub(crate) async fn serve_connection(&self, client: TcpStream) {
+        // A node that has just begun to listen may ask its peer to call back.
+        if let Some(caller) = self
+            .caller_gates
+            .as_ref()
+            .filter(|gates| gates.is_refusing())
+        {
+            caller.probe();
+        }
         let mut sockets = ProxiedSockets {
             client: Some(client),
             node: None,
@@ -148,6 +171,8 @@ impl ProxyRoute {
             self.proxy_connection(&mut sockets).await
         };
         if result.is_err() {
+            // If the node is gone, the client's next attempt must be refused.
+            self.gates.probe();
             sockets.reset_both();
         }
     }
@@ -218,7 +243,8 @@ impl ProxyRoute {
             &self.reverse,
             &self.forward,
             replies,
-        );
+        )
+        .probing_on_close(&self.gates);
         // Each direction ends separately, which preserves half-closes. A reset ends both.
         let ended = tokio::try_join!(
             forward.forward_until_eof(buffered),
@@ -276,12 +302,13 @@ impl ProxyRoute {
     }
 }
 
-/// Waits until the link's rule resets this connection.
+/// Waits until the link's rule resets this connection, or the link's connections are aborted.
 async fn wait_for_reset(link: &Link) {
     let mut rule = link.subscribe_to_rule();
     // If a reset rule is already set, reset the connection when it reaches the rule's age. If one
     // is set later, reset the connection immediately.
     let mut age = rule.borrow_and_update().reset;
+    let mut abort = link.subscribe_to_abort();
     loop {
         let old_enough = async {
             match age {
@@ -290,6 +317,7 @@ async fn wait_for_reset(link: &Link) {
             }
         };
         tokio::select! {
+            _ = abort.changed() => break,
             () = old_enough => break,
             changed = rule.changed() => {
                 if changed.is_err() || rule.borrow_and_update().reset.is_some() {

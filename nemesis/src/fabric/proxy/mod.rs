@@ -1,12 +1,13 @@
 //! A TCP proxy for each directed link, between nodes and from clients to nodes.
 //!
-//! A proxy differs from a real network in two ways. First, it accepts a connection before it knows
-//! whether the node will accept it. An attempt that should be refused therefore succeeds, and is
-//! reset a moment later. Second, the proxy acknowledges the bytes that it holds back. The remaining
-//! end of a half-open connection therefore never times out by retransmission or keepalive.
+//! A proxy differs from a real network in two ways. First, it sees an attempt to connect only by
+//! accepting it. An attempt that a rule blocks therefore succeeds, and then hangs or is reset.
+//! Second, the proxy acknowledges the bytes that it holds back. The remaining end of a half-open
+//! connection therefore never times out by retransmission or keepalive.
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `gate` | refuses connections while the node does not listen |
 //! | `listener` | accepts a connection, identifies the caller, connects to the node |
 //! | `pump` | carries the bytes of one connection in one direction |
 //! | `queue` | buffers delayed bytes, and splits them into lines |
@@ -15,6 +16,7 @@
 //! | `requests` | names the requests of HTTP, Redis, PostgreSQL and MySQL |
 //! | `one_sided` | half-open and slowly closed connections |
 
+pub(super) mod gate;
 pub(crate) mod listener;
 mod one_sided;
 mod pump;

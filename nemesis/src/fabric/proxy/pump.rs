@@ -18,6 +18,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::gate::NodeGates;
 use super::queue::{ChunkContent, ChunkQueue, DelayedChunk, LineFramer, StreamPiece};
 use super::replies::{Conversation, Speaker};
 
@@ -60,6 +61,7 @@ pub(crate) struct Pump<'a> {
     alarm: Alarm,
     /// The connection's requests and replies, and which of them this pump carries.
     conversation: (&'a Conversation<'a>, Speaker),
+    sender_gates: Option<&'a NodeGates>,
 }
 
 impl<'a> Pump<'a> {
@@ -85,7 +87,15 @@ impl<'a> Pump<'a> {
             framer: has_lines.then(LineFramer::default),
             alarm: Alarm::new(&link.setup.timer),
             conversation,
+            sender_gates: None,
         }
+    }
+
+    /// Probes the sending node before its close is forwarded. If it has exited, a client that
+    /// reconnects at once is then refused.
+    pub(super) fn probing_on_close(mut self, gates: &'a NodeGates) -> Self {
+        self.sender_gates = Some(gates);
+        self
     }
 
     /// Forwards `buffered` and then the stream, until the sender's FIN or RST is delivered.
@@ -264,6 +274,9 @@ impl<'a> Pump<'a> {
         content: ChunkContent,
     ) -> Result<(), ConnectionReset> {
         self.is_open = false;
+        if let Some(gates) = self.sender_gates {
+            gates.probe();
+        }
         self.flush_partial_line(rule);
         // The FIN or RST goes to the back of the queue, so it never overtakes data.
         let mut chunk = DelayedChunk::new(content);

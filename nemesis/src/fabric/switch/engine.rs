@@ -38,6 +38,7 @@ const REORDER_DELAY: Duration = Duration::from_millis(10);
 struct LinkTraffic {
     link: Arc<Link>,
     changes: watch::Receiver<LinkRule>,
+    abort: watch::Receiver<()>,
     rule: LinkRule,
     queued_bytes: usize,
     /// The delivery time of the most recently queued packet, not counting packets that are delayed
@@ -51,6 +52,7 @@ impl LinkTraffic {
         let changes = link.subscribe_to_rule();
         let rule = *changes.borrow();
         Self {
+            abort: link.subscribe_to_abort(),
             link,
             changes,
             rule,
@@ -470,7 +472,23 @@ impl SwitchEngine {
     fn refresh_all_rules(&mut self) {
         let ports = 0..self.tuns.len();
         for from in ports.clone() {
-            ports.clone().for_each(|to| self.refresh_rule((from, to)));
+            for to in ports.clone() {
+                self.apply_abort((from, to));
+                self.refresh_rule((from, to));
+            }
+        }
+    }
+
+    /// Resets the link's connections if they were aborted.
+    fn apply_abort(&mut self, ports: PortPair) {
+        if let Some(traffic) = self.traffic[ports.0][ports.1].as_mut()
+            && traffic.abort.has_changed().unwrap_or(true)
+        {
+            let next = traffic.link.subscribe_to_abort();
+            let _confirmation = std::mem::replace(&mut traffic.abort, next);
+            for connection in self.flows.connections_between(ports.0, ports.1) {
+                self.reset_connection(ports, connection);
+            }
         }
     }
 

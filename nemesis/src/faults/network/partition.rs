@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::Pending;
@@ -64,6 +64,18 @@ struct Options {
     services: bool,
     /// Which direction of the smaller side's traffic is cut.
     direction: Option<Direction>,
+    connections: CutConnections,
+}
+
+/// What healing does to the connections across a partition.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum CutConnections {
+    /// They deliver the blocked data.
+    #[default]
+    Keep,
+    /// They are reset and lose the blocked data, as if they had timed out.
+    Reset,
 }
 
 impl Options {
@@ -88,12 +100,19 @@ impl Options {
             cut.links = extend_to_services(&cut.links, self.clients, context.fabric.services());
         }
         let is_affected = |node: &&_| cut.links.iter().any(|(a, b)| a == *node || b == *node);
+        let (ending, detail) = match self.connections {
+            CutConnections::Keep => ("", Json::Null),
+            CutConnections::Reset => (
+                ", then reset connections",
+                json!({ "connections": "reset" }),
+            ),
+        };
         Ok(Injection {
             fault: Partition.name().to_owned(),
             nodes: context.nodes.iter().filter(is_affected).cloned().collect(),
-            what: format!("partition {}", cut.what),
+            what: format!("partition {}{ending}", cut.what),
             links: cut.links.into_iter().collect(),
-            detail: Json::Null,
+            detail,
         })
     }
 }
@@ -104,7 +123,7 @@ impl Fault for Partition {
     }
 
     fn about(&self) -> &'static str {
-        "cuts the links between groups of nodes; healing delivers the blocked traffic"
+        "cuts the links between groups of nodes; healing delivers or drops the blocked traffic"
     }
 
     fn colour(&self) -> &'static str {
@@ -133,6 +152,12 @@ impl Fault for Partition {
         context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
+            if injection.detail["connections"] == "reset" {
+                context
+                    .fabric
+                    .abort_connections(&injection.fault, &injection.links)
+                    .await;
+            }
             heal_links(injection, context, |counters| {
                 counters.bytes_held + counters.attempts_while_cut
             })

@@ -370,3 +370,37 @@ async fn packet_faults_are_skipped_on_proxies() {
     assert!(!fault.works_on(FabricKind::Proxy));
     assert!(fault.works_on(FabricKind::Switch));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_can_end_with_resets_that_lose_the_blocked_data() {
+    for direction in ["both", "out"] {
+        let context = echo_cluster().await;
+        let mut old = dial(&context, "n1", "n2").await;
+        let mut other = dial(&context, "n3", "n2").await;
+        echo(&mut old).await.unwrap();
+        let options =
+            json!({ "between": ["n1", "n2"], "direction": direction, "connections": "reset" });
+        let injection = install_fault("partition", options, &context).await;
+        let mut blocked = [old, dial(&context, "n1", "n2").await];
+        for stream in &mut blocked {
+            stream.write_all(b"x").await.unwrap();
+        }
+        while context.fabric.counters("n1", "n2").bytes_held < 2 {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(counter_total(&heal(&injection, &context).await, "reset"), 2);
+        for stream in &mut blocked {
+            assert_eq!(
+                stream.read_u8().await.unwrap_err().kind(),
+                ErrorKind::ConnectionReset
+            );
+        }
+        assert_eq!(context.fabric.counters("n1", "n2").bytes_forwarded, 1);
+        // Healing again leaves new connections alone.
+        let mut new = dial(&context, "n1", "n2").await;
+        echo(&mut new).await.unwrap();
+        heal(&injection, &context).await;
+        echo(&mut new).await.unwrap();
+        echo(&mut other).await.unwrap();
+    }
+}

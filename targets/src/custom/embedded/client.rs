@@ -27,8 +27,8 @@ impl ScriptClient {
         stream.set_nodelay(true)?;
         let (reader, writer) = stream.into_split();
         let mut lines = LineReader::new(reader);
-        // The proxy accepts connections for a node that is down. The host's greeting shows that the
-        // node is up, so that no operation becomes indeterminate for nothing.
+        // A connection to a paused or partitioned node succeeds, too. The host's greeting shows that
+        // the node answers, so that no operation becomes indeterminate for nothing.
         match lines.next().await? {
             NextLine::Whole(_) => Ok(Self {
                 lines,

@@ -31,7 +31,7 @@ struct HttpClient {
     learned_types: events::LearnedTypes,
 }
 
-/// Connects to a node. Sends nothing, so a dead node behind a proxy is noticed only by the first
+/// Connects to a node. Sends nothing, so a paused or partitioned node is noticed only by the first
 /// request.
 ///
 /// # Errors

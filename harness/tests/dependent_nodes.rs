@@ -1,0 +1,47 @@
+//! What a node sees of the nodes that it needs.
+
+use crate::common::{Run, text_of};
+
+const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
+
+#[test]
+fn a_needed_node_refuses_only_while_it_is_down_and_stops_last() {
+    let run = Run::new();
+    let (folder, file) = (run.folder().display(), run.folder().join("suite.yaml"));
+    let node = |name| {
+        format!(r#"python3, {TESTS}/dependent_nodes.py, {folder}/log, {name}, "{{{{node.addr}}}}""#)
+    };
+    let (store, api) = (node("store"), node("api"));
+    let suite = format!(
+        r#"
+runs:
+  - name: 696
+    target:
+      type: command
+      options:
+        groups:
+          store: {{ command: [{store}] }}
+          api: {{ command: [{api}, "{{{{store}}}}"], needs: [store] }}
+        client: {{ group: api, adapter: [python3, {TESTS}/half_dead.py, {folder}, sound], operations: [read, write] }}
+    workload: register
+    clients: 1
+    time: 3s
+    evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1 }}
+    nemesis: {{ schedule: [{{ at: 700ms, hold: 700ms, type: kill, nodes: store }}] }}
+"#
+    );
+    std::fs::write(&file, suite).unwrap();
+    let output = run.until_evidence(file.to_str().unwrap(), &[]);
+    assert!(output.status.success(), "{}", text_of(&output));
+    let log = std::fs::read_to_string(run.folder().join("log")).unwrap();
+    let mut events: Vec<&str> = log.lines().collect();
+    events.dedup();
+    let expected = [
+        "api connected",
+        "api refused",
+        "api connected",
+        "api stopped",
+        "store stopped",
+    ];
+    assert!(events.starts_with(&expected), "{events:?}");
+}

@@ -1,0 +1,309 @@
+//! Makes the proxies of a node refuse connections while the node does.
+//!
+//! The kernel completes a handshake before the proxy sees it, so a proxy can refuse only by not
+//! listening. It stops only after the node itself has refused a probe; in any doubt, it listens.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use crate::fabric::links::link::Link;
+use crate::lock_mutex;
+
+const BACKLOG: i32 = 1024;
+/// The pauses between probes. They matter only if no exit, readiness or traffic reveals a change.
+const INTERVAL_WHILE_LISTENING: Duration = Duration::from_millis(50);
+const INTERVAL_WHILE_REFUSING: Duration = Duration::from_millis(5);
+
+/// A listening socket that can stop listening without giving up its address.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    socket: Socket,
+    pub(crate) address: SocketAddr,
+    is_open: watch::Sender<bool>,
+}
+
+impl Gate {
+    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
+        let socket = new_socket(address)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())?;
+        if address.port() == 0 {
+            // A socket that stops listening keeps its port only if it has asked for that port.
+            let chosen = socket.local_addr()?.as_socket();
+            return Self::bind(chosen.ok_or(io::ErrorKind::AddrNotAvailable)?);
+        }
+        socket.listen(BACKLOG)?;
+        let is_open = watch::Sender::new(true);
+        Ok(Self {
+            socket,
+            address,
+            is_open,
+        })
+    }
+
+    fn set_open(&self, is_open: bool) -> io::Result<()> {
+        if *self.is_open.borrow() == is_open {
+            return Ok(());
+        }
+        // Without `SO_REUSEADDR`, no other socket can take the address of a closed gate.
+        self.socket.set_reuse_address(is_open)?;
+        match is_open {
+            true => self.socket.listen(BACKLOG)?,
+            false => self.socket.shutdown(std::net::Shutdown::Read)?,
+        }
+        self.is_open.send_replace(is_open);
+        Ok(())
+    }
+
+    /// Waits for a connection. Only one task may do so at a time.
+    pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let mut is_open = self.is_open.subscribe();
+        loop {
+            // The sender is a field of `self`, so this cannot fail.
+            let _ = is_open.wait_for(|is_open| *is_open).await;
+            match self.socket.accept() {
+                Ok((socket, peer)) => {
+                    socket.set_nonblocking(true)?;
+                    let peer = peer.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+                    return Ok((TcpStream::from_std(socket.into())?, peer));
+                }
+                // The gate has just been closed.
+                Err(e) if e.kind() == io::ErrorKind::InvalidInput => drop(is_open.changed().await),
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                    // Register anew for each wait, because tokio treats a shutdown as permanent.
+                    let descriptor = std::os::fd::AsFd::as_fd(&self.socket);
+                    #[expect(unsafe_code, reason = "a registered descriptor must stay open")]
+                    // SAFETY: the borrow keeps the descriptor open while it is registered.
+                    let registered =
+                        unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?;
+                    registered.readable().await?.retain_ready();
+                }
+                Err(e) => return Err(e),
+            }
+        }
+    }
+}
+
+fn new_socket(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}
+
+/// Whether a local address refuses connections. A listening program does not see the probe: the
+/// last ACK of the handshake is delayed, and an RST is sent first. This takes microseconds, whereas
+/// reading `/proc/net/tcp` takes milliseconds and can skip rows.
+#[cfg(target_os = "linux")]
+fn is_refused(address: SocketAddr) -> bool {
+    let probe = || {
+        let socket = new_socket(address)?;
+        socket.set_tcp_quickack(false)?;
+        socket.set_linger(Some(Duration::ZERO))?;
+        let started = socket.connect(&address.into());
+        // On loopback, the answer arrives during the call.
+        socket.take_error()?.map_or(started, Err)
+    };
+    probe().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// Other systems can neither hide a probe nor suspend a listening socket.
+#[cfg(not(target_os = "linux"))]
+const fn is_refused(_: SocketAddr) -> bool {
+    false
+}
+
+/// The gates of all proxies that lead to one node.
+#[derive(Debug)]
+pub(crate) struct NodeGates {
+    /// The address on which the node itself listens.
+    address: SocketAddr,
+    state: Mutex<GatesState>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct GatesState {
+    is_following: bool,
+    is_refusing: bool,
+    /// Each gate, with the links of its connections. The task that accepts them owns the gate.
+    gates: Vec<(std::sync::Weak<Gate>, Vec<Arc<Link>>)>,
+}
+
+impl GatesState {
+    fn update_gates(&self) {
+        for (gate, links) in &self.gates {
+            // A refusal cannot cross a partition, so the proxy must hold such an attempt.
+            let is_open = !self.is_refusing || links.iter().any(|link| link.current_rule().cut);
+            if let Some(gate) = gate.upgrade()
+                && let Err(e) = gate.set_open(is_open)
+            {
+                tracing::error!(
+                    "the proxy at {} cannot start or stop listening: {e}",
+                    gate.address
+                );
+            }
+        }
+    }
+}
+
+impl NodeGates {
+    pub(crate) fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            state: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub(crate) fn add(&self, gate: &Arc<Gate>, links: Vec<Arc<Link>>) {
+        lock_mutex(&self.state)
+            .gates
+            .push((Arc::downgrade(gate), links));
+    }
+
+    /// Probes the node now, and returns a future that keeps doing so.
+    pub(crate) fn follow(self: Arc<Self>) -> impl Future<Output = ()> {
+        lock_mutex(&self.state).is_following = true;
+        self.probe();
+        async move {
+            loop {
+                let interval = match self.is_refusing() {
+                    true => INTERVAL_WHILE_REFUSING,
+                    false => INTERVAL_WHILE_LISTENING,
+                };
+                if timeout(interval, self.changed.notified()).await.is_err() {
+                    self.probe();
+                }
+            }
+        }
+    }
+
+    pub(super) fn is_refusing(&self) -> bool {
+        lock_mutex(&self.state).is_refusing
+    }
+
+    /// Probes the node, and opens or closes its gates before returning.
+    pub(crate) fn probe(&self) {
+        // Probe under the lock, so that an older answer never replaces a newer one.
+        let mut state = lock_mutex(&self.state);
+        let is_refusing = state.is_following && is_refused(self.address);
+        if std::mem::replace(&mut state.is_refusing, is_refusing) != is_refusing {
+            state.update_gates();
+            self.changed.notify_one();
+        }
+    }
+
+    /// Must be called after the rule of a link from or to the node has changed.
+    pub(crate) fn apply_rules(&self) {
+        lock_mutex(&self.state).update_gates();
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rand::RngExt as _;
+    use tribunal_targets::Router as _;
+
+    use super::*;
+    use crate::fabric::{Fabric, LinkRule, LinkSpec};
+
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    /// The links from `a` and `c` to `b`, and the socket of `b`.
+    async fn open_fabric() -> (Arc<Fabric>, Gate) {
+        let listen = SocketAddr::from(([127, 0, 0, 2], 0));
+        let node = Gate::bind(listen).unwrap();
+        let link = |from: &str| LinkSpec {
+            from: from.into(),
+            to: "b".into(),
+            listen,
+            dial: node.address,
+        };
+        let fabric = Fabric::open(vec![link("a"), link("c")], 1).await.unwrap();
+        fabric.follow_listeners();
+        (fabric, node)
+    }
+
+    #[tokio::test]
+    async fn a_proxy_refuses_exactly_if_its_node_does_and_the_link_is_not_cut() {
+        let (fabric, node) = open_fabric().await;
+        let rng = &mut crate::rng::stream(1, &[]);
+        let (mut is_listening, mut cuts) = (true, [false; 2]);
+        for step in 0..200 {
+            if let side @ 0..2 = rng.random_range(0..3) {
+                let (from, to) = [("a", "b"), ("b", "a")][side];
+                cuts[side] ^= true;
+                match cuts[side] {
+                    true => assert!(fabric.set(from, to, LinkRule::cut())),
+                    false => fabric.clear(from, to),
+                }
+            } else {
+                is_listening ^= true;
+                node.set_open(is_listening).unwrap();
+                fabric.probe_listener("b");
+            }
+            for (from, is_cut) in [("a", cuts.contains(&true)), ("c", false)] {
+                let address = fabric.address(from, "b").unwrap();
+                let connected = TcpStream::connect(address).await;
+                let expected =
+                    (!is_listening && !is_cut).then_some(io::ErrorKind::ConnectionRefused);
+                assert_eq!(
+                    connected.as_ref().err().map(io::Error::kind),
+                    expected,
+                    "step {step}"
+                );
+                assert!(Gate::bind(address).is_err(), "the address stays reserved");
+                if is_listening && !is_cut {
+                    timeout(PATIENCE, node.accept()).await.unwrap().unwrap();
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_is_followed_without_hints_and_sees_no_probe() {
+        let (fabric, node) = open_fabric().await;
+        for is_listening in [false, true] {
+            node.set_open(is_listening).unwrap();
+            let followed = async {
+                while is_refused(fabric.address("a", "b").unwrap()) == is_listening {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
+            timeout(PATIENCE, followed).await.unwrap();
+        }
+        assert_eq!(
+            node.socket.accept().unwrap_err().kind(),
+            io::ErrorKind::WouldBlock
+        );
+    }
+
+    #[tokio::test]
+    async fn a_client_that_sees_its_node_exit_is_refused_at_once() {
+        let (fabric, node) = open_fabric().await;
+        let address = fabric.address("a", "b").unwrap();
+        let client = TcpStream::connect(address).await.unwrap();
+        let accepted = node.accept().await.unwrap();
+        node.set_open(false).unwrap();
+        drop(accepted);
+        client.readable().await.unwrap();
+        assert!(is_refused(address));
+    }
+
+    #[test]
+    fn a_full_backlog_as_of_a_paused_node_is_no_refusal() {
+        let node = Gate::bind(([127, 0, 0, 2], 0).into()).unwrap();
+        node.socket.listen(0).unwrap();
+        let _waiting = std::net::TcpStream::connect(node.address).unwrap();
+        assert!(!is_refused(node.address));
+    }
+}
