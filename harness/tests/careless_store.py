@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""`careless_store.py BUG`: an embedded set, with one record in each three pages. It is correct if BUG is `none`."""
+"""`careless_store.py BUG`: an embedded set, with one record in each three pages. It is correct if BUG is `none`
+or `state-elsewhere`."""
 import json
 import os
 import sys
@@ -7,6 +8,8 @@ import threading
 
 bug, SLOT = sys.argv[1], 3 * 4096
 if not os.path.exists("format"):
+    if bug == "state-elsewhere":
+        os.mkdir("../wal")
     name = "format" if bug == "created-in-place" else "format.new"
     marker = os.open(name, os.O_WRONLY | os.O_CREAT)
     os.write(marker, b"1")

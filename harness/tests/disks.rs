@@ -95,3 +95,9 @@ fn a_write_that_the_kernel_splits_is_one_point() {
         history.contains("write(data) after fsync(data)") && !history.contains("times in a row")
     );
 }
+
+#[test]
+#[ignore = "needs FUSE"]
+fn a_store_with_state_outside_of_its_directory_keeps_its_files() {
+    run_store("", "state-elsewhere", "[crash-point]", 0);
+}

@@ -281,7 +281,7 @@ fn serve_sync_calls(listener: OwnedFd, disk: &Arc<Disk>, runtime: &Handle) {
             continue;
         }
         let written = flush_mapped_files(&call, disk.root());
-        match written.and_then(|()| disk.sync_all()) {
+        match written.and_then(|()| disk.begin_sync_all()) {
             Ok(None) => call.reply_with(Ok(())),
             Ok(Some(delay)) => {
                 let synced = disk.sync_all_after(delay);

@@ -332,11 +332,15 @@ impl ClusterNode {
     /// Such a failure is a legitimate reason for the node to exit.
     fn disk_failed_since(&self, before: DiskCounters) -> bool {
         let current = self.disk_counters();
-        current.refused > before.refused || current.failed > before.failed
+        current.refused > before.refused || current.failed > before.failed || self.is_on_trial()
+    }
+
+    fn is_on_trial(&self) -> bool {
+        self.disk.as_ref().is_ok_and(|disk| disk.is_on_trial())
     }
 
     pub(super) fn is_disk_healthy(&self) -> bool {
         let rules = self.disk.as_ref().map(|disk| disk.rules());
-        rules.is_ok_and(|rules| !rules.full && rules.failing.is_empty())
+        rules.is_ok_and(|rules| !rules.full && rules.failing.is_empty()) && !self.is_on_trial()
     }
 }

@@ -19,7 +19,7 @@ const FIRST_ID: u64 = 1 << 32;
 
 /// Strikes the first start of a single node: at the points that the plan's steps have recorded, and
 /// for about the time `budget` with each of its random crash faults. The node may take
-/// `context.recovery` for each start. It keeps the files that it recovered last.
+/// `context.recovery` for each start. It keeps the files of its last start.
 pub async fn strike_first_start(
     plan: &NemesisPlan,
     context: &FaultContext,
@@ -70,9 +70,11 @@ pub async fn strike_first_start(
             return;
         };
         deadline = Some(Instant::now() + budget);
-        injections = plan_strikes(plan, fault_plan, context, seed)
-            .await
-            .unwrap_or_default();
+        injections = tokio::select! {
+            biased;
+            _ = stop.wait_for(|stopped| *stopped) => return,
+            planned = plan_strikes(plan, fault_plan, context, seed) => planned.unwrap_or_default(),
+        };
     }
 }
 

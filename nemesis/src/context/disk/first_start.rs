@@ -2,34 +2,66 @@
 //!
 //! Setup scripts rarely sync, and a real machine writes their files back long before its first power
 //! failure. A store that creates its own files must sync them. A process counts as setup if it is a
-//! shell, or if it has exited or become another program by the time the node is ready.
+//! shell, or if it has exited, or has become or launched another program, by the time the node is ready.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
+
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 
 use super::Disk;
 use crate::lock_mutex;
 
 const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"];
 
-/// A process, and the program that it runs.
+/// What a process runs. A fork keeps both fields, and an exec changes at least one.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Program {
+    path: PathBuf,
+    stack_address: u64,
+}
+
+impl Program {
+    fn of(pid: u32) -> Option<Self> {
+        Some(Self {
+            path: std::fs::read_link(format!("/proc/{pid}/exe")).ok()?,
+            stack_address: Stat::from_file(format!("/proc/{pid}/stat"))
+                .ok()?
+                .startstack,
+        })
+    }
+}
+
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Writer {
     pid: u32,
-    program: Option<PathBuf>,
+    program: Option<Program>,
 }
 
 impl Writer {
     fn of(pid: u32) -> Self {
         Self {
             pid,
-            program: std::fs::read_link(format!("/proc/{pid}/exe")).ok(),
+            program: Program::of(pid),
         }
     }
 
     fn is_setup(&self) -> bool {
-        let is_shell = |program: &PathBuf| SHELLS.iter().any(|shell| program.ends_with(shell));
-        self.program.as_ref().is_none_or(is_shell) || *self != Self::of(self.pid)
+        let Some(program) = self
+            .program
+            .as_ref()
+            .filter(|_| *self == Self::of(self.pid))
+        else {
+            return true;
+        };
+        let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid))
+            .unwrap_or_default();
+        let mut children = children
+            .split_whitespace()
+            .filter_map(|pid| Program::of(pid.parse().ok()?));
+        SHELLS.iter().any(|shell| program.path.ends_with(shell))
+            || children.any(|child| child != *program)
     }
 }
 

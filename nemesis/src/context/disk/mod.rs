@@ -54,6 +54,7 @@ pub use unsynced::LostWrites;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -146,8 +147,10 @@ pub struct Disk {
     content: Mutex<files::DiskContent>,
     #[cfg(target_os = "linux")]
     first_start: Mutex<first_start::FirstStart>,
-    /// Changes when the processes that use the disk are killed.
-    kills: watch::Sender<()>,
+    /// Whether the processes of the current mount were killed.
+    is_killed: watch::Sender<bool>,
+    /// Whether the node runs without its files on trial, so that its exit is no crash.
+    pub(crate) is_on_trial: AtomicBool,
     users: watch::Sender<usize>,
     observer: points::CallObserver,
     boot_id: Mutex<Option<String>>,
@@ -161,7 +164,8 @@ impl Disk {
             content: Mutex::new(files::DiskContent::default()),
             #[cfg(target_os = "linux")]
             first_start: Mutex::default(),
-            kills: watch::Sender::default(),
+            is_killed: watch::Sender::default(),
+            is_on_trial: AtomicBool::default(),
             root,
             rules: Mutex::default(),
             tally: Mutex::default(),
@@ -242,7 +246,12 @@ impl Disk {
         }
     }
 
-    /// Call this when the directory was emptied, and no process uses the disk.
+    /// Whether a fault is trying out if the node can start again in an empty directory. It need not.
+    pub fn is_on_trial(&self) -> bool {
+        self.is_on_trial.load(Ordering::Relaxed)
+    }
+
+    /// Call this when the directory was replaced, and no process uses the disk.
     pub(crate) fn forget_files(&self) {
         #[cfg(target_os = "linux")]
         drop(std::mem::take(&mut *lock_mutex(&self.content)));
@@ -289,7 +298,7 @@ impl Disk {
     #[doc(hidden)]
     pub fn note_kill(&self) {
         self.observer.release_killed();
-        self.kills.send_replace(());
+        self.is_killed.send_replace(true);
     }
 
     #[cfg(target_os = "linux")]

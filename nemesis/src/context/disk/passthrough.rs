@@ -69,8 +69,14 @@ fn reply_xattr(value: io::Result<(usize, Vec<u8>)>, size: u32, reply: ReplyXattr
 }
 
 impl PassThrough {
-    fn sync_and_reply(&self, thread: u32, scope: SyncScope, sync: SyncRequest, reply: ReplyEmpty) {
-        match self.perform_sync(thread, scope, || self.disk.begin_sync(&sync)) {
+    fn sync_and_reply(
+        &self,
+        (thread, handle): (u32, FileHandle),
+        scope: SyncScope,
+        sync: SyncRequest,
+        reply: ReplyEmpty,
+    ) {
+        match self.perform_sync(thread, scope, || self.begin_sync(handle, &sync)) {
             // Reply from a task, so that a slow fsync does not block other requests.
             Ok(Some(delay)) => {
                 let synced = self.disk.sync_after(sync, delay);
@@ -353,7 +359,9 @@ impl Filesystem for PassThrough {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        lock_mutex(&self.session).open.remove(&fh.0);
+        let mut session = lock_mutex(&self.session);
+        session.open.remove(&fh.0);
+        session.unreported_errors.remove(&fh.0);
         reply.ok();
     }
 
@@ -370,7 +378,7 @@ impl Filesystem for PassThrough {
             false => SyncScope::File(ino.0),
         };
         match self.file_sync_request(request.pid(), fh, scope) {
-            Ok(sync) => self.sync_and_reply(request.pid(), scope, sync, reply),
+            Ok(sync) => self.sync_and_reply((request.pid(), fh), scope, sync, reply),
             Err(e) => reply.error(Errno::from(e)),
         }
     }
@@ -406,9 +414,21 @@ impl Filesystem for PassThrough {
         reply.ok();
     }
 
-    fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsyncdir(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
         let scope = SyncScope::Directory(ino.0);
-        self.sync_and_reply(request.pid(), scope, SyncRequest::Directory(scope), reply);
+        self.sync_and_reply(
+            (request.pid(), fh),
+            scope,
+            SyncRequest::Directory(scope),
+            reply,
+        );
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {

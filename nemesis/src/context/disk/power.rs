@@ -115,7 +115,7 @@ impl DiskContent {
 }
 
 /// Opens a file for writing. Returns `None` if it has no name any more.
-pub(super) fn open_named(root: &Path, tree: &InodeTable, inode: u64) -> io::Result<Option<File>> {
+fn open_named(root: &Path, tree: &InodeTable, inode: u64) -> io::Result<Option<File>> {
     let Some(path) = tree.relative_path(inode) else {
         return Ok(None);
     };
@@ -131,12 +131,12 @@ pub(super) fn open_named(root: &Path, tree: &InodeTable, inode: u64) -> io::Resu
 
 /// Opens a file for writing, even if its mode forbids that.
 fn open_writable(path: &Path) -> io::Result<File> {
-    let open = || OpenOptions::new().read(true).write(true).open(path);
+    let open = || OpenOptions::new().write(true).open(path);
     match open() {
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
             let mode = path.metadata()?.permissions().mode();
             let set = |mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode));
-            set(mode | 0o600)?;
+            set(mode | 0o200)?;
             let opened = open();
             set(mode)?;
             opened

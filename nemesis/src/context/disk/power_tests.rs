@@ -160,8 +160,8 @@ impl Machine {
     }
 
     fn sync(&self, handle: FileHandle, scope: SyncScope) -> io::Result<()> {
-        self.disk
-            .begin_sync(&self.layer.file_sync_request(0, handle, scope)?)
+        self.layer
+            .begin_sync(handle, &self.layer.file_sync_request(0, handle, scope)?)
             .map(drop)
     }
 
@@ -510,7 +510,7 @@ async fn a_slow_sync_makes_nothing_durable_before_it_returns() {
         });
         let synced = machine
             .disk
-            .sync_all_after(machine.disk.sync_all().unwrap().unwrap());
+            .sync_all_after(machine.disk.begin_sync_all().unwrap().unwrap());
         if is_killed {
             machine.disk.note_kill();
         }
@@ -602,4 +602,16 @@ async fn neither_an_undone_removal_nor_a_retried_sync_saves_unsynced_data() {
             "{calls}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_failed_sync_is_reported_once_to_each_open_handle() {
+    let machine = Machine::after("create a; write a 0 1 n");
+    let (handle, scope) = (
+        machine.open("a").unwrap(),
+        SyncScope::File(machine.inode("a").unwrap().0),
+    );
+    machine.call("failsync a").unwrap();
+    assert!(machine.sync(handle, scope).is_err());
+    assert!(machine.sync(handle, scope).is_ok());
 }

@@ -1,6 +1,6 @@
 //! The kernel's file handles and lookup counts while a process and its descendants use a disk.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -33,6 +33,8 @@ pub(super) struct FuseSession {
     /// A snapshot of each directory that is being read, by handle.
     pub(super) lists: HashMap<u64, Arc<Vec<DirectoryEntry>>>,
     last_handle: u64,
+    /// The handles whose next sync must report that one through another handle has failed.
+    pub(super) unreported_errors: HashSet<u64>,
     /// Unlinked files that a process still uses.
     pub(super) held: HashMap<u64, Arc<File>>,
     /// FUSE lookup counts: the kernel may refer to a file while its count is positive.
@@ -80,6 +82,7 @@ pub struct PassThrough {
 impl PassThrough {
     /// Creates the file system for a disk.
     pub fn new(disk: Arc<Disk>, runtime: Runtime) -> Self {
+        disk.is_killed.send_replace(false);
         disk.note_mount();
         disk.evict_failed_pages();
         Self {

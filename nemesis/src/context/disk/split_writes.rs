@@ -14,6 +14,7 @@ use super::extents::{PAGE, read_up_to};
 /// How often, and at which interval, to look whether a thread has begun to wait for its request.
 const BLOCKED_POLLS: u32 = 500;
 const BLOCKED_POLL_INTERVAL: Duration = Duration::from_micros(20);
+const MEMORY_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The write call that a thread is making.
 #[derive(Clone, Debug)]
@@ -69,9 +70,8 @@ fn read_call_length(thread: u32) -> Option<u64> {
     match number {
         libc::SYS_write | libc::SYS_pwrite64 => Some(count),
         libc::SYS_writev | libc::SYS_pwritev | libc::SYS_pwritev2 => {
-            let memory = File::open(format!("/proc/{thread}/mem")).ok()?;
             let size = count.min(libc::UIO_MAXIOV as u64) as usize * size_of::<libc::iovec>();
-            let vectors = read_up_to(&memory, address, size).ok()?;
+            let vectors = read_memory(thread, address, size)?;
             // Each vector is an address and a length.
             let lengths = vectors.as_chunks().0.iter().skip(1).step_by(2);
             Some(
@@ -82,4 +82,15 @@ fn read_call_length(thread: u32) -> Option<u64> {
         }
         _ => None,
     }
+}
+
+/// Reads the memory of a process in another thread. That needs the lock of its mappings, whose holder
+/// may be waiting for this layer to write back a mapped file.
+fn read_memory(thread: u32, address: u64, size: usize) -> Option<Vec<u8>> {
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    let read = move || read_up_to(&File::open(format!("/proc/{thread}/mem"))?, address, size);
+    std::thread::Builder::new()
+        .spawn(move || sender.send(read()))
+        .ok()?;
+    receiver.recv_timeout(MEMORY_TIMEOUT).ok()?.ok()
 }

@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fuser::FileHandle;
 use rustix::io::Errno;
 
 use super::directory_log::SyncScope;
 use super::files::DiskContent;
-use super::power::open_named;
+use super::session::PassThrough;
 use super::{Disk, DiskCall};
 use crate::lock_mutex;
 
@@ -56,12 +57,24 @@ impl DiskContent {
 }
 
 impl Disk {
+    /// Marks all files as synced at once. Returns how long a rule would delay the reply.
+    ///
+    /// # Errors
+    /// Fails if the rules make fsync fail.
+    pub fn sync_all(&self) -> io::Result<Option<Duration>> {
+        let delay = self.begin_sync_all()?;
+        if delay.is_some() {
+            self.complete_sync(&SyncRequest::Everything)?;
+        }
+        Ok(delay)
+    }
+
     /// Syncs all files, as `sync` does. If a rule slows that down, returns the delay instead, which the
     /// caller passes to [`sync_all_after`](Self::sync_all_after).
     ///
     /// # Errors
     /// Fails if the rules make fsync fail.
-    pub fn sync_all(&self) -> io::Result<Option<Duration>> {
+    pub fn begin_sync_all(&self) -> io::Result<Option<Duration>> {
         self.begin_sync(&SyncRequest::Everything)
     }
 
@@ -99,12 +112,12 @@ impl Disk {
         request: SyncRequest,
         delay: Duration,
     ) -> impl Future<Output = io::Result<()>> + use<> {
-        let (disk, mut kills) = (Arc::clone(self), self.kills.subscribe());
+        let (disk, mut is_killed) = (Arc::clone(self), self.is_killed.subscribe());
         async move {
             tokio::select! {
                 biased;
                 // The process cannot exit before its call has returned.
-                _ = kills.changed() => Err(Errno::IO.into()),
+                _ = is_killed.wait_for(|is_killed| *is_killed) => Err(Errno::IO.into()),
                 () = tokio::time::sleep(delay) => disk.complete_sync(&request),
             }
         }
@@ -125,21 +138,48 @@ impl Disk {
         Ok(())
     }
 
-    /// Linux marks pages as clean when their write-back fails, so a retry does not write them.
+    /// Linux marks pages as clean when their write-back fails, so a retry does not write them. A failed
+    /// `sync` is spared, because it cannot report its error.
     fn fail_write_back(&self, request: &SyncRequest) -> io::Result<()> {
-        let DiskContent { unsynced, tree, .. } = &mut *lock_mutex(&self.content);
-        match request {
-            SyncRequest::Directory(_) => Ok(()),
-            SyncRequest::File(scope, file, bytes) => {
-                unsynced.fail_range(scope.inode(), file, &bytes.clone().unwrap_or(0..u64::MAX))
-            }
-            SyncRequest::Everything => {
-                unsynced.changed_inodes().into_iter().try_for_each(|inode| {
-                    open_named(self.root(), tree, inode)?.map_or(Ok(()), |file| {
-                        unsynced.fail_range(inode, &file, &(0..u64::MAX))
-                    })
-                })
-            }
+        let SyncRequest::File(scope, file, bytes) = request else {
+            return Ok(());
+        };
+        lock_mutex(&self.content).unsynced.fail_range(
+            scope.inode(),
+            file,
+            &bytes.clone().unwrap_or(0..u64::MAX),
+        )
+    }
+}
+
+impl PassThrough {
+    /// As [`Disk::begin_sync`], through a handle. Linux reports a failed write-back once to each handle
+    /// that was open at the time, since its data may be among the lost pages.
+    pub(super) fn begin_sync(
+        &self,
+        handle: FileHandle,
+        request: &SyncRequest,
+    ) -> io::Result<Option<Duration>> {
+        let SyncRequest::File(scope, ..) = request else {
+            return self.disk.begin_sync(request);
+        };
+        let was_dirty = lock_mutex(&self.disk.content)
+            .unsynced
+            .has_changes(scope.inode());
+        let result = self.disk.begin_sync(request);
+        let session = &mut *lock_mutex(&self.session);
+        if result.is_err() && was_dirty {
+            let handles = session
+                .open
+                .iter()
+                .filter(|(_, open)| open.number == scope.inode());
+            session
+                .unreported_errors
+                .extend(handles.map(|(handle, _)| *handle));
         }
+        if session.unreported_errors.remove(&handle.0) {
+            return result.and(Err(Errno::IO.into()));
+        }
+        result
     }
 }

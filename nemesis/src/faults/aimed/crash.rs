@@ -92,6 +92,8 @@ struct CrashOptions {
     guarantees: Option<Guarantees>,
     #[serde(skip_serializing_if = "Option::is_none")]
     zeros: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_start: Option<bool>,
 }
 
 /// The `detail` of an injection.
@@ -252,6 +254,9 @@ impl AimedFault for Crash {
     ) -> Pending<'a, Result<Vec<Injection>, String>> {
         Box::pin(async move {
             let detail: CrashDetail = injection.decode_detail()?;
+            if detail.options.first_start == Some(false) {
+                return Ok(Vec::new());
+            }
             self.observe(context);
             let mut points =
                 first_start::learn_points(&self.scope(&injection.nodes, &detail.options), context)
