@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use proc_macro2::{TokenStream, TokenTree};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Block, ImplItem, Item, Signature};
@@ -23,16 +24,7 @@ const LAYERS: [(&str, &[&str]); 6] = [
     ),
 ];
 
-/// The crates whose `src/` is in order: few entries, and folders without circles.
-const IN_ORDER: [&str; 6] = [
-    "harness",
-    "checkers",
-    "targets",
-    "nemesis",
-    "workloads",
-    "results",
-];
-/// Files and folders that may lie directly in the `src/` of these.
+/// Files and folders that may lie directly in the `src/` of a crate.
 const ENTRIES_MAX: usize = 16;
 /// Production lines that a file may have.
 const FILE_LINES_MAX: usize = 600;
@@ -269,7 +261,7 @@ fn the_record_and_the_checkers_touch_nothing_outside() {
 
 #[test]
 fn the_top_of_a_crate_shows_its_structure() {
-    for name in IN_ORDER {
+    for (name, _) in LAYERS {
         let entries = std::fs::read_dir(root().join(name).join("src")).unwrap();
         let count = entries
             .flatten()
@@ -283,9 +275,10 @@ fn the_top_of_a_crate_shows_its_structure() {
 }
 
 #[test]
-fn folders_of_a_crate_import_each_other_in_one_direction() {
-    for name in IN_ORDER {
-        let circle = circle(&imports(&root().join(name).join("src")));
+fn files_and_folders_import_each_other_in_one_direction() {
+    for (name, _) in LAYERS {
+        let src = root().join(name).join("src");
+        let circle = circle(&imports(&src, sources_in(&src)));
         assert!(
             circle.is_none(),
             "{name}/src has a circle of imports: {}",
@@ -294,39 +287,71 @@ fn folders_of_a_crate_import_each_other_in_one_direction() {
     }
 }
 
-/// What each file or folder directly in `src` imports of the others there, and one file that does.
-fn imports(src: &Path) -> BTreeMap<String, BTreeMap<String, PathBuf>> {
-    let mut imports: BTreeMap<String, BTreeMap<String, PathBuf>> = BTreeMap::new();
-    for Source {
-        file, production, ..
-    } in sources_in(src)
-    {
-        let inner = file.strip_prefix(src).unwrap().with_extension("");
-        let from = inner.iter().next().unwrap().to_str().unwrap();
-        if ["lib", "main", "compat"].contains(&from) {
-            continue;
+/// What each file or folder imports of its siblings, at any depth, and one file that does. A module
+/// and its own submodules may use each other, and re-exports are not followed.
+fn imports<'a>(
+    src: &Path,
+    sources: impl Iterator<Item = &'a Source>,
+) -> BTreeMap<String, BTreeMap<String, PathBuf>> {
+    let mut modules: BTreeMap<PathBuf, &Source> = BTreeMap::new();
+    for source in sources {
+        let mut module = source.file.strip_prefix(src).unwrap().with_extension("");
+        if module.ends_with("mod") {
+            module.pop();
         }
-        let code = production.lines();
-        let code: Vec<&str> = code
-            .filter(|line| !line.trim_start().starts_with("//"))
-            .collect();
-        for path in code.join(" ").split("crate::").skip(1) {
-            // `crate::name::…` or `crate::{name, name::…}`; what is deeper is not told apart.
-            let (names, end) = match path.strip_prefix('{') {
-                Some(group) => (group, '}'),
-                None => (path, ':'),
-            };
-            for to in names.split(end).next().unwrap().split(',') {
-                let to = to.trim().split("::").next().unwrap();
-                let is_entry = src.join(to).is_dir() || src.join(format!("{to}.rs")).is_file();
-                if !to.is_empty() && to != from && is_entry {
-                    let of = imports.entry(from.to_owned()).or_default();
-                    of.entry(to.to_owned()).or_insert_with(|| file.clone());
-                }
+        if !matches!(module.to_str(), Some("lib" | "main" | "compat")) {
+            modules.insert(module, source);
+        }
+    }
+    let mut imports: BTreeMap<String, BTreeMap<String, PathBuf>> = BTreeMap::new();
+    for (module, source) in &modules {
+        let is_test = source.file.to_string_lossy().ends_with("tests.rs");
+        for to in named_paths(source.production.parse().unwrap(), module, None) {
+            // Files of tests need only follow the order of the top level.
+            if is_test && to.iter().count() > 1 {
+                continue;
+            }
+            let sibling = module.ancestors().find(|from| from.parent() == to.parent());
+            if let Some(from) = sibling
+                && from != to.as_path()
+                && modules.contains_key(&to)
+            {
+                let used = imports.entry(from.display().to_string()).or_default();
+                used.insert(to.display().to_string(), source.file.clone());
             }
         }
     }
     imports
+}
+
+/// Resolves the `crate::` and `super::` paths in the code of `module`, with all their prefixes.
+/// `outer` is the path before the braces of a `use` group. Reads tokens, so that macros count too.
+fn named_paths(code: TokenStream, module: &Path, outer: Option<&Path>) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    let mut path: Option<PathBuf> = None;
+    let mut follows_colon = false;
+    for token in code {
+        let is_colon = matches!(&token, TokenTree::Punct(mark) if mark.as_char() == ':');
+        if !is_colon && !follows_colon {
+            path = outer.map(Path::to_path_buf);
+        }
+        follows_colon = is_colon;
+        match token {
+            TokenTree::Ident(name) if name == "crate" => path = Some(PathBuf::new()),
+            TokenTree::Ident(name) if name == "super" => {
+                path.get_or_insert_with(|| module.to_path_buf()).pop();
+            }
+            TokenTree::Ident(name) => {
+                path = path.map(|parent| parent.join(name.to_string()));
+                found.extend(path.clone());
+            }
+            TokenTree::Group(group) => {
+                found.extend(named_paths(group.stream(), module, path.as_deref()));
+            }
+            _ => {}
+        }
+    }
+    found
 }
 
 /// A circle among imports, with the files that close it.
@@ -372,6 +397,26 @@ fn a_circle_of_imports_is_named() {
         found,
         "b -> c (file.rs), c -> d (file.rs), d -> b (file.rs)"
     );
+}
+
+#[test]
+fn a_circle_is_found_below_the_top_level() {
+    for (code, is_circle) in [
+        ("use super::super::b::B;", true),
+        ("use crate::{x::{Y, Z}, a::{A, b}};", true),
+        ("fn f() { m!(crate::a::b::B); }", true),
+        ("use super::b; // crate::a::b", false),
+        ("#[cfg(test)] use crate::a::b;", false),
+    ] {
+        let files = [
+            ("src/a/b.rs", "use super::c::C;"),
+            ("src/a/c/mod.rs", "mod d;"),
+            ("src/a/c/d.rs", code),
+        ];
+        let sources = files.map(|(file, text)| Source::parse(file.into(), text.into()));
+        let found = circle(&imports(Path::new("src"), sources.iter()));
+        assert_eq!(found.is_some(), is_circle, "{code}");
+    }
 }
 
 /// A print that fails would panic, and change what a run came to.

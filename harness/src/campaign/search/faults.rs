@@ -7,16 +7,16 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_pcg::Pcg64Mcg;
-use serde_json::json;
 use tribunal_nemesis::schedule::{
     DisruptionBudget, FaultPlan, NemesisPlan, STEPS_MAX, ScheduleStep, StepAction, StepStart,
-    StepTrigger, check,
+    StepTrigger,
 };
 use tribunal_results::options::{DurationRange, HumanDuration};
 use tribunal_results::report::text::instant;
 use tribunal_results::{History, Nanos, NodeId};
 
 use super::behaviour::Behaviours;
+use crate::campaign::selectors::{NODE_SELECTORS, aimed_at_leader, with_node_selector};
 use crate::campaign::shrink::{rotate_nodes, start_time};
 use crate::program::clock::nanos;
 use crate::suite::plan::{Fork, Plan};
@@ -36,18 +36,6 @@ const OVERLAP_PROBABILITY: f64 = 0.3;
 /// Probability that a random tactic injects a fault into each new leader immediately after its
 /// election.
 const ELECTION_PROBABILITY: f64 = 0.3;
-
-type TacticOption = (&'static str, &'static str);
-
-/// Node selectors for faults that specify none. Each selects at most a minority.
-const NODE_SELECTORS: [TacticOption; 4] = [
-    ("nodes", "leader"),
-    ("nodes", "one"),
-    ("shape", "primaries"),
-    ("shape", "one-way"),
-];
-/// The fault options, as name and value, that aim a fault at the leader.
-const LEADER_SELECTORS: [TacticOption; 2] = [("nodes", "leader"), ("shape", "primaries")];
 
 /// Draws a random tactic: a choice of fault types, target nodes, fault durations and pauses. It
 /// uses only fault types that the suite lists.
@@ -108,32 +96,6 @@ fn leader_election_steps(
         act: StepAction::Drawn(fault.clone()),
     };
     nodes.iter().map(step).collect()
-}
-
-/// Returns the fault aimed at the leader, unless it selects its nodes already or cannot be aimed.
-pub(in crate::campaign) fn aimed_at_leader(fault: &FaultPlan) -> Option<FaultPlan> {
-    let mut selectors = LEADER_SELECTORS.into_iter();
-    selectors.find_map(|selector| with_node_selector(fault, selector))
-}
-
-/// Returns the fault with an option added that selects its target nodes. Returns `None` if the
-/// suite already selects nodes for it, or if the fault does not accept the option.
-fn with_node_selector(fault: &FaultPlan, (option, selector): TacticOption) -> Option<FaultPlan> {
-    let mut aimed = fault.clone();
-    let options = aimed.options.as_object_mut()?;
-    if NODE_SELECTORS
-        .iter()
-        .any(|(option, _)| options.contains_key(*option))
-    {
-        return None;
-    }
-    options.insert(option.to_owned(), json!(selector));
-    let plan = NemesisPlan {
-        faults: vec![aimed.clone()],
-        ..NemesisPlan::default()
-    };
-    // Faults take different options, so let the nemesis decide whether this one is valid.
-    check(&plan).is_ok().then_some(aimed)
 }
 
 /// Draws a range of durations whose lower end is log-uniform between the bounds, in seconds.
@@ -359,7 +321,7 @@ mod tests {
     use super::*;
     use rand::SeedableRng as _;
     use serde_json::json;
-    use tribunal_nemesis::schedule::check_step;
+    use tribunal_nemesis::schedule::{check, check_step};
 
     #[test]
     fn tactics_are_valid_and_hit_no_more_than_the_suite_does() {

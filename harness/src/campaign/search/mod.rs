@@ -39,7 +39,6 @@ use crate::suite::plan::{Plan, node_names};
 
 pub use self::behaviour::BehaviourCoverage;
 pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
-pub(super) use self::faults::aimed_at_leader;
 pub(crate) use self::summary::{SearchShard, SearchSummary};
 
 /// The subdirectory of the output directory that holds the suites of the current runs.

@@ -11,7 +11,7 @@ use super::GAP;
 use super::reduce::{start_time, with_steps};
 use super::trials::Candidate;
 use crate::campaign::replay::{ReplayCase, workload_start};
-use crate::campaign::search::aimed_at_leader;
+use crate::campaign::selectors::aimed_at_leader;
 use crate::record;
 use crate::suite::plan::{Plan, node_names};
 

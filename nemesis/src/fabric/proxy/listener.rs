@@ -13,9 +13,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
 
+use super::ConnectionReset;
 use super::gate::{Gate, NodeGates};
 use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
-use super::pump::{CHUNK_BYTES, ConnectionReset, Pump};
+use super::pump::{CHUNK_BYTES, Pump};
 use super::replies::{Conversation, ReplyPoints, Speaker};
 use crate::fabric::links::link::{Link, add_count};
 use crate::points::Site;

@@ -25,3 +25,7 @@ pub(super) mod replies;
 mod requests;
 #[cfg(target_os = "linux")]
 mod splice;
+
+/// Signals that both ends of the connection must be reset.
+#[derive(Debug)]
+pub(crate) struct ConnectionReset;

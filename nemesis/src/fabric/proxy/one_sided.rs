@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::pump::{CHUNK_BYTES, ConnectionReset};
+use super::ConnectionReset;
+use super::pump::CHUNK_BYTES;
 use super::queue::{LineFramer, StreamPiece};
 use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::LinkRule;

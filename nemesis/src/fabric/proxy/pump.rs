@@ -18,6 +18,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::ConnectionReset;
 use super::gate::NodeGates;
 use super::queue::{ChunkContent, ChunkQueue, DelayedChunk, LineFramer, StreamPiece};
 use super::replies::{Conversation, Speaker};
@@ -34,10 +35,6 @@ pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Reading stops at this queue size, so that the sender sees backpressure.
 const QUEUE_BYTES_MAX: usize = 1024 * 1024;
-
-/// Signals that both ends of the connection must be reset.
-#[derive(Debug)]
-pub(crate) struct ConnectionReset;
 
 /// Carries bytes from one socket to another under the rule of their link.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::pump::ConnectionReset;
+use super::ConnectionReset;
 use super::requests::{
     Protocol, RequestNamer, is_client_hello, is_interim_reply, precedes_final_response,
 };
