@@ -14,6 +14,7 @@
 //! | [`import`], [`export`] | histories in the formats of other tools |
 //! | [`options`] | parsing of the options of workloads, targets and faults |
 //! | [`template`] | text with `{{name}}` variables |
+//! | [`text`] | shortened texts for messages |
 //! | [`schema`] | the JSON schemas of the files of a run |
 //! | `report` | HTML, JUnit and Markdown reports (feature `report`) |
 
@@ -33,9 +34,8 @@ pub mod run;
 pub mod schema;
 pub mod statistics;
 pub mod template;
+pub mod text;
 pub mod verdict;
-
-mod text;
 
 pub use history::assumptions::{Assumptions, InitialContent, InitialState};
 pub use history::event::{EventBody, HistoryEvent, Process};

@@ -75,8 +75,5 @@ pub(super) fn clip(text: &str) -> String {
 }
 
 pub(super) fn clip_to(text: &str, length: usize) -> String {
-    match text.char_indices().nth(length) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    tribunal_results::text::clip(text, length).into_owned()
 }

@@ -3,4 +3,5 @@
 pub(crate) mod contradiction;
 pub(crate) mod explain;
 pub(crate) mod facts;
+pub(crate) mod minimize;
 pub(crate) mod tally;

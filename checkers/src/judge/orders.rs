@@ -10,6 +10,7 @@
 //! the history, and no orders are listed.
 
 use rustc_hash::FxHashMap;
+use tribunal_results::text::clip;
 use tribunal_results::verdict::refuted::RefutedOrder;
 use tribunal_results::{Answer, Call, History, Operation, Outcome, Scalar, Verdict};
 
@@ -200,10 +201,7 @@ impl<'a> RefutedOrderSearch<'a> {
 
 fn describe_value(value: Option<&Scalar>) -> String {
     let text = value.map_or_else(|| "nothing".to_owned(), ToString::to_string);
-    match text.char_indices().nth(QUOTED_VALUE_CHARS_MAX) {
-        Some((end, _)) => text.get(..end).unwrap_or_default().to_owned() + "…",
-        None => text,
-    }
+    clip(&text, QUOTED_VALUE_CHARS_MAX).into_owned()
 }
 
 #[cfg(test)]

@@ -8,9 +8,10 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use serde::Deserialize;
 use tribunal_results::report::text::{self, count, duration};
+use tribunal_targets::custom::http::fill::percent_encode;
 
 use super::failures::{self, FailureGroup};
-use super::run_cache::{RunOverview, RunsByTest, percent_encode};
+use super::run_cache::{RunOverview, RunsByTest};
 use super::{PageError, SharedServerState, html_response, run_blocking};
 
 const PAGE_SIZE: usize = 100;

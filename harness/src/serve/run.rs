@@ -10,9 +10,10 @@ use axum::response::{IntoResponse as _, Response};
 use tower_http::services::ServeFile;
 use tribunal_results::report::text::count;
 use tribunal_results::run::RunDir;
+use tribunal_targets::custom::http::fill::percent_encode;
 use walkdir::WalkDir;
 
-use super::run_cache::{RunId, RunOverview, is_plain_name, percent_encode};
+use super::run_cache::{RunId, RunOverview, is_plain_name};
 use super::{PageError, SharedServerState, html_response, run_blocking, trends};
 
 /// Maximum number of files that are listed.

@@ -12,6 +12,7 @@ use tribunal_results::ResultClass;
 use tribunal_results::report::text::{clip, sign};
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::{OutcomeCounts, RecoveryTimes};
+use tribunal_targets::custom::http::fill::percent_encode;
 
 use crate::program::lock;
 use crate::run::leftovers;
@@ -46,20 +47,6 @@ impl RunId {
             percent_encode(&self.name)
         )
     }
-}
-
-/// Percent-encodes everything but unreserved characters (RFC 3986).
-pub(super) fn percent_encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte));
-            }
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
 }
 
 /// The summary of a run that lists, trends and comparisons show.

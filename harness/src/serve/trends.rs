@@ -18,9 +18,10 @@ use tribunal_results::run::RunDir;
 use tribunal_results::statistics::percentile;
 use tribunal_results::statistics::proof::MeasuredRate;
 use tribunal_results::{Nanos, ResultClass};
+use tribunal_targets::custom::http::fill::percent_encode;
 
 use super::chart::{self, Chart};
-use super::run_cache::{RunOverview, percent_encode};
+use super::run_cache::RunOverview;
 use super::{PageError, SharedServerState, html_response, run_blocking};
 use crate::program::lock;
 

@@ -11,6 +11,7 @@ use std::io::Write;
 use serde_json::{Value as Json, json};
 
 use super::{ExportError, ExportFormat, ExportedHistory};
+use crate::text::clip;
 use crate::{Call, FaultSpan, Nanos, Outcome};
 
 pub(super) static FORMAT: ExportFormat = ExportFormat {
@@ -226,10 +227,7 @@ fn write_fault(
 }
 
 fn truncate_text(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(TEXT_CHARS_MAX) {
-        None => Cow::Borrowed(text),
-        Some((end, _)) => Cow::Owned(format!("{}…", text.get(..end).unwrap_or_default())),
-    }
+    clip(text, TEXT_CHARS_MAX)
 }
 
 /// Converts nanoseconds to microseconds. Exact below 2^53 ns (104 days).

@@ -11,7 +11,7 @@ use std::io::BufRead;
 
 use super::input::{CharacterReader, Notation, error_at};
 pub use super::input::{EdnError, TextPosition};
-use crate::text::ENDS_TOKEN;
+use crate::text::tokenizer::ENDS_TOKEN;
 pub(super) use atom::{intern_common_name, parse_common_token};
 use atom::{parse_atom, parse_digits, parse_hex};
 

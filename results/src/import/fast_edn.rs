@@ -8,7 +8,7 @@ use super::fast_event::{DEPTH_MAX, EventFields, ParsedEvent, set_once};
 use super::input::parse_plain_integer;
 use super::value;
 use crate::history::event::EventType;
-use crate::text::ENDS_TOKEN;
+use crate::text::tokenizer::ENDS_TOKEN;
 use crate::{MicroOp, ReadObservation, Scalar};
 
 const EVENT_TAG: &[u8] = b"#jepsen.history.Op";

@@ -11,7 +11,7 @@ use std::io::BufRead;
 
 use super::{FileLocation, ImportError};
 use crate::history::journal::{BoundedLineReader, LineTermination, ReadError};
-use crate::text::ENDS_TOKEN;
+use crate::text::tokenizer::ENDS_TOKEN;
 
 /// The maximum length of a form, in bytes. Events are far shorter.
 pub const FORM_BYTES_MAX: usize = 16 << 20;

@@ -19,7 +19,7 @@ use super::{FileHead, FormatReader, ImportError, ImportFormat, fast_edn};
 use crate::MicroOp;
 use crate::history::event::EventType;
 use crate::operation::FastParse as _;
-use crate::text::FastJsonParser;
+use crate::text::tokenizer::FastJsonParser;
 
 pub(super) static EDN: ImportFormat = ImportFormat {
     name: "jepsen-edn",
@@ -249,7 +249,7 @@ fn parse_json_list(text: &mut FastJsonParser<'_>, depth: u32) -> Option<Vec<EdnF
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::testing::Mutator;
+    use crate::text::tokenizer::testing::Mutator;
 
     const START: TextPosition = TextPosition { line: 1, column: 1 };
 

@@ -7,7 +7,7 @@ use super::{Answer, LockGrant, Operation, OperationKind};
 use crate::Scalar;
 use crate::operation::micro::{MicroOp, ReadObservation, TransactionStep as _, describe_mismatch};
 use crate::operation::table::TableStep;
-use crate::text::FastJsonParser;
+use crate::text::tokenizer::FastJsonParser;
 
 impl Operation {
     /// The argument as the `value` of an `invoke` event; `None` if there is none.

@@ -8,6 +8,8 @@ use serde_json::Value;
 use crate::verdict::{AnswerCounts, Evidence};
 use crate::{Nanos, ResultClass};
 
+pub use crate::text::clip;
+
 earlier_names!(report::text);
 
 /// A count with thousands separators: `12,406`.
@@ -79,14 +81,6 @@ pub fn small_percent(fraction: f64) -> String {
     let digits = (-percent.max(1e-12).log10()).ceil().clamp(0.0, 9.0);
     let digits = digits as usize + 1;
     format!("{percent:.digits$} %")
-}
-
-/// At most `max` characters of a text, with an ellipsis if some were left out.
-pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
-    match text.char_indices().nth(max) {
-        None => Cow::Borrowed(text),
-        Some((end, _)) => Cow::Owned(format!("{}…", text.get(..end).unwrap_or_default())),
-    }
 }
 
 /// Escapes characters that move a terminal's cursor or change the text direction: `\n`, `\u{1b}`.

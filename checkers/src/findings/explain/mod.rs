@@ -170,6 +170,7 @@ pub(crate) fn describe_interval(call: &Call) -> String {
 }
 
 /// Formats the number `n` followed by the noun, which gets a plural `s` unless `n` is 1.
+/// Unlike reports, verdicts write numbers without thousands separators.
 pub(crate) fn pluralize(n: usize, noun: &str) -> String {
     if n == 1 {
         format!("1 {noun}")

@@ -6,6 +6,7 @@
 
 use super::{KeptOrder, Rule};
 use crate::checker::Budget;
+use crate::findings::minimize::remove_chunks;
 use crate::graph::{
     Edge, Graph, JaggedArray, Reachability, RealTimeInterval, add_real_time_edges,
     positions_in_order, set_at,
@@ -88,15 +89,9 @@ impl<'s, 'a> Search<'s, 'a> {
         *steps = (*steps).min(SHRINK_STEPS_MAX);
         let mut size = members.len().div_ceil(2);
         while size > 0 {
-            let mut at = 0;
-            while at < members.len() {
-                let mut fewer = members.clone();
-                fewer.drain(at..(at + size).min(members.len()));
-                match self.is_satisfied(&fewer, steps) {
-                    Some(false) => members = fewer,
-                    _ => at += size,
-                }
-            }
+            remove_chunks(&mut members, size, |fewer| {
+                (self.is_satisfied(&fewer, steps) == Some(false)).then_some(fewer)
+            });
             size /= 2;
         }
         members

@@ -8,6 +8,7 @@ use super::search::{OrderOutcome, OrderQuery, find_order};
 use super::{RequiredOrder, StrongIsolation, StrongIsolationLevel};
 use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain::{self, call_name};
+use crate::findings::minimize::remove_chunks;
 use crate::graph::{Edge, Graph};
 use crate::history::normal::TransactionHistory;
 use crate::transactions::dependencies::{self, DependencySet};
@@ -98,18 +99,14 @@ impl StrongIsolationLevel {
         let mut tried = 0;
         let mut size = kept.len().div_ceil(2).max(1);
         loop {
-            let (mut at, before) = (0, kept.len());
-            while at < kept.len() && tried < TRIED_MAX && *steps > 0 {
-                tried += 1;
-                let mut fewer = kept.clone();
-                fewer.drain(at..(at + size).min(kept.len()));
-                match self.refute_subset(problem, &fewer, steps) {
-                    // The subset still has no valid order. Keep only the transactions of its
-                    // conflict, which may be even fewer.
-                    Some(support) => kept = support,
-                    None => at += size,
+            let before = kept.len();
+            remove_chunks(&mut kept, size, |fewer| {
+                if tried >= TRIED_MAX || *steps == 0 {
+                    return None;
                 }
-            }
+                tried += 1;
+                self.refute_subset(problem, &fewer, steps)
+            });
             // Repeat until a pass removes nothing: one removal can make another possible.
             let is_minimal = size == 1 && kept.len() == before;
             if is_minimal || tried >= TRIED_MAX || *steps == 0 {

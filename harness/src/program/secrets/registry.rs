@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 use tribunal_results::template;
+use tribunal_targets::custom::http::fill::percent_encode;
 
 use super::find::{self, ArgumentScanner};
 use super::{GENERATED_PREFIX, replace_ranges};
@@ -17,12 +18,6 @@ const MIXED_LENGTH_MIN: usize = 6;
 /// A secret that is a plain word or number is masked everywhere if it has at least this length.
 /// Shorter ones, such as `postgres`, also occur in ordinary text.
 const PLAIN_LENGTH_MIN: usize = 12;
-/// What URLs encode: all but the unreserved characters of RFC 3986.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
 
 /// The position of a string in a suite's options.
 pub(super) struct TextPosition<'a> {
@@ -112,7 +107,7 @@ impl SecretRegistry {
         for form in forms.into_iter().chain(secret.lines()) {
             let json = Json::from(form).to_string();
             let json = &json[1..json.len() - 1];
-            let encoded = utf8_percent_encode(form, RESERVED).to_string();
+            let encoded = percent_encode(form);
             self.values.extend([
                 form.to_owned(),
                 json.to_owned(),

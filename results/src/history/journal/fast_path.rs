@@ -12,7 +12,7 @@ use rustc_hash::FxHashSet;
 use crate::history::event::EventType;
 use crate::history::{EventStamp, HistoryBuilder};
 use crate::operation::EventValue;
-use crate::text::FastJsonParser;
+use crate::text::tokenizer::FastJsonParser;
 use crate::{Answer, Operation, OperationKind, Outcome, Reason, Scalar};
 
 /// The maximum number of distinct key and node names that are interned, which bounds memory use.
@@ -330,7 +330,7 @@ fn parse_error_field<'a>(text: &mut FastJsonParser<'a>) -> Option<(&'a str, &'a 
 #[cfg(test)]
 mod tests {
     use super::super::JournalReader;
-    use crate::text::testing::Mutator;
+    use crate::text::tokenizer::testing::Mutator;
 
     /// Sample events: each invocation is followed by its completion.
     const CALLS: &str = include_str!("calls.txt");

@@ -1,7 +1,6 @@
 //! Request templates with the variables of an operation: `/kv/{{key}}`, `{"v":{{json:value}}}`.
 
-use std::fmt::Write as _;
-
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 use tribunal_results::Operation;
 use tribunal_results::template::{self, TemplateError};
@@ -113,20 +112,13 @@ fn render_template(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Resul
 }
 
 /// Percent-encoding of all but unreserved characters (RFC 3986, 2.3).
-fn percent_encode(text: &str) -> String {
-    let mut escaped = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                escaped.push(char::from(byte));
-            }
-            _ => {
-                // Writing to a string does not fail.
-                let _ = write!(escaped, "%{byte:02X}");
-            }
-        }
-    }
-    escaped
+pub fn percent_encode(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]

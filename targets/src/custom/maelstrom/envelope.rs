@@ -10,6 +10,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 use tribunal_results::record::VIOLATION;
+use tribunal_results::text::clip;
 
 /// The maximum length of one line of a node's output, in bytes. A longer line is dropped.
 pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
@@ -69,12 +70,7 @@ impl<'a> Envelope<'a> {
 
 /// Truncates a line to [`QUOTED_MAX`] characters, for error messages.
 pub(super) fn line_excerpt(line: &[u8]) -> String {
-    let text = String::from_utf8_lossy(line);
-    let mut short: String = text.chars().take(QUOTED_MAX).collect();
-    if short.len() < text.len() {
-        short.push('…');
-    }
-    short
+    clip(&String::from_utf8_lossy(line), QUOTED_MAX).into_owned()
 }
 
 /// Writes a complete message into `line`, followed by a newline, and returns the byte range of the

@@ -32,6 +32,7 @@ pub(super) async fn check_http(url: &str, tls: Option<&HttpTls>) -> io::Result<(
     if url.starts_with("https://") {
         return http_get_value(url, "", tls).await.map(drop);
     }
+    // Plain HTTP does not use hyper, since builds without the feature `http` need this probe too.
     let rest = url.strip_prefix("http://").unwrap_or(url);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let mut stream = TcpStream::connect(host).await?;
