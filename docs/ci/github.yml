@@ -12,6 +12,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/install-tribunal
+      - name: Allow user namespaces, for containers, disk faults and the switch
+        run: sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
       - uses: ./.github/actions/tribunal
         with:
           arguments: --profile pr
@@ -25,6 +27,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/install-tribunal
+      - name: Allow user namespaces, for containers, disk faults and the switch
+        run: sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
       - uses: ./.github/actions/tribunal
         with:
           arguments: --profile nightly --shard ${{ matrix.shard }}/4
@@ -40,6 +44,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/install-tribunal
+      - name: Allow user namespaces, for containers, disk faults and the switch
+        run: sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
       - uses: actions/cache/restore@v4
         with: { path: corpus, key: "corpus-${{ github.run_id }}", restore-keys: corpus- }
       - run: tribunal search tribunal/suite.yaml --for 30m --corpus corpus --shard ${{ matrix.shard }}/4 --out runs

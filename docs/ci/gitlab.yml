@@ -33,8 +33,27 @@ variables:
           export PATH="$PWD/.tribunal/bin:$PATH"
       fi
 
+# If your pipeline defines `stages` without `test`, change the stage of the next two jobs.
+tribunal-gate:
+  extends: .tribunal
+  stage: test
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "merge_request_event"
+  script:
+    - tribunal run --profile pr --out runs --junit junit.xml --summary summary.md
+  artifacts:
+    when: always
+    paths: [runs/, summary.md]
+    expire_in: 2 weeks
+    reports:
+      junit: junit.xml
+
+# Needs a pipeline schedule, which you create in the GitLab project.
 tribunal:
   extends: .tribunal
+  stage: test
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "schedule"
   parallel: 4
   script:
     - mkdir -p runs/$CI_NODE_INDEX
@@ -47,7 +66,9 @@ tribunal:
 tribunal-merge:
   extends: .tribunal
   stage: .post
-  when: always
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "schedule"
+      when: always    # also after a violation
   script:
     - tribunal report merge runs --junit junit.xml --summary summary.md
   artifacts:

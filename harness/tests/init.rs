@@ -85,6 +85,48 @@ fn every_language_and_ci_yields_a_suite_that_is_valid_and_profiles_that_are() {
     }
 }
 
+fn generate_pipeline(ci: &str, file: &str) -> serde_yaml::Value {
+    let run = Run::new();
+    let project = project(&run);
+    let output = init(&project, &["--ci", ci]);
+    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    let text = fs::read_to_string(format!("{project}/{file}")).unwrap();
+    serde_yaml::from_str(&text).unwrap()
+}
+
+#[test]
+fn github_jobs_allow_user_namespaces_before_they_start_nodes() {
+    let workflow = generate_pipeline("github", ".github/workflows/tribunal.yml");
+    for (job, start) in [
+        ("gate", "--profile pr"),
+        ("nightly", "--profile nightly"),
+        ("search", "tribunal search"),
+    ] {
+        let steps = serde_yaml::to_string(&workflow["jobs"][job]["steps"]).unwrap();
+        let (before, _) = steps.split_once(start).unwrap();
+        assert!(before.contains("unprivileged_userns=0"), "{steps}");
+    }
+}
+
+#[test]
+fn gitlab_jobs_have_a_stage_and_run_the_nightly_profile_only_on_a_schedule() {
+    let pipeline = generate_pipeline("gitlab", "tribunal/gitlab-ci.yml");
+    for (name, command, source) in [
+        ("tribunal-gate", "--profile pr", "merge_request_event"),
+        ("tribunal", "--profile nightly", "schedule"),
+        ("tribunal-merge", "report merge", "schedule"),
+    ] {
+        let job = &pipeline[name];
+        assert!(job["stage"].is_string(), "{name}");
+        let script = serde_yaml::to_string(&job["script"]).unwrap();
+        assert!(script.contains(command), "{script}");
+        let rules = job["rules"].as_sequence().unwrap();
+        let condition = format!("$CI_PIPELINE_SOURCE == \"{source}\"");
+        assert_eq!(rules.len(), 1, "{name}");
+        assert_eq!(rules[0]["if"].as_str(), Some(condition.as_str()));
+    }
+}
+
 #[test]
 fn nothing_is_overwritten_unless_forced() {
     let run = Run::new();
