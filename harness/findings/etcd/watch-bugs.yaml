@@ -7,7 +7,7 @@ defaults:
 
 runs:
   - name: healthy
-    target: { type: etcd, options: { flags: [--experimental-watch-progress-notify-interval=100ms] } }
+    target: { type: etcd, options: { flags: [--watch-progress-notify-interval=100ms] } }
     workload: { type: watch, from: [past, present, future], subscribers: 24, compact_ms: 500 }
     nodes: 1
     clients: 30
@@ -18,7 +18,7 @@ runs:
   - name: kills
     target:
       type: etcd
-      options: { flags: [--experimental-compaction-batch-limit=4, --heartbeat-interval=10, --election-timeout=100] }
+      options: { flags: [--compaction-batch-limit=4, --heartbeat-interval=10, --election-timeout=100] }
     workload: { type: watch, from: [past, present, future], subscribers: 45, keys: 300, delete_share: 0.6, compact_ms: 1500 }
     nodes: 1
     clients: 50

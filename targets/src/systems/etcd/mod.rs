@@ -22,6 +22,7 @@ mod watch;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -49,6 +50,8 @@ pub struct Etcd {
     options: Options,
     /// Further arguments of the server.
     flags: Vec<String>,
+    /// The server's version line. It is cached so that asking for it does not delay restarts.
+    version: OnceLock<String>,
 }
 
 const PROGRAM: Program = Program {
@@ -58,6 +61,40 @@ const PROGRAM: Program = Program {
 };
 
 const PEER_PORT: u16 = 2380;
+
+/// Flags that need the prefix `experimental-` before etcd 3.6, and must not have it from 3.7 on.
+const GRADUATED_FLAGS: [&str; 3] = [
+    "compaction-batch-limit",
+    "corrupt-check-time",
+    "watch-progress-notify-interval",
+];
+
+impl Etcd {
+    /// Spells a flag as the server expects it, so that one suite works with old and new releases.
+    fn flag_for_release(&self, flag: &str) -> String {
+        let setting = flag.strip_prefix("--").unwrap_or_default();
+        let setting = setting.strip_prefix("experimental-").unwrap_or(setting);
+        let name = setting.split_once('=').map_or(setting, |(name, _)| name);
+        if !GRADUATED_FLAGS.contains(&name) {
+            return flag.to_owned();
+        }
+        match self.release() {
+            Some(release) if release < (3, 6) => format!("--experimental-{setting}"),
+            Some(release) if release >= (3, 7) => format!("--{setting}"),
+            _ => flag.to_owned(),
+        }
+    }
+
+    /// The major and minor version of the server, if it prints them.
+    fn release(&self) -> Option<(u32, u32)> {
+        let version = self.version.get_or_init(|| {
+            let path = PROGRAM.path(self.options.binary.as_deref());
+            PROGRAM.version(&path).unwrap_or_default()
+        });
+        let mut numbers = version.strip_prefix("etcd Version:")?.trim().split('.');
+        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+    }
+}
 
 impl Configured for Etcd {
     const FACTS: Facts = Facts {
@@ -81,7 +118,11 @@ impl Configured for Etcd {
             .and_then(|it| it.remove("flags"))
             .unwrap_or(json!([]));
         let flags = decode(&flags).map_err(|e| OptionError::new("flags", e.message))?;
-        Options::read(&options).map(|options| Self { options, flags })
+        Options::read(&options).map(|options| Self {
+            options,
+            flags,
+            version: OnceLock::new(),
+        })
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -120,7 +161,7 @@ impl Configured for Etcd {
             args: flags
                 .into_iter()
                 .flat_map(|(k, v)| [k.into(), v])
-                .chain(self.flags.clone())
+                .chain(self.flags.iter().map(|flag| self.flag_for_release(flag)))
                 .collect(),
             // On SIGTERM, etcd first spends seconds trying to transfer its leadership.
             stop: StopMethod::Signal(Signal::SIGKILL as i32),
@@ -277,6 +318,36 @@ impl Default for Options {
             trust: LockProof::Answer,
             guard: SetUpdateMode::Lock,
             think: HumanDuration(Duration::ZERO),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn graduated_flags_are_spelled_for_the_release() {
+        let old = "--experimental-compaction-batch-limit=4";
+        let new = "--compaction-batch-limit=4";
+        for (version, expected) in [
+            ("3.4.23", [old, old]),
+            ("3.5.30", [old, old]),
+            ("3.6.0", [old, new]),
+            ("3.7.0-rc.0", [new, new]),
+            ("3.10.1", [new, new]),
+            ("unknown", [old, new]),
+        ] {
+            let etcd = Etcd {
+                options: Options::default(),
+                flags: Vec::new(),
+                version: OnceLock::from(format!("etcd Version: {version}")),
+            };
+            let spelled = [old, new].map(|flag| etcd.flag_for_release(flag));
+            assert_eq!(spelled, expected, "{version}");
+            for other in ["--pre-vote", "--experimental-other=1", "4"] {
+                assert_eq!(etcd.flag_for_release(other), other);
+            }
         }
     }
 }
