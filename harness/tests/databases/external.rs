@@ -323,6 +323,10 @@ fn postgres_logins_follow_libpq() {
          carol@localhost?sslcert=client.pem&sslkey=client.key | | ok
          carol@localhost | | valid client certificate
          localhost | PGUSER=ann PGPASSWORD=s3cret | ok
+         ann:*@localhost?ssl=true&target_session_attrs=primary | | ok
+         ann:*@localhost?target_session_attrs=prefer-standby | | ok
+         ann:*@localhost?target_session_attrs=standby | | is not a standby
+         ann:*@localhost?target_session_attrs=leader | | must be any
          ann@localhost | PGPASSFILE=passwords | ok
          ann@localhost | PGPASSFILE=/dev/null | chmod 600
          ann@localhost | | password missing
@@ -341,6 +345,7 @@ fn postgres_without_tls_is_refused_if_tls_is_required() {
     DatabaseServer::postgres(false).check_logins(
         "ann:*@localhost | | ok
          ann:*@localhost?sslmode=require | | does not support TLS
+         ann:*@localhost?ssl=true | | does not support TLS
          ann:*@localhost | PGSSLMODE=verify-full PGSSLROOTCERT=ca.pem | does not support TLS",
     );
 }

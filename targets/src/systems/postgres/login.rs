@@ -6,14 +6,16 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::unistd::{User, geteuid};
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, SslNegotiation};
+use tokio_postgres::config::{Host, SslMode, SslNegotiation, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::client::{PostgresConnection, describe_error};
 use super::parameters::ConnectionParameters;
 use super::passfile::{find_password, read_passfile};
+use crate::systems::sql::SqlConnection as _;
 use crate::systems::sql::url::{Environment, parse_connect_timeout, with_connect_timeout};
 use crate::target::tls::{ClientCertificate, ServerVerification, TlsSettings, TrustRoots};
 
@@ -27,8 +29,73 @@ pub(crate) struct PostgresLogin {
     servers: Vec<PostgresServer>,
     tls: MakeRustlsConnect,
     is_shuffled: bool,
+    /// The acceptable roles. All servers are tried for one role before the next is considered.
+    roles: &'static [ServerRole],
     /// The connection timeout, which applies separately to each address of each server.
     timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ServerRole {
+    Any,
+    Primary,
+    Standby,
+}
+
+impl ServerRole {
+    /// Returns the connection if its server has this role.
+    async fn require(
+        self,
+        mut connection: PostgresConnection,
+    ) -> Result<PostgresConnection, String> {
+        let (expected, name) = match self {
+            Self::Any => return Ok(connection),
+            Self::Primary => ("f", "primary"),
+            Self::Standby => ("t", "standby"),
+        };
+        let rows = connection
+            .run("select pg_catalog.pg_is_in_recovery()")
+            .await;
+        let rows = rows.map_err(|failure| failure.reason().to_string())?;
+        let in_recovery = rows.into_iter().flatten().flatten().next();
+        if in_recovery.as_deref() != Some(expected) {
+            return Err(format!(
+                "the server is not a {name}, which `target_session_attrs` asks for"
+            ));
+        }
+        Ok(connection)
+    }
+}
+
+/// Applies `target_session_attrs`. The driver checks whether a session can write. It does not know
+/// roles, so those are returned.
+fn apply_session_attrs(
+    parameters: &ConnectionParameters,
+    config: &mut Config,
+) -> Result<&'static [ServerRole], String> {
+    let access = match parameters.get("target_session_attrs").unwrap_or("any") {
+        "any" => TargetSessionAttrs::Any,
+        "read-write" => TargetSessionAttrs::ReadWrite,
+        "read-only" => TargetSessionAttrs::ReadOnly,
+        "primary" => return Ok(&[ServerRole::Primary]),
+        "standby" => return Ok(&[ServerRole::Standby]),
+        "prefer-standby" => return Ok(&[ServerRole::Standby, ServerRole::Any]),
+        _ => {
+            let values = "any, read-write, read-only, primary, standby or prefer-standby";
+            return Err(format!("`target_session_attrs` must be {values}"));
+        }
+    };
+    config.target_session_attrs(access);
+    Ok(&[ServerRole::Any])
+}
+
+/// The user to log in as. `$USER` precedes the account's name, which may be `root` inside a user
+/// namespace.
+fn login_user(parameters: &ConnectionParameters, environment: Environment<'_>) -> String {
+    let user = parameters.get("user").map(str::to_owned);
+    user.or_else(|| environment("USER").filter(|name| !name.is_empty()))
+        .or_else(|| Some(User::from_uid(geteuid()).ok()??.name))
+        .unwrap_or_else(|| "postgres".to_owned())
 }
 
 struct PostgresServer {
@@ -58,9 +125,8 @@ impl PostgresLogin {
             return Err("`sslnegotiation=direct` needs `sslmode=require` or stronger".into());
         }
 
-        let user = parameters.get("user").map(str::to_owned);
-        let user = user.or_else(|| environment("USER"));
-        let user = user.as_deref().unwrap_or("postgres");
+        let roles = apply_session_attrs(&parameters, &mut config)?;
+        let user: &str = &login_user(&parameters, environment);
         let database = parameters.get("dbname").unwrap_or(user);
         config.user(user).dbname(database);
         let passfile = parameters.get("passfile").map(PathBuf::from);
@@ -103,6 +169,7 @@ impl PostgresLogin {
         Ok(Self {
             servers: servers.collect(),
             tls: MakeRustlsConnect::new(tls),
+            roles,
             is_shuffled: match parameters.get("load_balance_hosts") {
                 None | Some("disable") => false,
                 Some("random") => true,
@@ -112,8 +179,19 @@ impl PostgresLogin {
         })
     }
 
-    /// Connects to the first server that admits the user.
+    /// Connects to the first server that admits the user, and satisfies `target_session_attrs`.
     pub(crate) async fn connect(&self) -> Result<PostgresConnection, String> {
+        let mut last_error = String::new();
+        for role in self.roles {
+            match self.connect_to_role(*role).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    async fn connect_to_role(&self, role: ServerRole) -> Result<PostgresConnection, String> {
         let mut servers: Vec<_> = self.servers.iter().enumerate().collect();
         if self.is_shuffled {
             let random = RandomState::new();
@@ -126,7 +204,11 @@ impl PostgresLogin {
                 .map_err(|error| errors.push(error))
                 .unwrap_or_default()
             {
-                match with_connect_timeout(self.timeout, server.connect(&config, &self.tls)).await {
+                let attempt = async {
+                    let connection = server.connect(&config, &self.tls).await?;
+                    role.require(connection).await
+                };
+                match with_connect_timeout(self.timeout, attempt).await {
                     Ok(connection) => return Ok(connection),
                     Err(error) => errors.push(error),
                 }
@@ -312,6 +394,25 @@ fn client_certificate(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_user_is_the_account_of_the_process() {
+        let parameters = ConnectionParameters::default();
+        let id = std::process::Command::new("id")
+            .arg("-un")
+            .output()
+            .unwrap();
+        let account = String::from_utf8(id.stdout).unwrap();
+        // In a container, the user id may have no name.
+        let expected = if id.status.success() {
+            account.trim()
+        } else {
+            "postgres"
+        };
+        assert_eq!(login_user(&parameters, &|_| None), expected);
+        assert_eq!(login_user(&parameters, &|_| Some(String::new())), expected);
+        assert_eq!(login_user(&parameters, &|_| Some("ann".to_owned())), "ann");
+    }
 
     #[test]
     fn modes_verify_what_libpq_verifies() {

@@ -38,7 +38,7 @@ const PARAMETERS: &[(&str, Option<&str>, ParameterSupport)] = &[
     ("channel_binding", Some("PGCHANNELBINDING"), Driver),
     ("options", Some("PGOPTIONS"), Driver),
     ("application_name", Some("PGAPPNAME"), Driver),
-    ("target_session_attrs", Some("PGTARGETSESSIONATTRS"), Driver),
+    ("target_session_attrs", Some("PGTARGETSESSIONATTRS"), Login),
     ("tcp_user_timeout", None, Driver),
     ("keepalives", None, Driver),
     ("keepalives_idle", None, Driver),
@@ -205,8 +205,23 @@ impl ConnectionParameters {
         let mut given: BTreeMap<&'static str, String> = BTreeMap::new();
         for (name, value) in split_query(query)? {
             let name = percent_decode(name)?;
-            let name = find_parameter(&name).ok_or_else(|| unknown_parameter_error(&name))?;
             let value = percent_decode(value)?;
+            // libpq reads both as `sslmode=require`. Unlike libpq, we keep an earlier `verify-*`
+            // of the URL, since asking for TLS should not turn verification off.
+            if matches!(
+                (name.as_str(), value.as_str()),
+                ("ssl", "true") | ("requiressl", "1")
+            ) {
+                let mode = given.entry("sslmode").or_default();
+                if !mode.starts_with("verify-") {
+                    "require".clone_into(mode);
+                }
+                continue;
+            }
+            if name == "ssl" {
+                return Err("`ssl` is supported only as true; use `sslmode`".into());
+            }
+            let name = find_parameter(&name).ok_or_else(|| unknown_parameter_error(&name))?;
             match (name, given.get_mut(name)) {
                 ("password", _) => self.password = Some(value.into_bytes()),
                 ("host" | "hostaddr" | "port", Some(list)) => *list += &format!(",{value}"),
@@ -264,6 +279,21 @@ mod tests {
         }
         let error = parse("postgres://h", &[("PGSSLCRL", "x")]).err().unwrap();
         assert_eq!(error, "`PGSSLCRL` is not supported");
+    }
+
+    #[test]
+    fn ssl_true_requires_tls_and_keeps_verification() {
+        for (query, mode) in [
+            ("ssl=true", "require"),
+            ("requiressl=1", "require"),
+            ("sslmode=disable&ssl=true", "require"),
+            ("ssl=true&sslmode=verify-ca", "verify-ca"),
+            ("sslmode=verify-full&ssl=true", "verify-full"),
+        ] {
+            let parsed = parse(&format!("postgres://h?{query}"), &[]).unwrap();
+            assert_eq!(parsed.get("sslmode"), Some(mode), "{query}");
+        }
+        assert!(parse("postgres://h?ssl=false", &[]).is_err());
     }
 
     #[test]
