@@ -7,8 +7,8 @@
 //!
 //! ```text
 //! 1. exact algorithm of the data type ---------------> valid or invalid
-//!    (exact::decide)
-//!      | none applies, for example because a value was written twice
+//!    (exact::decide)                                   (registers: only valid)
+//!      | undecided, for example because a value was written twice
 //!      v
 //! 2. registers: place the failed compare-and-sets ---> valid
 //!    (exact::register::find_order_with_refusals)
@@ -46,10 +46,11 @@
 //!
 //! Either read alone is legal, since both overlap `write 2`. But p1 saw 2, so that write took
 //! effect before p2 began, and p2's read is stale. Each value is written once, so each read
-//! identifies its write, and step 1 finds the violation without a search.
+//! identifies its write, and no search is needed: step 1 cannot confirm the history, and step 3
+//! locates the violation.
 //!
-//! Now add a second `write 1` that overlaps all calls. p2 may have seen either write of 1, so step
-//! 1 does not apply. Step 4 finds the order `write 1, write 2, read 2, write 1, read 1`, and the
+//! Now add a second `write 1` that overlaps all calls. p2 may have seen either write of 1, so steps
+//! 1 to 3 do not apply. Step 4 finds the order `write 1, write 2, read 2, write 1, read 1`, and the
 //! history is valid.
 
 pub(crate) mod custom;
