@@ -35,7 +35,7 @@ def planted_cases(program: str) -> list[str]:
 def shrink(program: str, run: str, out: str) -> tuple[int, int, int]:
     """Returns the numbers of faults before and after, and of the fresh runs that fail."""
     suite = str(Path(out) / "shrunk.yaml")
-    counts = re.search(r"(\d+) faults → (\d+)",
+    counts = re.search(r"(\d+) faults? (?:→|to) (\d+)",
                        output_of(program, "shrink", run, "--within", WITHIN, "--to", suite, "--out", out))
     if not counts:
         faults = Path(run, "history.jsonl").read_text().count('"phase":"injected"')

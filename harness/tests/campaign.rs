@@ -132,7 +132,7 @@ fn nothing_is_begun_after_the_time_given_and_a_claim_is_lost_with_a_violation() 
     ]);
     assert_eq!(lost.status.code(), Some(1), "{}", text_of(&lost));
     assert!(
-        text_of(&lost).contains("the claim is not shown"),
+        text_of(&lost).contains("cannot confirm a failure rate below"),
         "{}",
         text_of(&lost)
     );

@@ -157,7 +157,7 @@ fn a_failing_run_is_replayed_and_shrunk_to_a_suite_that_still_fails() {
     ]);
     let text = text_of(&shrunk);
     assert_eq!(shrunk.status.code(), Some(0), "{text}");
-    assert!(text.contains("faults → 0, which show"), "{text}");
+    assert!(text.contains("faults to 0 after"), "{text}");
     let file = Path::new(&dir).join("shrunk.yaml");
     let yaml = std::fs::read_to_string(&file).unwrap();
     assert!(

@@ -379,7 +379,7 @@ fn encode_call(call: &Call, spec: &CustomSpec) -> Json {
         "result": result,
         "end": call.returned(),
         "start_time": call.invoked.time as f64 / 1e9,
-        "end_time": call.completed.filter(|_| !call.is_info()).map(|it| it.time as f64 / 1e9),
+        "end_time": call.completed.filter(|_| !call.is_info()).map(|stamp| stamp.time as f64 / 1e9),
         "final": spec.finals.contains(name),
     })
 }

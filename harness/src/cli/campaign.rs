@@ -225,13 +225,11 @@ pub(super) fn print_claim(totals: &CampaignTotals, max_rate: f64) -> bool {
             say!("the claim holds: fewer than {claimed} of runs fail{besides}");
         }
         (false, 0) => say!(
-            "the claim is not shown yet: it takes {} more passing runs to show that fewer than {claimed} fail",
-            totals.lacks(max_rate)
+            "too few runs to confirm a failure rate below {claimed}: {} needed",
+            counted(totals.lacks(max_rate), "more passing run")
         ),
         (false, _) => {
-            say!(
-                "the claim is not shown: a run failed, so the failure rate may be {claimed} or more"
-            )
+            say!("cannot confirm a failure rate below {claimed}: a run failed")
         }
     }
     holds

@@ -216,16 +216,15 @@ fn write_suite(file: &Path, case: &ReplayCase, shrunk: &ShrinkOutcome) -> anyhow
 
 fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
     say!(
-        "{} → {}, which show {} in {}; {} in {}",
+        "shrunk from {} to {} after {} in {}",
         counted(case.executed.len() as u64, "fault"),
         shrunk.plan.nemesis.schedule.len(),
-        case.sought,
-        describe_rate(shrunk),
         counted(shrunk.trials, "trial"),
         minutes(shrunk.took)
     );
+    say!("{} occurred in {}", case.sought, describe_rate(shrunk));
     if shrunk.rate.hits == 0 {
-        say!("no suite was confirmed, not even the recorded one");
+        say!("no suite reproduced the anomaly often enough, not even the recorded one");
     }
     if !shrunk.is_minimal {
         say!("not every reduction was tried; a longer --within may give a smaller suite");

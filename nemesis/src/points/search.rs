@@ -77,7 +77,11 @@ impl PointRecord {
     /// Whether this untried startup point should occur after a strike at `struck`. After another
     /// crash, the node may have nothing to recover.
     fn is_expected_after(&self, struck: &str) -> bool {
-        self.is_due_at_startup() && self.precursor.as_ref().is_none_or(|it| it == struck)
+        self.is_due_at_startup()
+            && self
+                .precursor
+                .as_ref()
+                .is_none_or(|precursor| precursor == struck)
     }
 
     /// The number of tries, raised for a point that has stopped occurring.
@@ -109,33 +113,42 @@ impl FaultPoints {
 
     /// Draws one of the least tried frequent points.
     fn draw_frequent(&self, scope: &TrapScope, seed: u64) -> Option<&String> {
-        let frequent = || self.within(scope).filter(|(_, it)| it.is_frequent());
-        let lowest = frequent().map(|(_, it)| it.tries).min()?;
-        let least_tried = frequent().filter(|(_, it)| it.tries == lowest);
+        let frequent = || {
+            self.within(scope)
+                .filter(|(_, record)| record.is_frequent())
+        };
+        let lowest = frequent().map(|(_, record)| record.tries).min()?;
+        let least_tried = frequent().filter(|(_, record)| record.tries == lowest);
         let drawn = least_tried.choose(&mut stream(seed, &["point"]));
         drawn.map(|(point, _)| point)
     }
 
     /// The points with less than half the tries of others, and those that lead to a due startup point.
     fn select_lagging(&self, scope: &TrapScope, seed: u64) -> Wanted {
-        let tries_max = self.within(scope).map(|(_, it)| it.tries).max();
+        let tries_max = self.within(scope).map(|(_, record)| record.tries).max();
         let lagging = tries_max.unwrap_or(0).saturating_sub(1) / 2;
-        let due = self.points.values().filter(|it| it.is_due_at_startup());
-        let precursors: Vec<&String> = due.filter_map(|it| it.precursor.as_ref()).collect();
+        let due = self
+            .points
+            .values()
+            .filter(|record| record.is_due_at_startup());
+        let precursors: Vec<&String> = due.filter_map(|record| record.precursor.as_ref()).collect();
         let drawn = self.draw_frequent(scope, seed);
-        self.select(|point, it| {
-            let is_candidate = !it.is_frequent() || drawn == Some(point);
-            (is_candidate && it.tries <= lagging) || precursors.contains(&point)
+        self.select(|point, record| {
+            let is_candidate = !record.is_frequent() || drawn == Some(point);
+            (is_candidate && record.tries <= lagging) || precursors.contains(&point)
         })
     }
 
     /// The least tried points that still occur. With a seed, only one of the frequent ones.
     fn select_least_tried(&self, scope: &TrapScope, seed: Option<u64>) -> Wanted {
-        let steady = self.within(scope).filter(|(_, it)| !it.is_startup());
-        let lowest = steady.map(|(_, it)| it.rank()).min().unwrap_or(0);
+        let steady = self
+            .within(scope)
+            .filter(|(_, record)| !record.is_startup());
+        let lowest = steady.map(|(_, record)| record.rank()).min().unwrap_or(0);
         let drawn = seed.and_then(|seed| self.draw_frequent(scope, seed));
-        self.select(|point, it| {
-            it.tries <= lowest && (!it.is_frequent() || drawn.is_none_or(|it| it == point))
+        self.select(|point, record| {
+            record.tries <= lowest
+                && (!record.is_frequent() || drawn.is_none_or(|chosen| chosen == point))
         })
     }
 
@@ -168,11 +181,12 @@ impl<H> PointTable<H> {
             return timeout(REPLAY_WAIT, trap.wait_for_hit()).await.ok();
         }
         if self.with_points(scope.fault, |fault| fault.points.is_empty()) {
+            // This trap matches nothing. It lets the table learn which points exist.
             let _watching = self.set_trap(scope, Wanted::Point(String::new()), Phase::Running);
             tokio::time::sleep(FIRST_WATCH).await;
         }
         let (restart, rare) = self.with_points(scope.fault, |fault| {
-            let rare = fault.select(|_, it| it.tries == 0 && !it.is_frequent());
+            let rare = fault.select(|_, record| record.tries == 0 && !record.is_frequent());
             (std::mem::take(&mut fault.last_restart), rare)
         });
         let serving_time = (restart + settings.recovery).min(SERVING_TIME_MAX);
@@ -184,23 +198,26 @@ impl<H> PointTable<H> {
             (fault.strikes, fault.select_lagging(scope, settings.seed))
         });
         trap.retarget(lagging);
+        // Most waits are short, but some must be long enough for points that occur rarely.
         let doublings = (strikes + 1).trailing_zeros().min(PATIENCE_DOUBLINGS_MAX);
         if let Ok(hit) = timeout(PATIENCE * (1 << doublings), trap.wait_for_hit()).await {
             return Some(hit);
         }
         for seed in [Some(settings.seed), None] {
-            let wanted = self.with_points(scope.fault, |it| it.select_least_tried(scope, seed));
+            let wanted =
+                self.with_points(scope.fault, |fault| fault.select_least_tried(scope, seed));
             trap.retarget(wanted.clone());
             timeout(IDLE_WAIT, trap.wait_for_activity()).await.ok()?;
             if let Ok(hit) = timeout(LEAST_TRIED_WAIT, trap.wait_for_hit()).await {
                 return Some(hit);
             }
             self.with_points(scope.fault, |fault| {
-                fault.note_misses(scope, |point, it| {
-                    !it.is_startup() && wanted.contains(point)
+                fault.note_misses(scope, |point, record| {
+                    !record.is_startup() && wanted.contains(point)
                 });
             });
         }
+        // A strike at any point tests more than no strike.
         trap.retarget(Wanted::Except(BTreeSet::new()));
         timeout(IDLE_WAIT, trap.wait_for_hit()).await.ok()
     }
@@ -217,16 +234,18 @@ impl<H> PointTable<H> {
         settings: AimSettings,
     ) -> Option<Trap<'_, H>> {
         let wanted = self.with_points(scope.fault, |fault| {
-            let startup = || (fault.within(scope).map(|(_, it)| it)).filter(|it| it.is_startup());
+            let startup = || {
+                (fault.within(scope).map(|(_, record)| record)).filter(|record| record.is_startup())
+            };
             let lowest = startup().filter_map(PointRecord::startup_rank).min();
-            let is_due = startup().any(|it| it.is_expected_after(struck));
+            let is_due = startup().any(|record| record.is_expected_after(struck));
             let is_turn = depth == 0 && fault.strikes % STARTUP_PERIOD == 0;
             match lowest.filter(|_| (is_due || is_turn) && depth < STARTUP_STRIKES_MAX) {
-                Some(lowest) => {
-                    Some(fault.select(|_, it| it.tries <= if it.is_startup() { lowest } else { 0 }))
-                }
+                Some(lowest) => Some(fault.select(|_, record| {
+                    record.tries <= if record.is_startup() { lowest } else { 0 }
+                })),
                 None => (settings.is_healed_at_once && startup().next().is_some())
-                    .then(|| fault.select(|_, it| it.tries == 0 && it.misses > 0)),
+                    .then(|| fault.select(|_, record| record.tries == 0 && record.misses > 0)),
             }
         })?;
         Some(self.set_trap(scope, wanted, Phase::Starting))
@@ -240,8 +259,9 @@ impl<H> PointTable<H> {
         };
         self.with_points(scope.fault, |fault| {
             fault.last_restart = duration;
-            fault.note_misses(&scope, |point, it| {
-                let is_expected = it.is_expected_after(struck) || (it.is_startup() && it.tries > 0);
+            fault.note_misses(&scope, |point, record| {
+                let is_expected =
+                    record.is_expected_after(struck) || (record.is_startup() && record.tries > 0);
                 is_expected && wanted.contains(point)
             });
         });
@@ -319,7 +339,7 @@ mod tests {
             *tries.entry(hit.point).or_insert(0) += 1;
         }
         assert!(
-            tries.len() == 3 && tries.values().all(|it| *it >= 7),
+            tries.len() == 3 && tries.values().all(|count| *count >= 7),
             "{tries:?}"
         );
         assert_eq!(table.coverage(&scope(&[]))["tried"], 3);

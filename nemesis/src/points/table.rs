@@ -157,7 +157,11 @@ pub(super) struct FaultPoints {
 impl FaultPoints {
     fn add_scope(&mut self, scope: &TrapScope) {
         let places = scope.sites.iter().map(Site::place);
-        match self.scopes.iter_mut().find(|(it, _)| *it == scope.filter) {
+        match self
+            .scopes
+            .iter_mut()
+            .find(|(filter, _)| *filter == scope.filter)
+        {
             Some((_, known)) => known.extend(places),
             None => self.scopes.push((scope.filter.clone(), places.collect())),
         }
@@ -374,7 +378,8 @@ impl<H> Trap<'_, H> {
     pub(super) async fn wait_for_activity(&self) {
         loop {
             let notified = self.table.activity.notified();
-            if (lock_mutex(&self.table.state).traps.get(&self.id)).is_none_or(|it| it.has_activity)
+            if (lock_mutex(&self.table.state).traps.get(&self.id))
+                .is_none_or(|trap| trap.has_activity)
             {
                 return;
             }

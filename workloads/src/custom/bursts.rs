@@ -249,8 +249,11 @@ impl BurstPlanner<'_> {
             .collect();
         for reference in &references {
             if !sources.contains_key(reference.from.as_slice()) {
-                let siblings = references.iter().filter(|it| it.from == reference.from);
-                let parts: Vec<&CallPart> = siblings.map(|it| &it.part).collect();
+                // Arguments with the same source must come from one call, so that they belong together.
+                let siblings = references
+                    .iter()
+                    .filter(|other| other.from == reference.from);
+                let parts: Vec<&CallPart> = siblings.map(|sibling| &sibling.part).collect();
                 sources.insert(
                     &reference.from,
                     self.choose_source(&reference.from, &parts)?,
@@ -296,13 +299,16 @@ impl BurstPlanner<'_> {
             .iter()
             .filter_map(|call| call.arguments.get(name));
         let repeated = earlier.next_back().filter(|value| {
-            argument.alternatives().into_iter().any(|it| match it {
-                Argument::Constant(constant) => constant == *value,
-                Argument::Range(low, high) => value
-                    .as_i64()
-                    .is_some_and(|it| (*low..=*high).contains(&it)),
-                _ => false,
-            })
+            argument
+                .alternatives()
+                .into_iter()
+                .any(|choice| match choice {
+                    Argument::Constant(constant) => constant == *value,
+                    Argument::Range(low, high) => value
+                        .as_i64()
+                        .is_some_and(|number| (*low..=*high).contains(&number)),
+                    _ => false,
+                })
         });
         if let Some(value) = repeated.filter(|_| self.rng.random_bool(SAME_VALUE_SHARE)) {
             return Some(Some(value.clone()));
@@ -361,7 +367,7 @@ impl BurstPlanner<'_> {
         let lists: Vec<_> = from
             .iter()
             .map(find_candidates)
-            .filter(|it| !it.is_empty())
+            .filter(|calls| !calls.is_empty())
             .collect();
         let calls = lists.choose(&mut self.rng)?;
         let chosen = calls.iter().find(|_| self.rng.random_bool(LATEST_SHARE));
@@ -437,7 +443,11 @@ impl Generator for BurstGenerator {
         remember(&mut log.invoked, name, (value.clone(), None));
         log.remaining = log.remaining.saturating_sub(1);
         let is_used_up = log.remaining == 0;
-        if let Some(slot) = self.active.iter().position(|it| is_used_up && *it == id) {
+        if let Some(slot) = self
+            .active
+            .iter()
+            .position(|object| is_used_up && *object == id)
+        {
             self.replace_object(slot);
         }
     }

@@ -48,10 +48,12 @@ pub(super) fn check_final(spec: &OperationSpec) -> Result<(), String> {
              most {COMBINATIONS_MAX}"
         ));
     }
-    let varying: Vec<&Argument> = arguments().filter(|it| list_values(it).is_none()).collect();
+    let varying: Vec<&Argument> = arguments()
+        .filter(|argument| list_values(argument).is_none())
+        .collect();
     let sources: BTreeSet<_> = varying
         .iter()
-        .map(|it| it.as_reference().map(|it| &it.from))
+        .map(|argument| argument.as_reference().map(|reference| &reference.from))
         .collect();
     match varying.as_slice() {
         [] | [Argument::Key | Argument::Client] => Ok(()),
@@ -120,10 +122,10 @@ impl FinalOperations {
             let mut referenced = Some(Map::new());
             for (argument, generator) in &spec.args {
                 if let Argument::Key | Argument::Client = generator {
-                    let alike = source.args.iter().filter(|(_, it)| *it == generator);
+                    let alike = source.args.iter().filter(|(_, other)| *other == generator);
                     let values = alike.filter_map(|(name, _)| arguments.get(name).cloned());
                     let objects = values.map(|value| Json::from_iter([(argument.clone(), value)]));
-                    seen.extend(objects.map(|it| Scalar::from_json(&it)));
+                    seen.extend(objects.map(|object| Scalar::from_json(&object)));
                 } else if let Argument::Earlier(reference) = generator {
                     let value = reference.part.find(arguments, result);
                     let value = value.filter(|_| reference.from.contains(name));
@@ -147,7 +149,10 @@ impl FinalOperations {
                 .into_iter()
                 .flatten()
                 .map(Scalar::to_json);
-            let mut calls: Vec<Json> = match spec.args.values().all(|it| list_values(it).is_some())
+            let mut calls: Vec<Json> = match spec
+                .args
+                .values()
+                .all(|argument| list_values(argument).is_some())
             {
                 true => vec![Map::new().into()],
                 false => seen.collect(),
@@ -155,7 +160,7 @@ impl FinalOperations {
             for (argument, values) in spec
                 .args
                 .iter()
-                .filter_map(|(name, it)| Some((name, list_values(it)?)))
+                .filter_map(|(name, generator)| Some((name, list_values(generator)?)))
             {
                 let with_each = |call: &Json| -> Vec<Json> {
                     let with = |value: &Json| {
@@ -207,7 +212,11 @@ impl Generator for FinalGenerator {
     fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
         let queue = self.queue.get_or_init(|| {
             let finals = self.finals.lock().unwrap_or_else(PoisonError::into_inner);
-            finals.list_due().into_iter().map(|it| (0, it)).collect()
+            finals
+                .list_due()
+                .into_iter()
+                .map(|operation| (0, operation))
+                .collect()
         });
         match queue.front() {
             Some((at, operation)) => context.propose_on_free_thread(*at, |_| operation.clone()),

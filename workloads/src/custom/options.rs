@@ -174,7 +174,7 @@ impl CustomOptions {
             .filter(|(name, _)| !pointers.contains_key(*name))
         {
             let mut references = spec.args.values().filter_map(Argument::as_reference);
-            let Some(from) = references.next().map(|it| it.from.clone()) else {
+            let Some(from) = references.next().map(|reference| reference.from.clone()) else {
                 continue;
             };
             let part = match from.first().and_then(|name| pointers.get(name)) {
@@ -208,7 +208,7 @@ impl CustomOptions {
             return Ok(());
         };
         let mut others = spec.args.iter().filter(|(argument, _)| *argument != key);
-        if let Some((other, _)) = others.find(|(_, it)| **it == Argument::Key) {
+        if let Some((other, _)) = others.find(|(_, generator)| **generator == Argument::Key) {
             return Err(format!(
                 "the model judges each {key} alone, so {other} cannot be $key; remove the option key \
                  if an operation touches several objects"
@@ -244,10 +244,11 @@ impl WorkloadOptions for CustomOptions {
                     .map_err(|text| OptionError::new(format!("{path}.args.{argument}"), text))?;
             }
         }
-        let needs_no_call = |it: &Argument| {
-            it.alternatives()
+        let needs_no_call = |argument: &Argument| {
+            argument
+                .alternatives()
                 .iter()
-                .any(|it| it.as_reference().is_none())
+                .any(|choice| choice.as_reference().is_none())
         };
         let can_begin = |spec: &OperationSpec| {
             !spec.is_final && spec.weight > 0.0 && spec.args.values().all(needs_no_call)
@@ -263,7 +264,11 @@ impl WorkloadOptions for CustomOptions {
 
 /// Rejects the operations of built-in workloads, whose answers must have a certain form.
 fn check_name(name: &str, spec: &OperationSpec) -> Result<(), String> {
-    let value = spec.args.keys().map(|it| (it.as_str(), true)).collect();
+    let value = spec
+        .args
+        .keys()
+        .map(|argument| (argument.as_str(), true))
+        .collect();
     let operation = Operation::Custom {
         name: name.into(),
         value,
@@ -285,8 +290,8 @@ fn check_argument(
     }
     for Reference { from, part } in alternatives.into_iter().filter_map(Argument::as_reference) {
         for name in from {
-            let Some(source) = operations.get(name).filter(|it| !it.is_final) else {
-                let known = operations.iter().filter(|(_, it)| !it.is_final);
+            let Some(source) = operations.get(name).filter(|spec| !spec.is_final) else {
+                let known = operations.iter().filter(|(_, spec)| !spec.is_final);
                 let known: Vec<&str> = known.map(|(name, _)| name.as_str()).collect();
                 return Err(format!(
                     "from must name one of {}, not {name}",

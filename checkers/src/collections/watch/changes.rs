@@ -81,7 +81,7 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
         let mut subscriptions = feed.streams.iter().map(|stream| &stream.subscription);
         let is_global = subscriptions
             .clone()
-            .all(|it| it.order == EventOrder::Global);
+            .all(|subscription| subscription.order == EventOrder::Global);
         let mut changes = Self {
             by_position: BTreeMap::new(),
             puts: (feed.writes.iter())
@@ -89,7 +89,8 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
                 .collect(),
             positions: FxHashMap::default(),
             unplaced_deletes: FxHashMap::default(),
-            may_repeat: subscriptions.any(|it| it.delivery != Delivery::ExactlyOnce),
+            may_repeat: subscriptions
+                .any(|subscription| subscription.delivery != Delivery::ExactlyOnce),
             unplaced_puts: FxHashMap::default(),
         };
         for write in &feed.writes {
@@ -145,9 +146,12 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
                 let placed = self
                     .by_position
                     .get(&position)
-                    .filter(|it| (Some(it.key), it.value) == (key, None));
+                    .filter(|change| (Some(change.key), change.value) == (key, None));
                 let unplaced = key.and_then(|key| self.unplaced_deletes.get(key).copied());
-                let mut candidates = placed.and_then(|it| it.write).into_iter().chain(unplaced);
+                let mut candidates = placed
+                    .and_then(|change| change.write)
+                    .into_iter()
+                    .chain(unplaced);
                 key.filter(|_| candidates.any(is_possible))
                     .map(|key| (key, None))
             }
@@ -250,15 +254,16 @@ impl<'f, 'a> FeedChanges<'f, 'a> {
             put.call.is_ok()
                 && put
                     .value
-                    .is_some_and(|it| !self.positions.contains_key(&it))
+                    .is_some_and(|value| !self.positions.contains_key(&value))
         };
+        // Going backwards lets each entry hold the first put to return among it and all later ones.
         for put in feed.writes.iter().rev().filter(is_unplaced) {
             for lane in [None, Some(&*put.key)] {
                 let entries = self.unplaced_puts.entry(lane).or_default();
                 let first = entries
                     .last()
-                    .map(|(_, it)| *it)
-                    .filter(|it| it.call.returned() < put.call.returned());
+                    .map(|(_, later)| *later)
+                    .filter(|later| later.call.returned() < put.call.returned());
                 entries.push((put.call.invoked.index, first.unwrap_or(put)));
             }
         }

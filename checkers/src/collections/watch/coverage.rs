@@ -17,8 +17,8 @@ const FAULT_REACH: Nanos = 2_500_000_000;
 
 pub(super) fn describe_untested(feed: &Feed<'_>, is_numbered: bool) -> Option<String> {
     let events = || feed.notices().filter_map(Notice::content);
-    let failure = feed.last_failure.map_or(String::new(), |it| {
-        format!("; the last `subscribe` that failed: {it}")
+    let failure = feed.last_failure.map_or(String::new(), |reason| {
+        format!("; the last `subscribe` that failed: {reason}")
     });
     if events().next().is_none() {
         return Some(format!("no subscriber received an event{failure}"));
@@ -49,7 +49,10 @@ pub(super) fn describe_untested(feed: &Feed<'_>, is_numbered: bool) -> Option<St
     let unplaced = feed.writes.iter().filter(|write| {
         write.call.is_ok() && (!is_numbered || returned_position(&write.call.outcome).is_none())
     });
-    let deletes = unplaced.clone().filter(|it| it.value.is_none()).count();
+    let deletes = unplaced
+        .clone()
+        .filter(|write| write.value.is_none())
+        .count();
     if deletes >= ATTEMPTS_MIN && events().all(|(.., value)| value.is_some()) {
         return Some(format!(
             "none of {deletes} acknowledged deletes had an event; if that is intended, set `delete_share: 0`"
@@ -58,7 +61,7 @@ pub(super) fn describe_untested(feed: &Feed<'_>, is_numbered: bool) -> Option<St
     let is_latest = feed
         .streams
         .iter()
-        .any(|it| it.subscription.delivery == Delivery::Latest);
+        .any(|stream| stream.subscription.delivery == Delivery::Latest);
     (is_latest && is_numbered && unplaced.count() > deletes)
         .then(|| "`delivery: latest` can be checked only if each put returns its position".into())
 }

@@ -69,7 +69,7 @@ impl<'a> EventStream<'a> {
         };
         self.is_broken = notices
             .iter()
-            .any(|it| matches!(it, Notice::Compacted | Notice::Closed));
+            .any(|notice| matches!(notice, Notice::Compacted | Notice::Closed));
         if is_overdue && notices.iter().all(Notice::is_idle) {
             self.overdue = Some(call);
             self.is_broken = true;

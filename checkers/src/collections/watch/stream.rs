@@ -34,7 +34,7 @@ impl<'f, 'a> FeedLanes<'f, 'a> {
                 let latest = lane
                     .latest_invocations
                     .last()
-                    .map_or(invoked, |it| invoked.max(*it));
+                    .map_or(invoked, |previous| invoked.max(*previous));
                 lane.changes.push(change);
                 lane.latest_invocations.push(latest);
             }
@@ -66,7 +66,7 @@ fn find_first_events<'f, 'a>(
     for (call, position, ..) in stream.events() {
         let change = changes.by_position.get(&position);
         if let Some(change) =
-            change.filter(|it| it.acknowledged() > Some(stream.call.invoked.index))
+            change.filter(|change| change.acknowledged() > Some(stream.call.invoked.index))
         {
             for key in [None, Some(change.key)] {
                 firsts.entry(key).or_insert((position, call));
@@ -127,7 +127,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
             };
             self.highest = self
                 .highest
-                .filter(|(it, _)| *it >= position)
+                .filter(|(higher, _)| *higher >= position)
                 .or(Some((position, call)));
         }
         self.check_unplaced_puts();
@@ -183,17 +183,22 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
     /// the first whose write began after the subscription did, or the lane's first event.
     fn first_owed(&self, key: Option<&'f str>, lane: &Lane<'_, '_>) -> usize {
         if let Some(after) = self.stream.subscription.after {
-            return lane.changes.partition_point(|it| it.position <= after);
+            return lane
+                .changes
+                .partition_point(|change| change.position <= after);
         }
         let subscribed = self.stream.call.returned();
         let later = lane
             .latest_invocations
-            .partition_point(|it| Some(*it) < subscribed);
+            .partition_point(|invoked| Some(*invoked) < subscribed);
         let first = self
             .first_events
             .get(&key)
             .map_or(u64::MAX, |(position, _)| *position);
-        later.min(lane.changes.partition_point(|it| it.position < first))
+        later.min(
+            lane.changes
+                .partition_point(|change| change.position < first),
+        )
     }
 
     fn progress_in(&mut self, key: Option<&'f str>, lane: &Lane<'_, '_>) -> &mut LaneProgress<'a> {
@@ -217,7 +222,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
         let progress = self.progress_in(key, lane);
         let end = lane
             .changes
-            .partition_point(|it| it.position <= position)
+            .partition_point(|change| change.position <= position)
             .max(progress.next);
         let start = std::mem::replace(&mut progress.next, end);
         lane.changes.get(start..end).unwrap_or_default()
@@ -236,7 +241,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
             .filter(|_| self.stream.subscription.after.is_none());
         let first = first
             .into_iter()
-            .flat_map(|it| it.write.into_iter().chain([it.source]));
+            .flat_map(|initial| initial.write.into_iter().chain([initial.source]));
         let received = self.first_events.get(&key).map(|(_, call)| *call);
         first.chain(received).chain([change.source]).collect()
     }
@@ -281,7 +286,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
             return;
         }
         let highest = self.progress_in(key, lane).highest;
-        if let Some((higher, earlier)) = highest.filter(|(it, _)| *it > position) {
+        if let Some((higher, earlier)) = highest.filter(|(higher, _)| *higher > position) {
             return self.report(
                 "reordered-event",
                 format!("received event {position} after event {higher}"),
@@ -292,7 +297,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
         let passed = self.pass(key, lane, position);
         let missing = passed
             .iter()
-            .find(|it| !self.ever_delivered.contains(&it.position));
+            .find(|change| !self.ever_delivered.contains(&change.position));
         if let Some(missing) = missing.filter(|_| self.delivery() != Delivery::Latest) {
             let previous =
                 highest.map_or(String::new(), |(previous, _)| format!("{previous} and "));
@@ -320,7 +325,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
         let reached = start
             .into_iter()
             .chain(self.highest)
-            .find(|(it, _)| *it > position);
+            .find(|(higher, _)| *higher > position);
         if let Some((higher, earlier)) =
             reached.filter(|_| self.delivery() == Delivery::ExactlyOnce)
         {
@@ -336,7 +341,7 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
             let passed = self.pass(key, lane, position);
             if let Some(missing) = passed
                 .iter()
-                .find(|it| !self.delivered.contains_key(&it.position))
+                .find(|change| !self.delivered.contains_key(&change.position))
             {
                 let text = format!(
                     "was notified of progress up to {position} without having received event {} ({})",
@@ -378,13 +383,14 @@ impl<'c, 'f, 'a> StreamCheck<'c, 'f, 'a> {
         // Without a start position, only the writes since the subscription began are owed.
         let subscribed = self.stream.call.returned().filter(|_| after.is_none());
         let is_exact = self.delivery() == Delivery::ExactlyOnce;
-        let at_cursor = after.and_then(|it| self.changes.by_position.get(&it));
-        let at_cursor = at_cursor.filter(|it| is_exact && key.is_none_or(|key| key == it.key));
+        let at_cursor = after.and_then(|cursor| self.changes.by_position.get(&cursor));
+        let at_cursor =
+            at_cursor.filter(|change| is_exact && key.is_none_or(|key| key == change.key));
         // A repeated event may belong to a write from before the start.
         let is_since_start =
             |put: &Call| is_exact || after == Some(0) || returned_position(&put.outcome) > after;
         let first = (puts.iter().copied())
-            .chain(at_cursor.and_then(|it| Some((it.write?, it.source))))
+            .chain(at_cursor.and_then(|change| Some((change.write?, change.source))))
             .filter(|(put, _)| put.is_ok() && is_since_start(put))
             .min_by_key(|(put, _)| put.returned());
         let first = first.filter(|_| after.is_some());

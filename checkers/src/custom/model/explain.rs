@@ -66,14 +66,16 @@ pub(super) fn explain_violation(
     };
     let is_read = |at: usize| {
         let is_empty = |result: &Json| result.as_object().is_some_and(Map::is_empty);
-        trace.as_ref().is_some_and(|it| it.is_read(at))
+        trace.as_ref().is_some_and(|trace| trace.is_read(at))
             && !matches!(Ending::of(object.calls[at]), Ending::Ok(result) if is_empty(&result))
     };
     let mut calls: Vec<_> = conflict
         .iter()
         .map(|at| (object.calls[*at], is_read(*at)))
         .collect();
-    let has_wrong_result = objection.as_ref().is_none_or(|it| it.is_about_result);
+    let has_wrong_result = objection
+        .as_ref()
+        .is_none_or(|objection| objection.is_about_result);
     calls.push((object.calls[last], has_wrong_result));
     let remarks = trace.map(|trace| {
         trace.describe(
@@ -96,8 +98,9 @@ pub(super) fn explain_violation(
 fn truncate_at_return(ops: &[TimedStep<u32>], last: usize) -> Vec<TimedStep<u32>> {
     let end = ops[last].ret.unwrap_or(u64::MAX);
     let invoked = ops.iter().take_while(|op| op.call < end);
-    let cut =
-        |op: &TimedStep<u32>| TimedStep::new(op.call, op.ret.filter(|it| *it <= end), op.step);
+    let cut = |op: &TimedStep<u32>| {
+        TimedStep::new(op.call, op.ret.filter(|returned| *returned <= end), op.step)
+    };
     invoked.map(cut).collect()
 }
 
@@ -191,7 +194,9 @@ impl OrderTrace {
             );
             format!("After {call}, the state is {states}.")
         }));
-        let reason = objection.map_or_else(String::new, |it| format!(": {}", clip(&it.reason)));
+        let reason = objection.map_or_else(String::new, |objection| {
+            format!(": {}", clip(&objection.reason))
+        });
         let call = call_with_result(object.calls[last]);
         lines.push(format!("Then {call} is impossible{reason}."));
         lines
@@ -229,7 +234,9 @@ fn describe_conflict(calls: &[(&Call, bool)], objection: Option<&Objection>) -> 
         0 => String::new(),
         _ => format!(" after {others} other operations"),
     };
-    let reason = objection.map_or_else(String::new, |it| format!(": {}", clip(&it.reason)));
+    let reason = objection.map_or_else(String::new, |objection| {
+        format!(": {}", clip(&objection.reason))
+    });
     format!(
         "{}{after}, and no order allows that{reason}",
         join_with_and(&clauses)

@@ -74,7 +74,10 @@ impl<'h> ResultSamples<'h> {
         for calls in [&on_key, &samples.calls] {
             let at = calls.partition_point(|other| other.invoked.index < call.invoked.index);
             let near = calls.iter().skip(at.saturating_sub(NEIGHBOURS));
-            results.extend(near.take(2 * NEIGHBOURS).filter_map(|it| result_of(it)));
+            results.extend(
+                near.take(2 * NEIGHBOURS)
+                    .filter_map(|neighbour| result_of(neighbour)),
+            );
         }
         results.extend(samples.shapes.values().cloned());
         let mut seen = FxHashSet::default();
@@ -144,11 +147,11 @@ fn result_of(call: &Call) -> Option<Json> {
 
 fn map_leaves(value: &Json, change: &mut impl FnMut(&Json) -> Json) -> Json {
     match value {
-        Json::Array(items) => items.iter().map(|it| map_leaves(it, change)).collect(),
+        Json::Array(items) => items.iter().map(|item| map_leaves(item, change)).collect(),
         Json::Object(fields) => {
             let fields = fields
                 .iter()
-                .map(|(key, it)| (key.clone(), map_leaves(it, change)));
+                .map(|(key, field)| (key.clone(), map_leaves(field, change)));
             Json::Object(fields.collect())
         }
         leaf => change(leaf),
@@ -220,7 +223,7 @@ impl RevealedValues {
             self.classes.len() - 1
         });
         let used: Vec<i64> = pattern::list_placeholder_numbers(state)
-            .map(|it| it / LEAVES_MAX)
+            .map(|number| number / LEAVES_MAX)
             .collect();
         let mut copies = class as i64 * COPIES_MAX..(class as i64 + 1) * COPIES_MAX;
         let copy = copies.find(|copy| !used.contains(copy));
@@ -247,8 +250,9 @@ impl RevealedValues {
             // Different results may show different fields of the same call.
             let partial = known
                 .iter()
-                .filter(|it| values.keys().all(|leaf| !it.contains_key(leaf)));
-            let merged = partial.map(|it| it.clone().into_iter().chain(values.clone()).collect());
+                .filter(|leaves| values.keys().all(|leaf| !leaves.contains_key(leaf)));
+            let merged =
+                partial.map(|leaves| leaves.clone().into_iter().chain(values.clone()).collect());
             for candidate in merged.chain([values.clone()]).collect::<Vec<LeafValues>>() {
                 match known.contains(&candidate) {
                     true => {}
@@ -393,22 +397,24 @@ impl Guesser<'_, '_> {
         });
         self.copies_values |= !kept.is_empty();
         let is_copy = |states: Vec<Json>, bindings: &Bindings| {
-            let bound = general.iter().map(|it| pattern::substitute(it, bindings));
+            let bound = general
+                .iter()
+                .map(|state| pattern::substitute(state, bindings));
             bound.map(sort_lists).eq(states.into_iter().map(sort_lists))
         };
-        let is_rejected = |it: &Prediction| matches!(it, Prediction::Reject { .. });
+        let is_rejected = |prediction: &Prediction| matches!(prediction, Prediction::Reject { .. });
         let is_accepted = !predictions.is_empty() && !predictions.iter().any(is_rejected);
         let concrete = predict(self.oracle, self.question, result)?;
         // A placeholder for a number cannot take part in comparisons and sums as the real one would.
         self.guesses.is_complete &= bindings.is_empty()
             || is_accepted
                 && is_copy(next_states(self.oracle, &concrete), bindings)
-                && kept.iter().all(|it| it.is_string());
+                && kept.iter().all(|value| value.is_string());
         // The result may also select something that the model knows, such as an element to remove.
         let selectors = bindings
             .iter()
-            .map(|(it, _)| it)
-            .filter(|it| it.is_string());
+            .map(|(value, _)| value)
+            .filter(|value| value.is_string());
         for selector in selectors.take(SELECTORS_MAX) {
             for known in self.known_strings.iter().take(KNOWN_STRINGS_MAX) {
                 let binding = vec![(selector.clone(), known.clone())];
@@ -470,7 +476,7 @@ fn sort_lists(value: Json) -> Json {
         }
         Json::Object(fields) => fields
             .into_iter()
-            .map(|(key, it)| (key, sort_lists(it)))
+            .map(|(key, field)| (key, sort_lists(field)))
             .collect(),
         other => other,
     }

@@ -226,7 +226,8 @@ impl ModelTally {
             let total = self.anomalies.len();
             // Only these were explained in full. The clearest have the fewest calls, but at least two.
             self.anomalies.truncate(ANOMALIES_LISTED_MAX);
-            let rank = |it: &Anomaly| (it.calls.len() < 2, it.calls.len(), it.span.1);
+            let rank =
+                |anomaly: &Anomaly| (anomaly.calls.len() < 2, anomaly.calls.len(), anomaly.span.1);
             self.anomalies.sort_by_key(rank);
             Verdict::invalid(MODEL, self.anomalies, total as u64)
                 .figure("names", vec!["not-linearizable"])

@@ -161,7 +161,10 @@ impl<'p> Oracle<'p> {
     }
 
     pub(super) fn text(&self, id: TextId) -> &str {
-        self.texts.values.get(id as usize).map_or("null", |it| it)
+        self.texts
+            .values
+            .get(id as usize)
+            .map_or("null", |text| text)
     }
 
     pub(super) fn value(&self, id: TextId) -> Json {
@@ -191,7 +194,10 @@ impl<'p> Oracle<'p> {
                 questions.push(other);
             }
         }
-        let lines: Vec<String> = questions.iter().map(|it| self.encode(*it)).collect();
+        let lines: Vec<String> = questions
+            .iter()
+            .map(|question| self.encode(*question))
+            .collect();
         let answers = self.program.ask(&lines)?;
         for ((question, line), answer) in questions.into_iter().zip(lines).zip(answers) {
             self.question_count += 1;
@@ -254,9 +260,15 @@ impl<'p> Oracle<'p> {
         };
         let answered = self.answered.iter().enumerate().rev();
         let repeated = answered.filter(|(at, _)| is_repeated(first + *at as u64));
-        let repeated: Vec<_> = repeated.map(|(_, it)| it).take(REPEATED_MAX).collect();
+        let repeated: Vec<_> = repeated
+            .map(|(_, exchange)| exchange)
+            .take(REPEATED_MAX)
+            .collect();
         for batch in repeated.chunks(64) {
-            let lines: Vec<String> = batch.iter().map(|(it, _)| self.encode(*it)).collect();
+            let lines: Vec<String> = batch
+                .iter()
+                .map(|(question, _)| self.encode(*question))
+                .collect();
             let answers = self.program.ask(&lines)?;
             for (((_, first), line), second) in batch.iter().zip(lines).zip(answers) {
                 if **first != second

@@ -111,7 +111,10 @@ pub(super) fn substitute(value: &Json, bindings: &Bindings) -> Json {
     }
     match value {
         Json::String(text) => in_text(text).into(),
-        Json::Array(items) => items.iter().map(|it| substitute(it, bindings)).collect(),
+        Json::Array(items) => items
+            .iter()
+            .map(|item| substitute(item, bindings))
+            .collect(),
         Json::Object(fields) => {
             let field =
                 |(key, value): (&String, &Json)| (in_text(key), substitute(value, bindings));
@@ -173,13 +176,14 @@ fn match_lists(expected: &[Json], actual: &[Json], bindings: Bindings) -> Vec<Bi
     if !in_order.is_empty() {
         return in_order;
     }
+    // Known items are paired first, so that only those with placeholders need a search.
     let (open, known): (Vec<&Json>, Vec<&Json>) =
-        (expected.iter()).partition(|it| has_placeholder(&it.to_string()));
+        (expected.iter()).partition(|item| has_placeholder(&item.to_string()));
     let mut known = known.into_iter().peekable();
-    let mut take_known = |it: &Json| known.next_if(|next| !find_matches(next, it).is_empty());
+    let mut take_known = |item: &Json| known.next_if(|next| !find_matches(next, item).is_empty());
     let rest: Vec<&Json> = actual
         .iter()
-        .filter(|it| take_known(it).is_none())
+        .filter(|item| take_known(item).is_none())
         .collect();
     let mut matches = match_unordered(&open, &rest, bindings);
     // If nothing was bound, the elements are real data, whose order counts.
@@ -211,7 +215,10 @@ fn match_objects(
     };
     let (open, rest): (Vec<Json>, Vec<Json>) =
         (open.map(entry).collect(), rest.map(entry).collect());
-    if open.iter().any(|it| placeholder_number(&it[0]).is_none()) {
+    if open
+        .iter()
+        .any(|field| placeholder_number(&field[0]).is_none())
+    {
         return Vec::new();
     }
     let (open, rest) = (Vec::from_iter(&open), Vec::from_iter(&rest));

@@ -27,11 +27,12 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
     )];
     let nodes: Vec<NodeId> = node_names(&base).into_iter().map(NodeId::from).collect();
     let suspects = reduce::suspect_steps(&case.executed, found_at);
-    for (longer, step) in [1, 2].into_iter().flat_map(|it| {
+    // Roles may differ in a trial, so a suspect fault visits every node.
+    for (longer, step) in [1, 2].into_iter().flat_map(|factor| {
         suspects
             .iter()
             .take(ROTATED_MAX)
-            .map(move |step| (it, step))
+            .map(move |step| (factor, step))
     }) {
         let mut step = step.clone();
         step.hold = HumanDuration(step.hold.0 * longer);
@@ -70,8 +71,8 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
             format!("without fault {number} of {count}"),
             (count == 2).then(|| with_compact_steps(plan, &others)),
         ));
-        let shorter =
-            reduce::halve_hold(plan, step).map(|it| with_compact_steps(&it, &it.nemesis.schedule));
+        let shorter = reduce::halve_hold(plan, step)
+            .map(|halved| with_compact_steps(&halved, &halved.nemesis.schedule));
         plans.push((format!("half the duration of fault {number}"), shorter));
         let fewer = (0..plan.nodes).map(|node| {
             (

@@ -38,10 +38,10 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
     let (base, found_at) = (case.again(), case.found_at.unwrap_or(case.plan.time.0));
     let suspects = rank_suspects(case)?;
     let compact = |steps: &[ScheduleStep]| with_time_for(&base, steps);
-    let mut singles = suspects.iter().map(|it| {
+    let mut singles = suspects.iter().map(|suspect| {
         Candidate::new(
-            format!("only {}", it.label),
-            compact(std::slice::from_ref(&it.step)),
+            format!("only {}", suspect.label),
+            compact(std::slice::from_ref(&suspect.step)),
         )
     });
     let time = match suspects.is_empty() {
@@ -74,13 +74,17 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
             format!("{label}, twice and for longer"),
             compact(&[longer, again]),
         ));
-        if let Some(before) = index.checked_sub(1).and_then(|it| case.executed.get(it)) {
+        if let Some(before) = index
+            .checked_sub(1)
+            .and_then(|previous| case.executed.get(previous))
+        {
             let label = format!("{label}, and the {} before it", before.act.fault());
             candidates.push(Candidate::new(
                 label,
                 compact(&[before.clone(), step.clone()]),
             ));
         }
+        // The anomaly may need state that builds up before the fault.
         if (2 * GAP..RECORDED_START_MAX).contains(&start_time(step)) {
             let plan = with_steps(&base, std::slice::from_ref(step), Duration::MAX);
             candidates.push(Candidate::new(
@@ -90,7 +94,9 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
         }
     }
     candidates.extend(singles);
-    candidates.retain(|it| it.plan.nemesis.schedule.len() < case.executed.len().max(1));
+    // A guess is worth its trials only if it has fewer faults than the recorded run.
+    candidates
+        .retain(|candidate| candidate.plan.nemesis.schedule.len() < case.executed.len().max(1));
     Ok(candidates)
 }
 
@@ -139,7 +145,7 @@ fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
         .executed
         .iter()
         .enumerate()
-        .filter(|(_, it)| start_time(it) < found_at)
+        .filter(|(_, step)| start_time(step) < found_at)
         .collect();
     steps.sort_by_key(|(index, step)| (distance(step), std::cmp::Reverse(*index)));
     let (mut suspects, mut kinds) = (Vec::new(), Vec::new());
@@ -150,6 +156,7 @@ fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
             case,
             &leaders_at(&history, origin + start_time(step).as_nanos() as Nanos),
         );
+        // Repeats of one fault would give nearly the same plan, so only the nearest is kept.
         let kind = match &suspect.step.act {
             StepAction::Given { injection } => (injection
                 .detail
@@ -208,18 +215,19 @@ fn in_its_role(
         } else {
             &isolated
         };
-        let hits_leader = victims.iter().any(|it| leaders.contains(it))
+        let hits_leader = victims.iter().any(|victim| leaders.contains(victim))
             && (victims.len() == 1 || !isolated.is_empty());
         let listed = case
             .plan
             .nemesis
             .faults
             .iter()
-            .find(|it| it.fault == injection.fault);
+            .find(|spec| spec.fault == injection.fault);
+        // Drawing the fault anew would lose its recorded point.
         let has_point = injection.detail.get("points").is_some();
         if let Some(fault) = listed
             .filter(|_| hits_leader && !has_point)
-            .and_then(|it| aimed_at_leader(&without_victims(it)))
+            .and_then(|spec| aimed_at_leader(&without_victims(spec)))
         {
             label = format!("{} of the leader", fault.fault);
             step.act = StepAction::Drawn(fault);

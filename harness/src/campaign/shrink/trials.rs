@@ -89,6 +89,7 @@ impl Candidate {
                 self.rate = MeasuredRate::of(hits + 1, trials + 1);
                 self.plan.seed = seed.unwrap_or(self.plan.seed);
             }
+            // A trial without a verdict says nothing about the plan, so it is not a miss.
             ReplayOutcome::Broken(reason) => self.last_error = Some(reason),
             ReplayOutcome::Other(_) | ReplayOutcome::Nothing => {
                 self.rate = MeasuredRate::of(hits, trials + 1)
@@ -154,9 +155,10 @@ impl TrialRunner<'_> {
                 Some(Err(e)) => return Err(e).context("a trial failed"),
                 None => break,
             };
+            // A trial may finish before it is aborted. Its result must not change a decision.
             let Some(candidate) = candidates
                 .get_mut(result.candidate)
-                .filter(|it| it.holds.is_none())
+                .filter(|candidate| candidate.holds.is_none())
             else {
                 continue;
             };
@@ -208,9 +210,9 @@ impl TrialRunner<'_> {
         Ok(async move {
             let output = run_tribunal(arguments, &folder.path().join("runs"), None).await;
             let was_starved = (output.as_ref())
-                .is_ok_and(|it| it.verdict.evidence.waited_for_processor >= STARVED_MIN);
+                .is_ok_and(|run| run.verdict.evidence.waited_for_processor >= STARVED_MIN);
             let outcome =
-                output.map_or_else(ReplayOutcome::Broken, |it| classify_replay(&sought, &it));
+                output.map_or_else(ReplayOutcome::Broken, |run| classify_replay(&sought, &run));
             TrialResult {
                 candidate: index,
                 seed,
@@ -223,13 +225,17 @@ impl TrialRunner<'_> {
 
 /// The candidate that gets the next trial: the first that has had a hit, or else the first.
 fn choose_next(candidates: &[Candidate], threshold: Threshold) -> Option<usize> {
-    let is_alone = candidates.iter().filter(|it| it.holds.is_none()).count() == 1;
+    let is_alone = candidates
+        .iter()
+        .filter(|candidate| candidate.holds.is_none())
+        .count()
+        == 1;
     let wanting = candidates
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.wants_trial(threshold, is_alone));
+        .filter(|(_, candidate)| candidate.wants_trial(threshold, is_alone));
     wanting
-        .min_by_key(|(index, it)| (it.rate.hits == 0, *index))
+        .min_by_key(|(index, candidate)| (candidate.rate.hits == 0, *index))
         .map(|(index, _)| index)
 }
 
@@ -268,6 +274,9 @@ mod tests {
         assert_eq!(start_all(&mut candidates), [1, 1]);
         candidates[0].count(ReplayOutcome::Nothing, None, threshold);
         candidates[0].count(ReplayOutcome::Nothing, None, threshold);
-        assert_eq!(candidates.map(|it| it.holds), [Some(false), None]);
+        assert_eq!(
+            candidates.map(|candidate| candidate.holds),
+            [Some(false), None]
+        );
     }
 }

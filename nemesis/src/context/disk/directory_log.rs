@@ -87,7 +87,7 @@ impl DirectoryOperation {
     fn depends_on(&self, earlier: &Self, guarantees: Guarantees) -> bool {
         let is_required = self
             .names()
-            .any(|name| earlier.names().any(|it| it == name))
+            .any(|name| earlier.names().any(|other| other == name))
             || self.inode == earlier.inode
             || (self.may_move_directory() && (earlier.is_directory || earlier.exchanged.is_some()))
             || (self.removed.as_ref()).is_some_and(|removed| earlier.is_in(removed.inode));
@@ -129,17 +129,19 @@ pub(super) struct DirectoryLog {
 
 impl DirectoryLog {
     pub(super) fn push(&mut self, operation: DirectoryOperation) {
-        let content = operation.removed.as_ref().map(|it| &it.content);
+        let content = operation.removed.as_ref().map(|entry| &entry.content);
         let is_final = matches!(content, Some(RemovedContent::Unavailable));
         let is_durable_on_linux = false;
         self.pending.push_back(PendingOperation {
             operation,
             is_durable_on_linux,
         });
+        // A removal cannot be undone without the content.
         if is_final {
             let last = self.pending.len() - 1;
             self.persist(|i, _| i == last);
         }
+        // Dropping the oldest operations is safe: a file system may persist them at any time.
         while self.pending.len() > OPERATIONS_MAX || self.removed_bytes() > REMOVED_BYTES_MAX {
             self.pending.pop_front();
         }
@@ -149,7 +151,7 @@ impl DirectoryLog {
         let removed = self
             .pending
             .iter()
-            .filter_map(|it| it.operation.removed.as_ref());
+            .filter_map(|entry| entry.operation.removed.as_ref());
         let saved_pages = |entry: &RemovedEntry| {
             entry
                 .unsynced
@@ -187,9 +189,9 @@ impl DirectoryLog {
     /// Whether a sync call would make any operation durable.
     pub(super) fn has_pending(&self, scope: SyncScope) -> bool {
         let mut pending = self.pending.iter();
-        pending.any(|it| match scope {
-            SyncScope::Directory(inode) if it.operation.is_in(inode) => true,
-            _ => !it.is_durable_on_linux && Self::is_covered(&it.operation, scope),
+        pending.any(|entry| match scope {
+            SyncScope::Directory(inode) if entry.operation.is_in(inode) => true,
+            _ => !entry.is_durable_on_linux && Self::is_covered(&entry.operation, scope),
         })
     }
 
@@ -197,19 +199,24 @@ impl DirectoryLog {
         if !self.has_pending(scope) {
             return;
         }
-        self.persist_on_linux(|_, it| Self::is_covered(it, scope));
+        self.persist_on_linux(|_, operation| Self::is_covered(operation, scope));
+        // Under POSIX, only a sync of the directory makes its entries durable.
         if let SyncScope::Directory(inode) = scope {
-            self.persist(|_, it| it.is_in(inode));
+            self.persist(|_, operation| operation.is_in(inode));
         }
     }
 
     /// Makes the removal of a file durable, before the file is changed. Otherwise, undoing the
     /// removal would reveal a change that came after it.
     pub(super) fn persist_removal(&mut self, inode: u64) {
-        let removes =
-            |it: &DirectoryOperation| it.removed.as_ref().is_some_and(|it| it.inode == inode);
-        if self.pending.iter().any(|it| removes(&it.operation)) {
-            self.persist(|_, it| removes(it));
+        let removes = |operation: &DirectoryOperation| {
+            operation
+                .removed
+                .as_ref()
+                .is_some_and(|entry| entry.inode == inode)
+        };
+        if self.pending.iter().any(|entry| removes(&entry.operation)) {
+            self.persist(|_, operation| removes(operation));
         }
     }
 
@@ -219,11 +226,12 @@ impl DirectoryLog {
         guarantees: Guarantees,
         mut is_selected: impl FnMut(usize, &DirectoryOperation) -> bool,
     ) -> Vec<bool> {
+        // Dependencies point backwards, so one pass from the newest finds the indirect ones too.
         let mut marked: Vec<&DirectoryOperation> = Vec::new();
         let operations = self
             .pending
             .iter()
-            .map(|it| &it.operation)
+            .map(|entry| &entry.operation)
             .enumerate()
             .rev();
         let mut marks: Vec<bool> = operations
@@ -264,9 +272,9 @@ impl DirectoryLog {
         let (style, count) = (rng.random_range(0..4), self.pending.len());
         let is_linux = guarantees == Guarantees::Linux;
         let is_durable: Vec<bool> = (self.pending.iter())
-            .map(|it| is_linux && it.is_durable_on_linux)
+            .map(|entry| is_linux && entry.is_durable_on_linux)
             .collect();
-        let durable_prefix = is_durable.iter().take_while(|it| **it).count();
+        let durable_prefix = is_durable.iter().take_while(|durable| **durable).count();
         let kept_prefix = rng.random_range(durable_prefix..=count);
         let kept = self.with_dependencies(guarantees, |i, _| match style {
             _ if is_durable.get(i) == Some(&true) => true,
@@ -278,7 +286,7 @@ impl DirectoryLog {
         let operations = self.pending.drain(..).zip(kept);
         operations
             .filter(|(_, is_kept)| !is_kept)
-            .map(|(it, _)| it.operation)
+            .map(|(entry, _)| entry.operation)
             .collect()
     }
 }

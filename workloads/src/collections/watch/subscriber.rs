@@ -292,9 +292,9 @@ impl Generator for Subscriber {
             }
             // A system that refuses a start position would refuse it again.
             (_, outcome, _) => {
-                let is_refused = outcome
-                    .reason()
-                    .is_some_and(|it| it.refusal_answer().is_some() || it.code == "compacted");
+                let is_refused = outcome.reason().is_some_and(|reason| {
+                    reason.refusal_answer().is_some() || reason.code == "compacted"
+                });
                 state.silent_since = None;
                 self.disconnect(state, !is_refused, time);
             }

@@ -57,8 +57,8 @@ impl Writers {
             .last_delete
             .filter(|_| rng.random())
             .or_else(|| state.draw_past(&mut rng));
-        match position.filter(|it| {
-            Some(*it) > state.compacted && self.compact_at.is_some_and(|at| at <= time)
+        match position.filter(|position| {
+            Some(*position) > state.compacted && self.compact_at.is_some_and(|at| at <= time)
         }) {
             Some(position) => WatchOperation::Compact { feed, position },
             None if is_delete => WatchOperation::Delete { feed, key },
@@ -103,7 +103,7 @@ impl Generator for Writers {
         let is_unsupported = completion
             .outcome
             .reason()
-            .is_some_and(|it| it.code == "not-supported");
+            .is_some_and(|reason| reason.code == "not-supported");
         let mut feed = self.feed.lock();
         match (
             WatchOperation::of(completion.operation),
