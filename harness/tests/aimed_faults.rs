@@ -128,14 +128,10 @@ fn the_other_bugs_of_the_store_are_found_and_sqlite_behaves_as_documented() {
     assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
 }
 
+/// `models` tests the version whose retry is not idempotent.
 #[test]
-fn a_lost_reply_shows_a_retry_that_is_not_idempotent() {
+fn an_idempotent_retry_survives_lost_replies() {
     assert!(assert_passes("../models/payments", "right").contains("lose-reply: "));
-    let text = find_bug(&Run::new(), "../models/payments", "bug");
-    assert!(
-        text.contains("after a lost reply to POST /charge"),
-        "{text}"
-    );
 }
 
 #[test]

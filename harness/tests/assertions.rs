@@ -221,8 +221,9 @@ fn no_driver_runs_after_the_first_command_was_killed() {
 #[test]
 fn a_driver_stops_faults_and_a_template_needs_no_last_command() {
     // Without the request, the fault would outlast the driver.
-    let driver = r#"sleep 0.5; "$ANTITHESIS_STOP_FAULTS" 30 || exit 3
-history=${ANTITHESIS_SDK_LOCAL_OUTPUT%/clients/*}/history.jsonl
+    let driver = r#"history=${ANTITHESIS_SDK_LOCAL_OUTPUT%/clients/*}/history.jsonl
+until grep -q injected "$history"; do sleep 0.1; done
+"$ANTITHESIS_STOP_FAULTS" 30 || exit 3
 until grep -q healed "$history"; do sleep 0.1; done"#;
     let nemesis = "{ budget: any, schedule: [{ at: 1ms, hold: 60s, type: pause }] }";
     let (code, text, _) =

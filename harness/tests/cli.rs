@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::common::{Run, nodes_of, processes_of, text_of, tribunal, wait_until};
+use crate::common::{NEVER_READY, Run, nodes_of, processes_of, text_of, tribunal, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -167,7 +167,8 @@ fn an_output_directory_that_cannot_be_written_is_refused_before_anything_starts(
 #[test]
 fn nodes_that_are_never_ready_are_a_harness_error_with_a_report() {
     let run = Run::new();
-    let path = suite(&run, &format!("{SHORT}    ready: 1ms\n"));
+    let body = SHORT.replace("quorum-register", NEVER_READY);
+    let path = suite(&run, &format!("{body}    ready: 1ms\n"));
     let output = run.until_evidence(&path, &[]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");

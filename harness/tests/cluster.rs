@@ -336,7 +336,14 @@ async fn a_node_that_dies_at_its_start_ends_the_wait_at_once_and_shows_its_log()
 async fn a_node_that_never_gets_ready_is_named_with_what_it_last_said() {
     let dir = tempfile::tempdir().unwrap();
     let electing = r#"echo electing > "$READY"; exec sleep 1000"#;
-    let (cluster, _events) = Ground::new(dir.path()).start(&[IDLE, electing]).await;
+    let ground = Ground::new(dir.path());
+    let (cluster, _events) = ground.start(&[IDLE, electing]).await;
+    cluster.wait_ready(&cluster.ids()[..1], SOON).await.unwrap();
+    let status = ground.target.ready_file(ground.block.node(2));
+    until("n2 has a status", || {
+        status.metadata().is_ok_and(|file| file.len() > 0)
+    })
+    .await;
     let within = Duration::from_secs(1);
     let error = cluster.wait_ready(cluster.ids(), within).await.unwrap_err();
     let ClusterError::NotReady { nodes, .. } = &error else {

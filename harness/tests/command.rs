@@ -13,10 +13,14 @@ fn docs(file: &str) -> PathBuf {
 
 /// Runs a suite of one run whose target has those options, in YAML flow style.
 fn run_with(run: &Run, options: &str, more: &str) -> Output {
+    run_ready_within(run, "30s", options, more)
+}
+
+fn run_ready_within(run: &Run, ready: &str, options: &str, more: &str) -> Output {
     let suite = run.folder().join("mine.yaml");
     let text = format!(
         "suite: mine\nruns:\n  - name: one\n    workload: register\n    nodes: 2\n    clients: 2\n    \
-         time: 1s\n    ready: 2s\n{more}    target:\n      type: command\n      options:\n{options}"
+         time: 1s\n    ready: {ready}\n{more}    target:\n      type: command\n      options:\n{options}"
     );
     std::fs::write(&suite, text).unwrap();
     run.until_evidence(&suite.display().to_string(), &[])
@@ -71,7 +75,7 @@ fn a_node_that_never_becomes_ready_is_told_with_its_last_line() {
     let run = Run::new();
     let options = "        command: [sh, -c, \"echo waiting for {{node.id}}; exec sleep 1000\"]\n        \
                    client: {adapter: [sh]}\n";
-    let output = run_with(&run, options, "");
+    let output = run_ready_within(&run, "2s", options, "");
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");
     assert!(text.contains("not ready within 2s"), "{text}");
@@ -89,7 +93,7 @@ fn a_node_that_advertises_one_address_is_told_it_and_seen_there_by_all() {
     let options = "        command: [sh, -c, \"echo {{node.id}} {{node.addr}} {{node.advertised}} {{cluster[ ]:$addr}}; exec sleep 1000\"]\n        \
                    client: {adapter: [sh]}\n";
     let printed = |options: &str| -> Vec<Vec<String>> {
-        let text = text_of(&run_with(&run, options, ""));
+        let text = text_of(&run_ready_within(&run, "2s", options, ""));
         let said = text.split("it printed: ").skip(1);
         said.map(|said| said.split([' ', ';']).map(str::to_owned).collect())
             .collect()
@@ -292,8 +296,7 @@ fn a_group_that_does_not_exist_is_told_with_those_that_do() {
 fn nodes_change_their_version_and_the_history_says_which_they_have() {
     let run = Run::new();
     let suite = docs("tutorial/upgrade.yaml").display().to_string();
-    let only = ["--only", "upgrade", "--time", "5s"];
-    let output = tribunal(&[&["run", &suite, "--out", &run.out()][..], &only].concat());
+    let output = run.until_evidence(&suite, &["--only", "upgrade", "--time", "3s"]);
     assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
     let history = run.only_run("tutorial-upgrade").join("history.jsonl");
     let history = std::fs::read_to_string(history).unwrap();

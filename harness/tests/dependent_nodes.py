@@ -23,9 +23,7 @@ def serve(server: socket.socket) -> None:
         server.accept()[0].close()
 
 
-signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
-threading.Thread(target=serve, args=[socket.create_server(split(address))], daemon=True).start()
-while not signal.sigtimedwait([signal.SIGTERM], 0.01):
+def probe() -> None:
     for peer in needed:
         try:
             socket.create_connection(split(peer)).close()
@@ -34,6 +32,15 @@ while not signal.sigtimedwait([signal.SIGTERM], 0.01):
             note("refused")
         except ConnectionResetError:
             pass
+
+
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+# One probe precedes every fault and one follows them all, however slowly this process runs.
+probe()
+threading.Thread(target=serve, args=[socket.create_server(split(address))], daemon=True).start()
+while not signal.sigtimedwait([signal.SIGTERM], 0.01):
+    probe()
+probe()
 if needed:
     # A slow shutdown, which a node that is stopped too early would overtake.
     signal.sigtimedwait([signal.SIGTERM], 0.2)

@@ -7,7 +7,7 @@ const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
 #[test]
 fn a_needed_node_refuses_only_while_it_is_down_and_stops_last() {
     let run = Run::new();
-    let (folder, file) = (run.folder().display(), run.folder().join("suite.yaml"));
+    let (folder, file) = (run.out(), run.folder().join("suite.yaml"));
     let node = |name| {
         format!(r#"python3, {TESTS}/dependent_nodes.py, {folder}/log, {name}, "{{{{node.addr}}}}""#)
     };
@@ -25,15 +25,15 @@ runs:
         client: {{ group: api, adapter: [python3, {TESTS}/half_dead.py, {folder}, sound], operations: [read, write] }}
     workload: register
     clients: 1
-    time: 3s
+    time: 2s
     evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1 }}
-    nemesis: {{ schedule: [{{ at: 700ms, hold: 700ms, type: kill, nodes: store }}] }}
+    nemesis: {{ schedule: [{{ after: {{ ok: write, count: 5 }}, hold: 1s, type: kill, nodes: store }}] }}
 "#
     );
     std::fs::write(&file, suite).unwrap();
     let output = run.until_evidence(file.to_str().unwrap(), &[]);
     assert!(output.status.success(), "{}", text_of(&output));
-    let log = std::fs::read_to_string(run.folder().join("log")).unwrap();
+    let log = std::fs::read_to_string(format!("{folder}/log")).unwrap();
     let mut events: Vec<&str> = log.lines().collect();
     events.dedup();
     let expected = [
@@ -43,5 +43,5 @@ runs:
         "api stopped",
         "store stopped",
     ];
-    assert!(events.starts_with(&expected), "{events:?}");
+    assert_eq!(events, expected);
 }

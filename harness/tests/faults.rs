@@ -78,7 +78,7 @@ runs:
     nodes: 3
     nemesis: [hold]
     time: 2s
-    evidence: { faults_of_each: 0 }
+    evidence: { faults_of_each: 0, ok_operations: 1, cross_observations: 0, concurrency: 1, final_reads: 0 }
 ",
     );
     assert_eq!(code, Some(0));

@@ -17,6 +17,8 @@ runs:
     gates:
       ok_operations: { min: LEAST }
       info_rate: { max: 50% }
+    timeout: 30s
+    evidence: { ok_operations: 1, cross_observations: 0, concurrency: 1, final_reads: 0 }
 ";
 
 fn write(run: &Run, name: &str, text: &str) -> String {

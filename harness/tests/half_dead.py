@@ -15,9 +15,19 @@ directory, mode = pathlib.Path(sys.argv[1]), sys.argv[2]
 restarts = directory / "restarts"
 restarts.touch()
 
+
+def is_first_to_hang() -> bool:
+    try:
+        (directory / "hung").mkdir()
+    except FileExistsError:
+        return False
+    return True
+
+
 if sys.argv[3:]:
     if os.path.exists("started"):
-        restarts.write_text(restarts.read_text() + ".")
+        with restarts.open("a") as file:
+            file.write(".")
     pathlib.Path("started").touch()
     if mode == "unready" and restarts.read_text() == ".":
         signal.pause()
@@ -29,8 +39,8 @@ for line in sys.stdin:
     request, answer, count = json.loads(line), {"type": "ok"}, len(restarts.read_text())
     register = directory / str(request.get("key"))
     if request["type"] == "open":
-        node, process = request["node"], request["process"]
-    elif mode == "hangs" and count and process == 0:
+        node = request["node"]
+    elif mode == "hangs" and count and request.get("f") == "write" and is_first_to_hang():
         signal.pause()
     elif request.get("f") == "read":
         answer["value"] = json.loads(register.read_text()) if register.exists() else None

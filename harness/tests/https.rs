@@ -9,7 +9,7 @@ use tribunal_results::{Operation, Outcome};
 use tribunal_targets::{ClientSpec, Session, System};
 
 use crate::certificates::write_certificates;
-use crate::common::{PATIENCE, text_of, tribunal};
+use crate::common::{PATIENCE, Run, text_of};
 
 /// Registers, for clients with a certificate. It prints its port.
 const SERVER: &str = r#"
@@ -117,16 +117,11 @@ fn a_run_uses_https_for_clients_and_probes() {
     options["status_http"] = json!({ "url": url });
     let suite = json!({ "suite": "https", "runs": [{
         "target": { "type": "running", "options": options },
-        "workload": "register", "nemesis": "none", "time": "3s",
+        "workload": "register", "nemesis": "none", "time": "1s",
     }] });
-    let [file, out] = ["suite.yaml", "out"].map(|name| server.folder.path().join(name));
+    let file = server.folder.path().join("suite.yaml");
     std::fs::write(&file, suite.to_string()).unwrap();
-    let output = tribunal(&[
-        "run",
-        file.to_str().unwrap(),
-        "--out",
-        out.to_str().unwrap(),
-    ]);
+    let output = Run::new().until_evidence(file.to_str().unwrap(), &[]);
     assert!(output.status.success(), "{}", text_of(&output));
 }
 

@@ -121,7 +121,11 @@ fn a_target_of_the_catalogue_passes_and_its_bug_is_found_and_each_assertion_fail
 #[tokio::test]
 async fn a_test_runs_within_an_asynchronous_one() {
     let out = tempfile::tempdir().unwrap();
-    let test = of_the_catalogue("register").time(Duration::from_secs(3));
+    let test = of_the_catalogue("register").evidence([
+        ("ok_operations", 1),
+        ("cross_observations", 0),
+        ("concurrency", 1),
+    ]);
     let ran = test.out(out.path()).run_async().await.unwrap();
     ran.assert_pass();
     assert_eq!(

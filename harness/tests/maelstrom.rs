@@ -27,8 +27,19 @@ impl Outcome {
     }
 }
 
-/// Tests a node for two seconds, with more arguments for the command line.
+/// Tests a node with more arguments for the command line: for two seconds, or for longer if a busy
+/// machine yields too little evidence.
 fn test(workload: &str, mistake: &str, more: &[&str]) -> Outcome {
+    let mut outcome = test_for("2", workload, mistake, more);
+    for seconds in ["6", "20"] {
+        if outcome.code == Some(3) && outcome.text.contains("not enough evidence") {
+            outcome = test_for(seconds, workload, mistake, more);
+        }
+    }
+    outcome
+}
+
+fn test_for(seconds: &str, workload: &str, mistake: &str, more: &[&str]) -> Outcome {
     let run = Run::new();
     let (out, node) = (run.out(), node().display().to_string());
     let mut words = vec![
@@ -44,7 +55,7 @@ fn test(workload: &str, mistake: &str, more: &[&str]) -> Outcome {
     if !more.contains(&"--node-count") {
         words.extend(["--node-count", "3"]);
     }
-    words.extend(["--time-limit", "2", "--rate", "150", "--quiet"]);
+    words.extend(["--time-limit", seconds, "--rate", "150", "--quiet"]);
     words.extend(["--concurrency", "3n", "--seed", "3", "--settle", "1"]);
     words.extend(more);
     words.extend(["--", workload]);
@@ -191,7 +202,7 @@ fn what_is_eventual_may_go_back_until_all_is_settled() {
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn answers_that_are_refused_are_told_with_one_of_them() {
-    let wrong = test("txn-list-append", "misnames", &[]);
+    let wrong = test_for("2", "txn-list-append", "misnames", &[]);
     assert_eq!(wrong.code, Some(3), "{}", wrong.text);
     let told = "× bad-answer: got [\"append\",";
     assert!(wrong.text.contains(told), "{}", wrong.text);

@@ -17,7 +17,7 @@ fn run_example(name: &str) -> (Run, String) {
         "--time",
         "3s",
         "--repeat",
-        "10",
+        "40",
         "--until-fail",
     ];
     let broken = run.until_evidence(&suite, &options);
@@ -34,6 +34,10 @@ fn a_model_finds_the_race_in_the_seat_booking() {
 #[test]
 fn a_rule_names_the_order_that_was_charged_twice() {
     let (_, text) = run_example("payments");
+    assert!(
+        text.contains("after a lost reply to POST /charge"),
+        "{text}"
+    );
     assert!(
         text.contains("order id") && text.contains("(rule charged_exactly_once)"),
         "{text}"

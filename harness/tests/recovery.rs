@@ -4,13 +4,21 @@ use crate::common::{Run, text_of};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/half_dead.py");
 const RANDOM_KILLS: &str = "{ faults: [kill], quiet: 700ms, hold: 50ms }";
-const KILL_AT_THE_END: &str = "{ schedule: [{ at: 1500ms, hold: 1m, type: kill, nodes: [n1] }] }";
+const KILL_AT_THE_END: &str =
+    "{ schedule: [{ after: { ok: write, count: 30 }, hold: 1m, type: kill, nodes: [n1] }] }";
 
 /// Runs the store in this mode, and checks the exit code and a part of the output.
 fn assert_result(mode: &str, liveness: &str, nemesis: &str, (code, expected): (i32, &str)) {
     let run = Run::new();
-    let (folder, file) = (run.folder().display(), run.folder().join("suite.yaml"));
+    let (folder, file) = (run.out(), run.folder().join("suite.yaml"));
     let nodes = if mode == "leader-moves" { 4 } else { 1 };
+    // Only an outage lasts until the limit, so a generous one costs a passing run nothing.
+    let recovery = if code == 0 { "30s" } else { "2s" };
+    let time = if nemesis == KILL_AT_THE_END {
+        "2s"
+    } else {
+        "3s"
+    };
     let suite = format!(
         r#"
 runs:
@@ -22,8 +30,8 @@ runs:
     workload: {{ type: register, liveness: {{ {liveness} }} }}
     nodes: {nodes}
     clients: 3
-    time: 3s
-    recovery: 2s
+    time: {time}
+    recovery: {recovery}
     evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1 }}
     nemesis: {nemesis}
 "#

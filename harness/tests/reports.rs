@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::common::{Run, nodes_of, processes_of, text_of, tribunal, wait_until};
+use crate::common::{NEVER_READY, Run, nodes_of, processes_of, text_of, tribunal, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value as Json;
@@ -71,7 +71,7 @@ fn a_violation_exits_1_with_its_reports_and_those_of_all_runs() {
     time: 6s
     expect: valid
   - { name: fine, target: lock-manager, workload: { type: lock, try_share: 0 }, time: 3s,
-      evidence: { final_reads: 0 } }
+      evidence: { ok_operations: 1, cross_observations: 0, concurrency: 1, final_reads: 0 } }
 ";
     let output = ran(&run, body, &["--junit", &junit, "--summary", &summary]);
     assert_eq!(output.status.code(), Some(1), "{}", text_of(&output));
@@ -133,7 +133,7 @@ fn nodes_that_never_start_exit_70_with_their_reports() {
     let run = Run::new();
     let output = ran(
         &run,
-        &format!("{REGISTER}    time: 1s\n    ready: 1ms\n"),
+        &format!("    target: {NEVER_READY}\n    workload: register\n    ready: 1ms\n"),
         &[],
     );
     assert_eq!(output.status.code(), Some(70), "{}", text_of(&output));

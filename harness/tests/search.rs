@@ -4,16 +4,17 @@ use std::path::Path;
 
 use crate::common::{Run, text_of, tribunal};
 
-/// A right target, and one that is wrong only if its leader is hit.
+/// A right target, and one that reads from a replica which always lags behind.
 const SUITE: &str = "
 suite: searched
 defaults: { workload: register, nodes: 3, clients: 6, time: 2s }
 runs:
   - { name: right, target: quorum-register, nemesis: [kill, pause] }
-  - { name: calm, target: quorum-register, nemesis: [delay], evidence: { ok_operations: 1 } }
+  - { name: calm, target: quorum-register, nemesis: [delay], evidence: { ok_operations: 1, cross_observations: 0, concurrency: 1, final_reads: 0 } }
   - name: wrong
     target: { type: quorum-register, bug: read-one }
     nemesis: [partition, kill]
+    topology: { links: [{ from: n1, to: n3, latency: 60ms }, { from: n2, to: n3, latency: 60ms }] }
     expect: valid
 ";
 

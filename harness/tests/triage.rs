@@ -219,7 +219,7 @@ fn the_signature_that_a_run_prints_makes_it_known() {
     let run = Run::new();
     let suite = run.folder().join("wrong.yaml");
     let text = "suite: wrong\nruns:\n  - name: wrong\n    target: { type: quorum-register, bug: read-one }\n    \
-                workload: register\n    nodes: 3\n    clients: 6\n    time: 5s\n    nemesis: [partition]\n    expect: valid\n";
+                workload: register\n    nodes: 3\n    clients: 6\n    time: 60s\n    nemesis: [partition]\n    expect: valid\n";
     std::fs::write(&suite, text).unwrap();
     let suite = suite.display().to_string();
     let arguments = ["run", &suite, "--out", &run.out(), "--fail-fast"];

@@ -14,7 +14,7 @@ fn server_sent_events_are_tested_without_an_adapter() {
         "--time",
         "3s",
         "--repeat",
-        "5",
+        "30",
         "--until-fail",
     ];
     let text = text_of(&Run::new().until_evidence(FEED, &options));

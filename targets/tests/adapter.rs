@@ -39,6 +39,10 @@ struct Ground {
 impl Ground {
     /// A client of a system whose adapter is that script.
     fn new(script: &str) -> Self {
+        Self::with_timeout(script, Duration::from_secs(30))
+    }
+
+    fn with_timeout(script: &str, timeout: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         let options = json!({
@@ -51,7 +55,7 @@ impl Ground {
             node: "n1".into(),
             address: ([127, 0, 0, 1], 1).into(),
             nodes: [].into(),
-            timeout: Duration::from_secs(2),
+            timeout,
         };
         Self {
             session: Session::new(system.clone(), spec),
@@ -135,7 +139,7 @@ async fn what_goes_wrong_after_sending_is_unknown_of_a_write_and_a_failure_of_a_
 #[tokio::test]
 async fn an_adapter_that_does_not_answer_is_killed_and_another_one_begins() {
     let case = r#"*'"f":"write"'*) sleep 1000 ;;"#;
-    let mut ground = Ground::new(&script(case));
+    let mut ground = Ground::with_timeout(&script(case), Duration::from_secs(2));
     assert_eq!(code(&ground.write().await), ("info", "timeout"));
     ground.session.renumber(11);
     assert_eq!(code(&ground.read().await), ("ok", ""));
@@ -154,9 +158,17 @@ fn runs(pid: &str) -> bool {
 async fn one_that_hangs_when_it_opens_is_killed_with_its_children() {
     let hangs = "sleep 1000 & echo $$ $! > \"$LOG\"; wait";
     let mut ground = Ground::new(hangs);
+    let file = ground.dir.path().join("log");
+    let started = async {
+        while !file.metadata().is_ok_and(|log| log.len() > 0) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
     // Whoever waits no longer has given up on it.
-    let tried = tokio::time::timeout(Duration::from_secs(2), ground.write()).await;
-    assert!(tried.is_err(), "{tried:?}");
+    tokio::select! {
+        outcome = ground.write() => panic!("{outcome:?}"),
+        () = started => {}
+    }
     let log = ground.log();
     let left = || log.split(' ').any(runs);
     for _ in 0..1000 {

@@ -37,7 +37,12 @@ async fn node(behaviour: Behaviour) -> (ClientSpec, mpsc::Receiver<String>) {
         node: "n1".into(),
         address: listener.local_addr().unwrap(),
         nodes: [].into(),
-        timeout: Duration::from_millis(200),
+        timeout: match behaviour {
+            Behaviour::Mute => Duration::from_millis(200),
+            // The hello must still arrive in time.
+            Behaviour::Silent => Duration::from_millis(600),
+            _ => Duration::from_secs(30),
+        },
     };
     let (hellos, heard) = mpsc::channel(100);
     tokio::spawn(async move {

@@ -9,6 +9,10 @@ use nix::unistd::Pid;
 /// The longest that a test waits for something that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
+/// A target whose nodes never listen. [`processes_of`] finds them by their data directory.
+pub(crate) const NEVER_READY: &str = "{ type: command, options: { command: [sh, -c, 'sleep 1000; true', '{{data_dir}}'], \
+    client: { adapter: [sh] } } }";
+
 /// Runs the binary to its end.
 pub(crate) fn tribunal(arguments: &[&str]) -> Output {
     command(arguments).output().unwrap()
@@ -81,10 +85,15 @@ impl Run {
 
     /// Runs a suite into this folder. A busy machine may complete too few operations in a short run,
     /// so a run without enough evidence is replaced by a longer one. Any other result is returned.
+    /// Only [`Self::out`] is emptied in between, so files that a run must not inherit belong there.
     pub(crate) fn until_evidence(&self, suite: &str, options: &[&str]) -> Output {
         let out = self.out();
-        let arguments = [&["run", suite, "--out", &out], options].concat();
+        let mut arguments = [&["run", suite, "--out", &out], options].concat();
         let mut output = tribunal(&arguments);
+        // `--time` may be given only once.
+        if let Some(index) = arguments.iter().position(|word| *word == "--time") {
+            arguments.drain(index..index + 2);
+        }
         for time in ["5s", "15s", "45s"] {
             if output.status.code() != Some(3) || !text_of(&output).contains("not enough evidence")
             {

@@ -366,13 +366,13 @@ def init(request):
 
 
 def misbehave(request):
-    """What nodes do that ends badly, at their 20th request; whether the request is to be served."""
+    """What nodes do that ends badly, after a few requests; whether the request is to be served."""
     global started
     started += 1
-    if mistake == "dies" and me == "n1" and started == 20:
+    if mistake == "dies" and me == "n1" and started == 5:
         print("giving up", file=sys.stderr, flush=True)
         os._exit(3)
-    if mistake == "late" and started % 20 == 0:
+    if mistake == "late" and started % 20 == 5:
         threading.Timer(1.5, lambda: HANDLERS[request["body"]["type"]](request)).start()
         return False
     if mistake == "relays" and "relayed" not in request["body"] and peers:
