@@ -387,7 +387,7 @@ async fn what_was_damaged_is_not_mended_by_a_loss_of_power() {
 #[ignore = "needs FUSE"]
 async fn a_disk_that_is_full_or_fails_or_is_slow_is_as_before_when_it_is_mended() {
     // What `cat` says names the error; what a shell says itself need not.
-    let script = "echo x > $OUT/line; while :; do
+    let script = "printf %4096s x > $OUT/line; while :; do
             cat $OUT/line >> log 2>> $OUT/errors && sync log 2>> $OUT/errors && echo x >> $OUT/done
         done";
     let ground = Ground::start(script, &[FaultRequirement::Disk]).await;
@@ -435,7 +435,7 @@ async fn a_disk_that_is_full_or_fails_or_is_slow_is_as_before_when_it_is_mended(
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn a_node_that_stops_when_its_log_cannot_be_written_was_ended_by_the_fault() {
-    // It writes to its log when it starts.
+    // It writes to its log when it starts, which needs a new block if the log is empty.
     let target = tribunal_targets::find("eventual-kv").unwrap();
     let dir = tempfile::tempdir().unwrap();
     let ground = Ground::with(dir, target, Json::Null, &[FaultRequirement::Disk]).await;
@@ -443,6 +443,7 @@ async fn a_node_that_stops_when_its_log_cannot_be_written_was_ended_by_the_fault
     ground.until("up", up).await;
     let (fault, _) = ground.inject("disk-full", Json::Null).await;
     ground.cluster.kill("n1").await.unwrap();
+    std::fs::write(ground.dir.path().join("nodes/n1/data/wal"), "").unwrap();
     ground.cluster.start("n1").await.unwrap();
     let state = || ground.cluster.state("n1");
     ground
@@ -461,7 +462,7 @@ async fn a_node_that_stops_when_its_log_cannot_be_written_was_ended_by_the_fault
 #[ignore = "needs FUSE"]
 async fn a_node_that_ends_because_of_its_disk_after_that_is_healed_is_started_again() {
     let script = r#"test -e "$OUT/again" && { touch "$OUT/back"; exec sleep 1000; }
-        touch "$OUT/up"; until ! echo x >> log; do sleep 0.01; done 2> /dev/null
+        touch "$OUT/up"; until ! printf %4096s x >> log; do sleep 0.01; done 2> /dev/null
         touch "$OUT/again"; until test -e "$OUT/healed"; do sleep 0.01; done; exit 1"#;
     let ground = Ground::start(script, &[FaultRequirement::Disk]).await;
     ground.until_made("up").await;
