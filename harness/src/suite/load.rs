@@ -253,6 +253,7 @@ static BUILT_IN: &[BuiltInSuite] = suites! {
     "findings/oxigraph-lost-updates" in "oxigraph/oxigraph-lost-updates"
     "findings/patroni-quorum-commit" in "patroni/patroni-quorum-commit"
     "findings/postgres-failover" in "postgres/postgres-failover"
+    "findings/postgres-fsyncgate" in "postgres/postgres-fsyncgate"
     "findings/postgres-long-fork" in "postgres/postgres-long-fork"
     "findings/postgres-write-skew" in "postgres/postgres-write-skew"
     "findings/procrastinate-locks" in "procrastinate/procrastinate-locks"
