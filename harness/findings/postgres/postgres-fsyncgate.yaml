@@ -65,7 +65,7 @@ defaults:
   nodes: 1
   clients: 4
   rate: 40
-  time: 12s
+  time: 16s
   timeout: 3s
   ready: 40s
   recovery: 40s
