@@ -69,7 +69,7 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
         others.remove(step);
         plans.push((
             format!("without fault {number} of {count}"),
-            (count == 2).then(|| with_compact_steps(plan, &others)),
+            (count <= 2).then(|| with_compact_steps(plan, &others)),
         ));
         let shorter = reduce::halve_hold(plan, step)
             .map(|halved| with_compact_steps(&halved, &halved.nemesis.schedule));
