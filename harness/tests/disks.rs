@@ -76,7 +76,12 @@ fn the_first_start_is_struck_and_replayed() {
         text.contains("at its first start, between create(format) and write(format)"),
         "{text}"
     );
-    let replay = tribunal(&["replay", &format!("{}/disks/latest", run.out())]);
+    let replay = tribunal(&[
+        "replay",
+        &format!("{}/disks/latest", run.out()),
+        "--until-fail",
+        "1",
+    ]);
     assert_eq!(replay.status.code(), Some(1), "{}", text_of(&replay));
 }
 

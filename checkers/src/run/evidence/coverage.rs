@@ -44,8 +44,25 @@ pub(super) fn describe_coverage(spans: &[FaultSpan]) -> Option<String> {
             coverage.describe(&first_start.unwrap_or_default())
         ))
     };
-    let texts: Vec<String> = last.into_iter().filter_map(describe).collect();
+    let texts: Vec<String> = last
+        .into_iter()
+        .filter_map(describe)
+        .chain(describe_unused_full_disk(spans))
+        .collect();
     (!texts.is_empty()).then(|| texts.join("; "))
+}
+
+/// Says so if disks were full, but no node asked for more space.
+fn describe_unused_full_disk(spans: &[FaultSpan]) -> Option<String> {
+    let proofs = spans
+        .iter()
+        .filter(|span| span.fault == "disk-full")
+        .flat_map(|span| &span.proof);
+    let nodes = proofs.filter_map(|proof| proof.as_object()).flatten();
+    let refused = nodes
+        .filter_map(|(_, proof)| proof["calls_refused"].as_u64())
+        .max()?;
+    (refused == 0).then(|| "disk-full refused no call, because no node needed a new block".into())
 }
 
 /// If the fault struck the first start of a node, the number of points that this has.

@@ -128,7 +128,9 @@ impl Machine {
             "failsync" => {
                 self.disk
                     .change(|rules| rules.failing = vec![DiskCall::Fsync]);
-                self.call(&format!("fsync {path}")).unwrap_err();
+                let _ = self.call(&format!("fsync {path}"));
+                self.call(&format!("fsync {path}"))
+                    .expect("the retry has nothing to write");
                 self.disk.change(|rules| rules.failing.clear());
                 Ok(())
             }

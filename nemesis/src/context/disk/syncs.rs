@@ -88,7 +88,9 @@ impl Disk {
 
     /// Performs a sync, or returns the delay after which [`sync_after`](Self::sync_after) must do so.
     pub(super) fn begin_sync(&self, request: &SyncRequest) -> io::Result<Option<Duration>> {
-        if let Err(error) = self.fail_if_injected(DiskCall::Fsync, false) {
+        // A sync with nothing to write does not reach the disk. That is why a retry succeeds at once.
+        let is_clean = matches!(request, SyncRequest::File(scope, ..) if !lock_mutex(&self.content).unsynced.has_changes(scope.inode()));
+        if !is_clean && let Err(error) = self.fail_if_injected(DiskCall::Fsync, false) {
             self.fail_write_back(request)?;
             return Err(error);
         }
@@ -163,12 +165,9 @@ impl PassThrough {
         let SyncRequest::File(scope, ..) = request else {
             return self.disk.begin_sync(request);
         };
-        let was_dirty = lock_mutex(&self.disk.content)
-            .unsynced
-            .has_changes(scope.inode());
         let result = self.disk.begin_sync(request);
         let session = &mut *lock_mutex(&self.session);
-        if result.is_err() && was_dirty {
+        if result.is_err() {
             let handles = session
                 .open
                 .iter()

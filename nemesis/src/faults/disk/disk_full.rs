@@ -23,7 +23,8 @@ impl DiskFault for DiskFull {
         rules.full = false;
     }
 
+    /// A store that preallocates is tested by writing to the full disk, even if no call is refused.
     fn effect(counters: &DiskCounters) -> u64 {
-        counters.refused
+        counters.refused + counters.writes
     }
 }

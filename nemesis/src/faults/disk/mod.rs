@@ -99,10 +99,13 @@ impl<F: DiskFault> ProcessFault for F {
             node.revive().await?
         };
         let affected = disk.since(F::NAME, F::effect);
-        Ok(json!({ "tier": TIER, "calls_affected": affected, "rules": disk.rules(), "pid": pid }))
+        let refused = disk.since(F::NAME, |counters| counters.refused);
+        Ok(
+            json!({ "tier": TIER, "calls_affected": affected, "calls_refused": refused, "rules": disk.rules(), "pid": pid }),
+        )
     }
 
-    /// Whether at least one disk call failed with `ENOSPC` or `EIO`, or was delayed.
+    /// Whether at least one disk call met a full disk, failed, or was delayed.
     fn took_effect(_: &Injection, _: &FaultContext, healed: &NodeResults<Json>) -> bool {
         let affected = |proof: &Json| proof["calls_affected"].as_u64().unwrap_or(0) > 0;
         healed.values().flatten().any(affected)
