@@ -51,6 +51,10 @@ pub(super) fn find_end_of_call(thread: u32, first: &Range<u64>) -> u64 {
 }
 
 /// Reads the number of bytes from the arguments of the system call in which a thread is blocked.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the FUSE server has its own thread, and no event says that a caller has blocked"
+)]
 fn read_call_length(thread: u32) -> Option<u64> {
     let read = || std::fs::read_to_string(format!("/proc/{thread}/syscall")).ok();
     let mut call = read()?;

@@ -208,7 +208,8 @@ impl NodeGates {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use rand::RngExt as _;
     use tribunal_targets::Router as _;
