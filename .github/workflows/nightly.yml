@@ -25,4 +25,8 @@ jobs:
         if: always()
         with:
           name: track-record
-          path: docs/track-record.md
+          include-hidden-files: true
+          path: |
+            .ci/score.json
+            docs/findings.md
+            docs/track-record.md

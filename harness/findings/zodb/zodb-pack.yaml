@@ -19,12 +19,18 @@ runs:
   - name: kill
     nemesis: &kill { faults: [{ type: crash-point, calls: [rename, fsync] }], quiet: 300ms..900ms }
     expect: [lost-element]
+    finding:
+      source: found by Tribunal, not yet confirmed by its authors
+      says: "{version} can lose committed transactions if it is killed during pack()."
 
   # Without `zeros: false`, ZODB can refuse to start after an incomplete commit, even if it never packs.
   - name: power-failure
     # Not at the renames, so that the finding of the run `kill` cannot occur.
     nemesis: &power { faults: [{ type: power-failure, calls: [write], paths: [Data.fs, Data.fs.tmp], zeros: false }], quiet: 300ms..900ms }
     expect: [lost-element]
+    finding:
+      source: found by Tribunal, not yet confirmed by its authors
+      says: "{version} can lose committed transactions if the power fails soon after pack()."
 
   # Controls: the same faults, without pack().
   - name: control-kill
