@@ -5,7 +5,7 @@ defaults:
   clients: 4
   rate: 200
   time: 10s
-  nemesis: [crash-point]
+  nemesis: [{ type: crash-point, first_start: false }]  # the published bug needs existing data
 runs:
   - name: checkpoint-at-start
     target:

@@ -8,7 +8,7 @@ defaults:
   clients: 3
   rate: 100
   time: 15s
-  nemesis: [crash-point]
+  nemesis: [{ type: crash-point, first_start: false }]  # the published bug needs existing data
   assertions: false   # the only ones are those that Debian compiles into newer releases
 
 runs:

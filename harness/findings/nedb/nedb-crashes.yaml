@@ -12,4 +12,4 @@ defaults:
   time: 20s
 runs:
   - name: crash-point
-    nemesis: [crash-point]
+    nemesis: [{ type: crash-point, first_start: false }]  # the published bug needs existing data

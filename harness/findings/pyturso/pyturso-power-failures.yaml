@@ -12,4 +12,4 @@ defaults:
   time: 10s
 runs:
   - name: power-failure
-    nemesis: [power-failure]
+    nemesis: [{ type: power-failure, first_start: false }]  # the published bug needs existing data

@@ -9,7 +9,7 @@ defaults:
   clients: 3
   rate: 100
   time: 15s
-  nemesis: [power-failure]
+  nemesis: [{ type: power-failure, first_start: false }]  # the published bug needs existing data
 
 runs:
   - name: users

@@ -17,4 +17,4 @@ defaults:
   time: 20s
 runs:
   - name: power-failure
-    nemesis: [power-failure]
+    nemesis: [{ type: power-failure, first_start: false }]  # the published bug needs existing data

@@ -17,7 +17,7 @@ defaults:
 
 runs:
   - name: kill
-    nemesis: &kill { faults: [{ type: crash-point, calls: [rename, fsync] }], quiet: 300ms..900ms }
+    nemesis: &kill { faults: [{ type: crash-point, calls: [rename, fsync], first_start: false }], quiet: 300ms..900ms }
     expect: [lost-element]
     finding:
       source: found by Tribunal, not yet confirmed by its authors
@@ -26,7 +26,7 @@ runs:
   # Without `zeros: false`, ZODB can refuse to start after an incomplete commit, even if it never packs.
   - name: power-failure
     # Not at the renames, so that the finding of the run `kill` cannot occur.
-    nemesis: &power { faults: [{ type: power-failure, calls: [write], paths: [Data.fs, Data.fs.tmp], zeros: false }], quiet: 300ms..900ms }
+    nemesis: &power { faults: [{ type: power-failure, calls: [write], paths: [Data.fs, Data.fs.tmp], zeros: false, first_start: false }], quiet: 300ms..900ms }
     expect: [lost-element]
     finding:
       source: found by Tribunal, not yet confirmed by its authors
