@@ -165,6 +165,7 @@ async fn an_addition_is_done_only_if_the_server_confirms_it() {
         session(script).await.perform(&add()).await
     };
     assert_eq!(add_to(&[Ack]).await, Outcome::Ok(Answer::Done));
+    assert_eq!(add_to(&[Nack]).await.reason().unwrap().code, "nack");
     let ended = add_to(&[Returned, Ack]).await;
     assert!(failed(&ended, "unroutable"), "{ended:?}");
     for says in [

@@ -36,6 +36,9 @@ pub(super) fn unexpected_message(message: &AmqpMessage) -> Failure {
     let reason = closes.then(|| (arguments.take_u16(), arguments.take_short_string()));
     Failure::Unknown(match reason {
         Some((Some(code), Some(text))) => Reason::new(format!("amqp-{code}"), text),
+        _ if message.method == AmqpMethod::NACK => {
+            Reason::new("nack", "the broker did not confirm the message")
+        }
         _ => {
             let AmqpMethod(class, method) = message.method;
             let content = String::from_utf8_lossy(&message.content);
@@ -184,6 +187,7 @@ impl AmqpMethod {
     pub(super) const DELIVER: Self = Self(60, 60);
     /// A client has processed a message, or a server has accepted one.
     pub(super) const ACK: Self = Self(60, 80);
+    const NACK: Self = Self(60, 120);
     pub(super) const SELECT: Self = Self(85, 10);
 
     const fn has_content(self) -> bool {
