@@ -293,9 +293,8 @@ async fn each_mistake_of_an_adapter_is_found() {
         ),
         (
             "it answers the last first",
-            "read -r a; echo '{\"id\":1,\"type\":\"ok\"}'; read -r a; read -r b
-             echo '{\"id\":3,\"type\":\"fail\"}'; echo '{\"id\":2,\"type\":\"fail\"}'; cat >/dev/null"
-                .to_owned(),
+            script(r#"*no-such-function-1*) read -r next; printf '{"id":%s,"type":"fail"}\n' $((id + 1)) $id ;;"#)
+                .replace("echo started", ":"),
             "answers in the order of the requests",
         ),
     ];
