@@ -60,7 +60,8 @@ runs:
         - { at: 4s, hold: 1s, type: kill, nodes: [n1, n2, n3] }
     expect: valid
 
-  # Control: the power fails at one node, whose data the two others still have.
+  # Control: the power fails at one node, whose data the two others still have. On a busy machine, that node
+  # sometimes keeps reporting a stream as "not current" in 2.9.10, and the run ends as `not-recovered`.
   - name: control-power-failure-of-one
     nemesis:
       schedule:
