@@ -251,7 +251,7 @@ pub trait Workload: Send + Sync {
         0
     }
 
-    /// How long the system's background work may stand still, in nanoseconds, given the run's limit for
+    /// How long the system's background work may stall, in nanoseconds, given the run's limit for
     /// `recovery`. `None` if all work is done before an operation returns.
     fn catch_up_time(&self, _options: &Json, _recovery: Nanos) -> Option<Nanos> {
         None

@@ -16,7 +16,7 @@
 //! | `stream` | checks the notices of one subscription |
 //! | `writes` | indexes the writes by value and by time |
 //! | `sessions` | checks the events of each session without positions |
-//! | `silence` | finds subscribers that wait in vain |
+//! | `silence` | finds stalled subscribers |
 
 mod changes;
 mod coverage;

@@ -15,7 +15,7 @@ pub struct RecoveryPolicy {
     pub demands_progress: bool,
     /// Whether calls are awaited beyond their timeout, to see if they ever return.
     pub demands_returns: bool,
-    /// How long background work may stand still; `None` if the workload has none.
+    /// How long background work may stall; `None` if the workload has none.
     pub catch_up: Option<Nanos>,
     /// The timeout of an operation. A call that took longer spent the rest on starting its client.
     pub timeout: Nanos,
