@@ -51,6 +51,9 @@ pub struct SystemFacts {
     /// The names of the nodes that clients use.
     #[doc(hidden)]
     pub client_nodes: Vec<NodeId>,
+    /// Whether a fault holds single requests, so that others can overtake them.
+    #[doc(hidden)]
+    pub holds_requests: bool,
 }
 
 impl SystemFacts {
@@ -63,6 +66,7 @@ impl SystemFacts {
             overtime_max: 0,
             nodes: Vec::new(),
             client_nodes: Vec::new(),
+            holds_requests: false,
         }
     }
 }

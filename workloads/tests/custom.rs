@@ -6,19 +6,22 @@ use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
 use tribunal_results::{Answer, Nanos, Operation, OperationKind, Outcome, Reason};
 use tribunal_workloads::generator::simulate::{self, SimulatedRequest};
-use tribunal_workloads::{WorkloadContext, WorkloadGenerators, find};
+use tribunal_workloads::{SystemFacts, WorkloadContext, WorkloadGenerators, find};
 
-fn build(operations: Json, seed: u64) -> Result<WorkloadGenerators, OptionError> {
-    let context = WorkloadContext {
+fn context(seed: u64) -> WorkloadContext {
+    WorkloadContext {
         clients: 6,
         nodes: 1,
         available: vec![OperationKind::Custom],
         time_limit: 2_000_000_000,
         rate: 500.0,
         seed,
-    };
+    }
+}
+
+fn build(operations: Json, seed: u64) -> Result<WorkloadGenerators, OptionError> {
     let options = json!({ "model": ["true"], "key": "seat", "operations": operations });
-    find("custom").unwrap().program(&options, &context)
+    find("custom").unwrap().program(&options, &context(seed))
 }
 
 /// The time, name and arguments of each call of the main phase and of the final phase.
@@ -143,5 +146,45 @@ fn a_wrong_operation_is_refused_with_its_place() {
         let error = build(operations, 1).err().unwrap();
         assert_eq!(error.path, format!("operations.other{path}"));
         assert!(error.message.contains(text), "{error}");
+    }
+}
+
+#[test]
+fn the_object_of_a_held_call_is_written_meanwhile_and_read_afterwards() {
+    const HOLD: Nanos = 80_000_000;
+    let rare = |is_read| json!({ "args": { "k": "$key" }, "weight": 1e-6, "read_only": is_read });
+    let operations =
+        json!({ "work": { "args": { "k": "$key" } }, "put": rare(false), "get": rare(true) });
+    let options = json!({ "model": ["true"], "key": "k", "operations": operations });
+    for (seed, holds_requests) in (0..20).zip([true, false].into_iter().cycle()) {
+        let mut facts = SystemFacts::new(true, Default::default());
+        facts.holds_requests = holds_requests;
+        let generators = find("custom")
+            .unwrap()
+            .program_for(&options, &context(seed), &facts);
+        let mut count = 0;
+        let system = |_: &SimulatedRequest| {
+            count += 1;
+            (
+                if count == 1 { HOLD } else { 1_000_000 },
+                Outcome::Ok(Answer::Custom(Json::Null)),
+            )
+        };
+        let mut steps = simulate::run(&mut *generators.unwrap().main, 6, system).steps;
+        steps.sort_by_key(|step| step.asked.time);
+        let calls = Vec::from_iter(steps.iter().map(|step| {
+            (
+                step.asked.operation.value().unwrap(),
+                step.asked.time < HOLD,
+            )
+        }));
+        let on_held = |name| json!({ "name": name, "value": calls[0].0["value"] });
+        let expected =
+            holds_requests.then(|| vec![(on_held("put"), true), (on_held("get"), false)]);
+        let steered = calls.iter().filter(|(call, _)| call["name"] != "work");
+        assert_eq!(
+            Vec::from_iter(steered.cloned()),
+            expected.unwrap_or_default()
+        );
     }
 }

@@ -111,6 +111,7 @@ fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
     let mut facts = SystemFacts::new(knows_holders.unwrap_or(true), names);
     facts.nodes = node_names(plan).into_iter().map(NodeId::from).collect();
     facts.client_nodes = client_nodes(plan);
+    facts.holds_requests = plan.nemesis.kinds().any(|fault| fault == "hold-request");
     facts
 }
 

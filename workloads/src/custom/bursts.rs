@@ -18,6 +18,7 @@ use super::argument::{Argument, CallPart, Reference};
 use super::finals::{FinalOperations, is_answer};
 use super::operation::OperationSpec;
 use super::options::CustomOptions;
+use super::overtaking::Overtaking;
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 use crate::workload::{LoadContext, ObjectNames};
 
@@ -69,6 +70,8 @@ struct Burst {
     object: u64,
     calls: VecDeque<PlannedCall>,
     next_unique: u64,
+    /// How many entries of [`Overtaking::queue`] it has used up.
+    dequeued: usize,
 }
 
 #[derive(Clone)]
@@ -86,8 +89,7 @@ pub(super) struct BurstGenerator {
     /// The calls of the current burst that have not been invoked.
     burst: Burst,
     next_start: Nanos,
-    /// The object of each thread's outstanding call.
-    outstanding: BTreeMap<usize, u64>,
+    overtaking: Overtaking,
     /// The threads whose last call was indeterminate, each with the time of its next probe.
     probing: BTreeMap<usize, Nanos>,
     finals: Arc<Mutex<FinalOperations>>,
@@ -105,6 +107,14 @@ impl BurstGenerator {
         let mut arguments = operations.iter().flat_map(|(_, spec)| spec.args.values());
         let has_keys = arguments.any(|argument| *argument == Argument::Key);
         let is_limited = context.rate > 0.0 && context.rate.is_finite();
+        let is_steered = |spec: &OperationSpec| {
+            let names_object = |argument: &Argument| {
+                *argument == Argument::Key || argument.as_reference().is_some()
+            };
+            context.system.holds_requests && spec.args.values().any(names_object)
+        };
+        let steered = (0..operations.len()).filter(|index| is_steered(&operations[*index].1));
+        let (reads, writes) = steered.partition(|index| operations[*index].1.is_read_only());
         let mut generator = Self {
             operations,
             names: context.object_names().clone(),
@@ -119,7 +129,7 @@ impl BurstGenerator {
                 ..Burst::default()
             },
             next_start: 0,
-            outstanding: BTreeMap::new(),
+            overtaking: Overtaking::new(writes, reads),
             probing: BTreeMap::new(),
             finals,
         };
@@ -176,10 +186,20 @@ impl BurstGenerator {
             generator: self,
             rng,
             burst: Burst {
-                object,
+                dequeued: 0,
                 ..self.burst.clone()
             },
         };
+        for (object, index) in &self.overtaking.queue {
+            planner.burst.object = *object;
+            planner.burst.dequeued += 1;
+            let (name, spec) = &self.operations[*index];
+            if let Some(call) = planner.draw_call(name, spec) {
+                planner.burst.calls.push_back(call);
+                return planner.burst;
+            }
+        }
+        planner.burst.object = object;
         for _ in 0..size {
             planner.plan_call();
         }
@@ -193,8 +213,8 @@ impl BurstGenerator {
             rng: self.rng.draws(),
             burst: Burst {
                 object: self.next_object,
-                calls: VecDeque::new(),
                 next_unique: self.burst.next_unique,
+                ..Burst::default()
             },
         };
         let mut reads = self
@@ -425,6 +445,7 @@ impl Generator for BurstGenerator {
         }
         if self.burst.calls.is_empty() {
             self.burst = self.plan_burst(context.range.len());
+            self.overtaking.queue.drain(..self.burst.dequeued);
             let jitter = self.rng.number(0) as f64 / u64::MAX as f64;
             let pause = (2.0 * jitter * self.gap * self.burst.calls.len() as f64) as Nanos;
             // A burst that starts late shortens the pause, but delays do not add up.
@@ -433,7 +454,7 @@ impl Generator for BurstGenerator {
         }
         self.burst.calls.pop_front();
         let id = self.burst.object;
-        self.outstanding.insert(proposal.thread, id);
+        self.overtaking.note_invocation(proposal.thread, id);
         let (Some(log), Operation::Custom { name, value }) =
             (self.objects.get_mut(&id), &proposal.operation)
         else {
@@ -471,7 +492,9 @@ impl Generator for BurstGenerator {
                     .and_modify(|at| *at = context.time + PROBE_PAUSE),
             ),
         }
-        let id = self.outstanding.remove(&completion.thread);
+        let id = self
+            .overtaking
+            .note_completion(completion.thread, is_answer(completion.outcome));
         if let Some(log) = id.and_then(|id| self.objects.get_mut(&id))
             && let Operation::Custom { name, value } = completion.operation
             && let Outcome::Ok(Answer::Custom(result)) = completion.outcome

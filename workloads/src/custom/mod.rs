@@ -7,12 +7,14 @@
 //! | `finals` | the final operations, once for each object |
 //! | `operation` | the declaration of one operation |
 //! | `options` | the options, and their validation |
+//! | `overtaking` | steers clients to the object of a delayed call |
 
 mod argument;
 mod bursts;
 mod finals;
 mod operation;
 mod options;
+mod overtaking;
 
 use std::sync::{Arc, Mutex};
 
