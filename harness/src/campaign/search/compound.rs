@@ -1,30 +1,37 @@
 //! Draws schedules in which faults meet before the system has recovered, which random faults never do.
 //!
 //! ```text
-//! outer     ├─────────────┤                  ├─────────────┤
-//! repeated     ├┤ ├┤ ├┤                        ├┤  ├┤ ├┤
-//! closing               ├─────┤                          ├────┤
-//! load   ───────────────────────────────────────────────────┤
+//! delay       ├───────────┤ ├─────────────┤  ├──────────────┤
+//! transfer     ├┤ ├┤  ├┤ ├┤├┤  ├┤ ├┤   ├┤ ├┤ ├┤  ├┤├┤  ├┤ ├┤
+//! kill             ├───┤           ├──┤                  ├───┤
+//! load     ─────────────────────────────────────────────────┤
 //! ```
 //!
-//! The same pattern repeats with other times, and its last fault begins just before the load ends.
+//! Each fault repeats at its own pace, so that the faults meet in many orders. The last occurrence of
+//! each lasts until the load ends.
 
 use std::time::Duration;
 
 use rand::RngExt as _;
-use rand::seq::SliceRandom as _;
 use rand_pcg::Pcg64Mcg;
+use serde_json::json;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart};
 use tribunal_results::options::HumanDuration;
 
-use super::faults::{describe_fault, log_uniform};
+use super::faults::{describe_fault, is_degrading, log_uniform};
+use crate::campaign::shrink::start_time;
 
-/// How long the outer fault lasts, in seconds. The range covers the usual election timeouts.
-const SCALE: (f64, f64) = (0.1, 3.0);
-/// The pause between two patterns, as a multiple of that.
-const PAUSE: (f64, f64) = (0.2, 3.0);
-const REPEATS_MAX: usize = 4;
-const PATTERNS_MAX: usize = 60;
+/// The mean time from one occurrence of a fault to the next, in seconds. The range covers the usual
+/// election timeouts.
+const PERIOD: (f64, f64) = (0.15, 3.0);
+/// The share of that time for which the fault lasts.
+const DUTY: (f64, f64) = (0.15, 0.8);
+/// The same for a fault under which the system keeps working.
+const DEGRADED_PERIOD: (f64, f64) = (0.5, 4.0);
+const DEGRADED_DUTY: (f64, f64) = (0.6, 1.0);
+/// The longest delay of a message or sync, in seconds.
+const LATENCY: (f64, f64) = (0.02, 0.6);
+const OCCURRENCES_MAX: usize = 200;
 /// The load runs for this many seconds first, so that the checkers learn what works without faults.
 const WARM_UP: f64 = 0.5;
 
@@ -34,53 +41,70 @@ pub(super) fn draw_compound_steps(
     time: Duration,
     rng: &mut Pcg64Mcg,
 ) -> (Vec<ScheduleStep>, String) {
-    let mut faults = Vec::from_iter(faults);
-    faults.shuffle(rng);
-    let mut roles = faults.into_iter().cycle();
-    let (Some(outer), Some(repeated), Some(closing)) = (roles.next(), roles.next(), roles.next())
-    else {
-        return Default::default();
-    };
-    let scale = log_uniform(SCALE, rng).min(time.as_secs_f64() / 4.0);
-    let (repeats, pause) = (rng.random_range(1..=REPEATS_MAX), log_uniform(PAUSE, rng));
-    let (mut steps, mut end) = (Vec::new(), time.as_secs_f64());
-    for _ in 0..PATTERNS_MAX {
-        let length = scale * rng.random_range(0.6..1.4);
-        let (start, slot) = (end - length, length / (repeats + 1) as f64);
-        if start < WARM_UP && !steps.is_empty() {
-            break;
+    let (mut steps, mut descriptions) = (Vec::new(), Vec::new());
+    for fault in faults {
+        let fault = draw_intensity(fault, rng);
+        let (period, duty) = if is_degrading(&fault.fault) {
+            (DEGRADED_PERIOD, DEGRADED_DUTY)
+        } else {
+            (PERIOD, DUTY)
+        };
+        let period = log_uniform(period, rng).min(time.as_secs_f64() / 2.0);
+        let hold = period * rng.random_range(duty.0..duty.1);
+        let mut end = time.as_secs_f64();
+        for number in 0..OCCURRENCES_MAX {
+            let length = hold * rng.random_range(0.5..1.5);
+            if end - length < WARM_UP && number > 0 {
+                break;
+            }
+            steps.push(ScheduleStep {
+                start: StepStart::At(duration(end - length)),
+                hold: duration(length),
+                act: StepAction::Drawn(fault.clone()),
+            });
+            end -= length + (period - hold) * rng.random_range(0.0..2.0);
         }
-        steps.push(step(
-            closing,
-            end - slot * rng.random_range(0.1..1.0),
-            length * rng.random_range(0.1..1.0),
+        descriptions.push(format!(
+            "{} every {}",
+            describe_fault(&fault),
+            duration(period)
         ));
-        for number in (0..repeats).rev() {
-            let at = start + slot * (number as f64 + rng.random_range(0.2..1.0));
-            steps.push(step(repeated, at, slot * rng.random_range(0.1..1.0)));
-        }
-        steps.push(step(outer, start, length));
-        end = start - scale * pause;
     }
-    steps.reverse();
-    let [outer, repeated, closing] = [outer, repeated, closing].map(describe_fault);
-    (
-        steps,
-        format!(
-            "{outer} for about {}, meanwhile {repeats} × {repeated}, then {closing}",
-            duration(scale)
-        ),
-    )
+    steps.sort_by_key(start_time);
+    (steps, descriptions.join(" with "))
+}
+
+/// Draws the options of a fault that `auto` chose. Which delays matter depends on the system's timeouts.
+fn draw_intensity(fault: &FaultPlan, rng: &mut Pcg64Mcg) -> FaultPlan {
+    let latency = log_uniform(LATENCY, rng);
+    let range = |share: f64| {
+        json!(format!(
+            "{}..{}",
+            duration(share * latency),
+            duration(latency)
+        ))
+    };
+    let probability = (
+        "probability",
+        json!(f64::from(rng.random_range(1..=5)) / 10.0),
+    );
+    let options = match fault.fault.as_str() {
+        _ if !fault.is_from_auto() => Vec::new(),
+        "delay" => vec![("by", range(0.0))],
+        "slow-fsync" => vec![("by", range(0.5))],
+        "stall" => vec![probability, ("time", json!(duration(latency)))],
+        "reordering" | "duplication" => vec![probability, ("by", json!(duration(latency)))],
+        "omission" => vec![probability],
+        "partition" if rng.random() => vec![("connections", json!("reset"))],
+        _ => Vec::new(),
+    };
+    let mut fault = fault.clone();
+    for (name, value) in options {
+        fault.options[name] = value;
+    }
+    fault
 }
 
 fn duration(seconds: f64) -> HumanDuration {
     HumanDuration::millis(((1000.0 * seconds) as u64).max(1))
-}
-
-fn step(fault: &FaultPlan, at: f64, hold: f64) -> ScheduleStep {
-    ScheduleStep {
-        start: StepStart::At(duration(at)),
-        hold: duration(hold),
-        act: StepAction::Drawn(fault.clone()),
-    }
 }

@@ -103,13 +103,22 @@ pub(super) fn has_leader(plan: &Plan) -> bool {
     node_names(plan).len() > 1 && !plan.unmet_requirements().contains(&Requirement::Leader)
 }
 
+/// Whether nodes keep working under the fault, only more slowly.
+pub(super) fn is_degrading(fault: &str) -> bool {
+    matches!(
+        fault,
+        "delay" | "stall" | "slow-fsync" | "slow-cpu" | "omission" | "duplication" | "reordering"
+    )
+}
+
 /// Aims a fault at a role, or leaves it as it is.
 pub(super) fn draw_victims(fault: &FaultPlan, plan: &Plan, rng: &mut Pcg64Mcg) -> FaultPlan {
-    // The followers are a majority, so they are only slowed down.
-    let only_slows = ["slow-fsync", "slow-cpu", "delay"].contains(&&*fault.fault);
+    // A majority is only slowed down.
+    let only_slows = is_degrading(&fault.fault) && has_leader(plan);
     let aimed = match rng.random_range(0..4) {
+        0 if only_slows => with_node_selector(fault, ("nodes", "all")),
         0 | 1 if has_leader(plan) => aimed_at_leader(fault),
-        2 if has_leader(plan) && only_slows => with_node_selector(fault, ("nodes", "followers")),
+        2 if only_slows => with_node_selector(fault, ("nodes", "followers")),
         2 => with_node_selector(fault, ("shape", "one-way")),
         _ => None,
     };

@@ -16,7 +16,8 @@ use tribunal_results::options::{DurationRange, HumanDuration};
 
 use super::compound::draw_compound_steps;
 use super::faults::{
-    HOLD, QUIET, describe_tactic, draw_victims, log_uniform, random_duration_range,
+    HOLD, QUIET, describe_tactic, draw_victims, has_leader, is_degrading, log_uniform,
+    random_duration_range,
 };
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
@@ -32,9 +33,11 @@ const MAJOR_FAULTS: [&str; 7] = [
     "lose-reply",
     "pause",
 ];
-const MAJOR_WEIGHT: f64 = 4.0;
+const MAJOR_WEIGHT: f64 = 6.0;
 /// How often an aimed fault with uncovered points runs alone again. In a mix, it tries far fewer.
-const UNCOVERED_PROBABILITY: f64 = 0.4;
+const UNCOVERED_PROBABILITY: f64 = 0.6;
+/// After this many runs, that probability has halved, since some points are never covered.
+const UNCOVERED_HALF_LIFE: f64 = 15.0;
 /// Once the major faults have run alone, one in this many runs is for the next other fault.
 const SINGLE_PERIOD: usize = 4;
 const SUBSET_MAX: usize = 4;
@@ -51,7 +54,8 @@ const SINGLE_TIME: HumanDuration = HumanDuration::millis(10_000);
 /// The durations of busy and of idle periods, in seconds.
 const BURST: (f64, f64) = (0.2, 1.5);
 
-const COMPOUND_PROBABILITY: f64 = 0.5;
+/// Without and with a leader. Consensus survives single faults; its bugs lie in unfinished recoveries.
+const COMPOUND_PROBABILITY: [f64; 2] = [0.3, 0.8];
 const BURST_PROBABILITY: f64 = 0.2;
 const OVERLAP_PROBABILITY: f64 = 0.3;
 
@@ -129,7 +133,8 @@ impl<'a> Swarm<'a> {
         let single = self.kinds.get(self.single_count).filter(is_due);
         let is_uncovered = |kind: &&FaultKind| has_uncovered_points(&kind.name);
         let repeated = self.kinds.iter().filter(is_uncovered).choose(rng);
-        let repeated = repeated.filter(|_| rng.random_bool(UNCOVERED_PROBABILITY));
+        let decay = 1.0 + self.run_count as f64 / UNCOVERED_HALF_LIFE;
+        let repeated = repeated.filter(|_| rng.random_bool(UNCOVERED_PROBABILITY / decay));
         let faults = if self.run_count == 1 {
             plan.nemesis.faults.clear();
             self.set_load(&mut plan, CLIENTS_MAX / 4, RATE.1, NO_FAULT_TIME);
@@ -151,11 +156,8 @@ impl<'a> Swarm<'a> {
             format!("{} alone", describe_kind(kind))
         } else {
             self.draw_load(&mut plan, rng);
-            plan.nemesis.faults = match earlier.filter(|earlier| !earlier.faults.is_empty()) {
-                Some(earlier) => earlier.faults,
-                None => self.draw_subset(rng),
-            };
-            self.draw_timing(&mut plan, rng)
+            self.draw_compound(&mut plan, rng)
+                .unwrap_or_else(|| self.draw_mix(&mut plan, earlier, rng))
         };
         let bursts = if plan.workload.options["bursts"].is_null() {
             ""
@@ -218,48 +220,73 @@ impl<'a> Swarm<'a> {
         }
     }
 
-    fn draw_subset(&self, rng: &mut Pcg64Mcg) -> Vec<FaultPlan> {
-        let weight = |kind: &FaultKind| kind.major_rank.map_or(1.0, |_| MAJOR_WEIGHT);
-        let size = rng.random_range(1..=SUBSET_MAX);
+    /// Draws `count` entries of the kinds that `is_wanted` accepts, or none if there are no such kinds.
+    fn draw_entries(
+        &self,
+        count: usize,
+        is_wanted: impl Fn(&str) -> bool,
+        rng: &mut Pcg64Mcg,
+    ) -> Vec<FaultPlan> {
+        let kinds = Vec::from_iter(self.kinds.iter().filter(|kind| is_wanted(&kind.name)));
+        let weight = |kind: &&FaultKind| kind.major_rank.map_or(1.0, |_| MAJOR_WEIGHT);
         let mut draw_entry = || {
-            let entry = self
-                .kinds
+            let entry = kinds
                 .choose_weighted(rng, weight)
                 .ok()?
                 .entries
                 .choose(rng)?;
             Some(draw_victims(entry, self.original, rng))
         };
-        (0..size).filter_map(|_| draw_entry()).collect()
+        (0..count).filter_map(|_| draw_entry()).collect()
     }
 
-    /// Decides when the plan's faults happen, and describes them.
-    fn draw_timing(&self, plan: &mut Plan, rng: &mut Pcg64Mcg) -> String {
+    fn has_stated_pace(&self) -> bool {
+        self.original.nemesis.interval.is_some()
+            || ["nemesis.quiet", "nemesis.hold", "nemesis.overlap"]
+                .iter()
+                .any(|field| self.is_stated(field))
+    }
+
+    /// Gives the plan random faults, and describes them.
+    fn draw_mix(
+        &self,
+        plan: &mut Plan,
+        earlier: Option<NemesisPlan>,
+        rng: &mut Pcg64Mcg,
+    ) -> String {
         let nemesis = &mut plan.nemesis;
+        nemesis.faults = match earlier.filter(|earlier| !earlier.faults.is_empty()) {
+            Some(earlier) => earlier.faults,
+            None => self.draw_entries(rng.random_range(1..=SUBSET_MAX), |_| true, rng),
+        };
         let [quiet, hold] =
             [QUIET, HOLD].map(|range| random_duration_range(range, plan.time.0, rng));
         self.set_pace(nemesis, quiet, hold);
-        let has_stated_pace = nemesis.interval.is_some()
-            || ["nemesis.quiet", "nemesis.hold", "nemesis.overlap"]
-                .iter()
-                .any(|field| self.is_stated(field));
-        if has_stated_pace || nemesis.faults.iter().all(|entry| is_aimed(nemesis, entry)) {
-            return describe_tactic(nemesis);
-        }
-        if !rng.random_bool(COMPOUND_PROBABILITY) {
+        if !self.has_stated_pace() && !are_all_aimed(nemesis) {
             nemesis.overlap += usize::from(rng.random_bool(OVERLAP_PROBABILITY));
-            return describe_tactic(nemesis);
         }
+        describe_tactic(nemesis)
+    }
+
+    /// May give the plan compound faults: one that widens the windows of races, and others that strike
+    /// meanwhile. Then returns their description.
+    fn draw_compound(&self, plan: &mut Plan, rng: &mut Pcg64Mcg) -> Option<String> {
+        if self.has_stated_pace()
+            || !rng.random_bool(COMPOUND_PROBABILITY[usize::from(has_leader(plan))])
+        {
+            return None;
+        }
+        let mut faults = self.draw_entries(1, is_degrading, rng);
         // An aimed fault chooses its own time, so it cannot be a part of a compound one.
-        let timed = nemesis
-            .faults
-            .iter()
-            .filter(|entry| !is_aimed(nemesis, entry));
-        let (steps, description) =
-            draw_compound_steps(&Vec::from_iter(timed.cloned()), plan.time.0, rng);
-        nemesis.faults.clear();
-        nemesis.schedule.extend(steps);
-        description
+        let is_disruptive = |fault: &str| !is_degrading(fault) && !is_aimed(&plan.nemesis, fault);
+        faults.extend(self.draw_entries(rng.random_range(1..SUBSET_MAX), is_disruptive, rng));
+        if faults.is_empty() {
+            return None;
+        }
+        let (steps, description) = draw_compound_steps(&faults, plan.time.0, rng);
+        plan.nemesis.faults.clear();
+        plan.nemesis.schedule.extend(steps);
+        Some(description)
     }
 
     fn set_pace(
@@ -268,7 +295,7 @@ impl<'a> Swarm<'a> {
         mut quiet: DurationRange,
         mut hold: DurationRange,
     ) {
-        if nemesis.faults.iter().all(|entry| is_aimed(nemesis, entry)) {
+        if are_all_aimed(nemesis) {
             (quiet, hold) = (crate::suite::AIMED_QUIET, crate::suite::AIMED_HOLD);
         }
         if !self.is_stated("nemesis.quiet") {
@@ -280,9 +307,16 @@ impl<'a> Swarm<'a> {
     }
 }
 
-fn is_aimed(nemesis: &NemesisPlan, entry: &FaultPlan) -> bool {
+fn are_all_aimed(nemesis: &NemesisPlan) -> bool {
     nemesis
-        .fault(&entry.fault)
+        .faults
+        .iter()
+        .all(|entry| is_aimed(nemesis, &entry.fault))
+}
+
+fn is_aimed(nemesis: &NemesisPlan, fault: &str) -> bool {
+    nemesis
+        .fault(fault)
         .is_some_and(|fault| fault.as_aimed().is_some())
 }
 
