@@ -152,11 +152,13 @@ impl Cluster {
         Ok(Arc::new(cluster))
     }
 
-    /// Whether the status of a node can name a role. For a Compose service without `status` or
-    /// `leader`, a status query would only repeat its health check, which may be expensive.
+    /// Whether the status of a node can name a role. For a user's program without `status` or
+    /// `leader`, a status query would only repeat its readiness probe, which may be expensive.
     pub(crate) fn has_roles(&self, node: &str) -> bool {
         self.find_node(node).is_ok_and(|node| {
-            !node.settings.is_compose || self.context.target.names_leader(&node.spec.options)
+            let target = &self.context.target;
+            let is_probed = node.settings.is_compose || target.name() == "command";
+            !is_probed || target.names_leader(&node.spec.options)
         })
     }
 
