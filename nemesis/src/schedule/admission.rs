@@ -4,7 +4,7 @@
 //! Two active faults never affect the same node or directed link. If a new fault conflicts with an
 //! active one, the active fault is healed first (for example, a paused node is resumed before it is
 //! killed). Each fault therefore heals only its own damage. The exceptions are `slow-fsync`, during
-//! which a node can crash, and a `command` without `heal`.
+//! which a node can crash, a link fault with `shared: true`, and a `command` without `heal`.
 //!
 //! A [`DisruptionBudget`] limits how many nodes are unavailable at the same time. A fault that
 //! would exceed the budget waits until enough nodes are healed. A fault that exceeds the budget
@@ -23,6 +23,7 @@ use tribunal_results::text::join;
 use crate::context::FaultContext;
 use crate::fault::{Fault, Injection};
 use crate::faults::aim;
+use crate::faults::network::SHARED;
 use crate::lock_mutex;
 
 /// How many nodes may be unavailable (down, paused or cut off) at once.
@@ -57,8 +58,9 @@ impl DisruptionBudget {
 #[derive(Clone, Debug)]
 pub(super) struct FaultClaim {
     nodes: Vec<NodeId>,
-    /// The fault's name, if it reserves its nodes only against faults of its own kind.
-    shared_as: Option<&'static str>,
+    fault: &'static str,
+    /// Whether it reserves its nodes and links only against faults of its own type.
+    is_shared: bool,
     links: Vec<(NodeId, NodeId)>,
     /// The nodes that cannot serve requests while the fault is active.
     disabled: BTreeSet<NodeId>,
@@ -78,7 +80,12 @@ impl FaultClaim {
             } else {
                 injection.nodes.clone()
             },
-            shared_as: fault.shares_nodes().then(|| fault.name()),
+            fault: fault.name(),
+            is_shared: if on_links {
+                injection.detail[SHARED] == true
+            } else {
+                fault.shares_nodes()
+            },
             links: injection.links.clone(),
             disabled: fault.disables(injection, context).into_iter().collect(),
             node_count: context.nodes.len(),
@@ -86,9 +93,9 @@ impl FaultClaim {
     }
 
     fn conflicts_with(&self, other: &Self) -> bool {
-        (self.shared_as == other.shared_as
-            && self.nodes.iter().any(|node| other.nodes.contains(node)))
-            || self.links.iter().any(|link| other.links.contains(link))
+        let overlaps = self.nodes.iter().any(|node| other.nodes.contains(node))
+            || self.links.iter().any(|link| other.links.contains(link));
+        overlaps && (self.fault == other.fault || !(self.is_shared || other.is_shared))
     }
 }
 
@@ -260,6 +267,20 @@ mod tests {
         for other in [&action, &stop, &pause] {
             assert!(!action.conflicts_with(other) && !other.conflicts_with(&action));
         }
+    }
+
+    #[tokio::test]
+    async fn a_shared_link_fault_conflicts_only_with_its_own_type() {
+        let (context, _) = fake_context(3).await;
+        let claim = |name: &str, options: Json| {
+            let injection = resolve_fault(name, &options, &context);
+            FaultClaim::new(find(name).unwrap(), &injection, &context)
+        };
+        let [shared, plain] =
+            [true, false].map(|shared| claim("delay", json!({ "nodes": "all", "shared": shared })));
+        let partition = claim("partition", json!({}));
+        assert!(plain.conflicts_with(&partition) && plain.conflicts_with(&shared));
+        assert!(!shared.conflicts_with(&partition) && !partition.conflicts_with(&shared));
     }
 
     #[test]

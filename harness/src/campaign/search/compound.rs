@@ -88,13 +88,14 @@ fn draw_intensity(fault: &FaultPlan, rng: &mut Pcg64Mcg) -> FaultPlan {
         "probability",
         json!(f64::from(rng.random_range(1..=5)) / 10.0),
     );
+    let shared = ("shared", json!(true));
     let options = match fault.fault.as_str() {
         _ if !fault.is_from_auto() => Vec::new(),
-        "delay" => vec![("by", range(0.0))],
+        "delay" => vec![shared, ("by", range(0.0))],
         "slow-fsync" => vec![("by", range(0.5))],
-        "stall" => vec![probability, ("time", json!(duration(latency)))],
-        "reordering" | "duplication" => vec![probability, ("by", json!(duration(latency)))],
-        "omission" => vec![probability],
+        "stall" => vec![shared, probability, ("time", json!(duration(latency)))],
+        "reordering" | "duplication" => vec![shared, probability, ("by", json!(duration(latency)))],
+        "omission" => vec![shared, probability],
         "partition" if rng.random() => vec![("connections", json!("reset"))],
         _ => Vec::new(),
     };

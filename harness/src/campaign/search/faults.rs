@@ -149,8 +149,9 @@ pub(super) fn random_duration_range(
 pub(super) fn describe_fault(fault: &FaultPlan) -> String {
     let options = fault.own_options();
     // Commands are long, and may hold secrets.
-    let is_shown =
-        |(name, _): &(&String, _)| !["coverage", "inject", "heal"].contains(&name.as_str());
+    let is_shown = |(name, _): &(&String, _)| {
+        !["coverage", "shared", "inject", "heal"].contains(&name.as_str())
+    };
     let describe = |(name, value): (&String, &serde_json::Value)| match value.as_str() {
         Some(text) => format!("{name} {text}"),
         None => format!("{name} {value}"),

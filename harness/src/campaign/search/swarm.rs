@@ -27,17 +27,17 @@ use crate::suite::plan::Plan;
 const MAJOR_FAULTS: [&str; 7] = [
     "crash-point",
     "hold-request",
+    "lose-reply",
     "power-failure",
     "kill",
     "partition",
-    "lose-reply",
     "pause",
 ];
 const MAJOR_WEIGHT: f64 = 6.0;
 /// How often an aimed fault with uncovered points runs alone again. In a mix, it tries far fewer.
-const UNCOVERED_PROBABILITY: f64 = 0.6;
+const UNCOVERED_PROBABILITY: f64 = 0.8;
 /// After this many runs, that probability has halved, since some points are never covered.
-const UNCOVERED_HALF_LIFE: f64 = 15.0;
+const UNCOVERED_HALF_LIFE: f64 = 30.0;
 /// Once the major faults have run alone, one in this many runs is for the next other fault.
 const SINGLE_PERIOD: usize = 4;
 const SUBSET_MAX: usize = 4;
@@ -50,12 +50,14 @@ const RATE: (f64, f64) = (40.0, 4000.0);
 /// The durations of runs, in seconds. Many short runs try more combinations than a few long ones.
 const TIME: (f64, f64) = (4.0, 20.0);
 const NO_FAULT_TIME: HumanDuration = HumanDuration::millis(3_000);
-const SINGLE_TIME: HumanDuration = HumanDuration::millis(10_000);
+/// For a fault that runs alone and strikes one place, and for one that has many points or groups.
+const SINGLE_TIME: [HumanDuration; 2] =
+    [HumanDuration::millis(4_000), HumanDuration::millis(12_000)];
 /// The durations of busy and of idle periods, in seconds.
 const BURST: (f64, f64) = (0.2, 1.5);
 
 /// Without and with a leader. Consensus survives single faults; its bugs lie in unfinished recoveries.
-const COMPOUND_PROBABILITY: [f64; 2] = [0.3, 0.8];
+const COMPOUND_PROBABILITY: [f64; 2] = [0.2, 0.8];
 const BURST_PROBABILITY: f64 = 0.2;
 const OVERLAP_PROBABILITY: f64 = 0.3;
 
@@ -132,9 +134,17 @@ impl<'a> Swarm<'a> {
         };
         let single = self.kinds.get(self.single_count).filter(is_due);
         let is_uncovered = |kind: &&FaultKind| has_uncovered_points(&kind.name);
-        let repeated = self.kinds.iter().filter(is_uncovered).choose(rng);
+        // The first of two draws, so that the faults which subsume others repeat more often.
+        let draws = [(); 2].map(|()| self.kinds.iter().filter(is_uncovered).choose(rng));
+        let repeated = draws
+            .into_iter()
+            .flatten()
+            .min_by_key(|kind| kind.major_rank);
         let decay = 1.0 + self.run_count as f64 / UNCOVERED_HALF_LIFE;
-        let repeated = repeated.filter(|_| rng.random_bool(UNCOVERED_PROBABILITY / decay));
+        let is_compound = !self.has_stated_pace()
+            && rng.random_bool(COMPOUND_PROBABILITY[usize::from(has_leader(&plan))]);
+        let repeated =
+            repeated.filter(|_| !is_compound && rng.random_bool(UNCOVERED_PROBABILITY / decay));
         let faults = if self.run_count == 1 {
             plan.nemesis.faults.clear();
             self.set_load(&mut plan, CLIENTS_MAX / 4, RATE.1, NO_FAULT_TIME);
@@ -142,11 +152,12 @@ impl<'a> Swarm<'a> {
         } else if let Some(kind) = single.or(repeated) {
             self.single_count += usize::from(single.is_some());
             plan.nemesis.faults.clone_from(&kind.entries);
+            let has_many_places = kind.entries.len() > 1 || are_all_aimed(&plan.nemesis);
             self.set_load(
                 &mut plan,
                 self.original.clients,
                 self.original.rate,
-                SINGLE_TIME,
+                SINGLE_TIME[usize::from(has_many_places)],
             );
             self.set_pace(
                 &mut plan.nemesis,
@@ -156,18 +167,12 @@ impl<'a> Swarm<'a> {
             format!("{} alone", describe_kind(kind))
         } else {
             self.draw_load(&mut plan, rng);
-            self.draw_compound(&mut plan, rng)
+            is_compound
+                .then(|| self.draw_compound(&mut plan, rng))
+                .flatten()
                 .unwrap_or_else(|| self.draw_mix(&mut plan, earlier, rng))
         };
-        let bursts = if plan.workload.options["bursts"].is_null() {
-            ""
-        } else {
-            " in bursts"
-        };
-        let description = format!(
-            "{faults}; clients: {}, {}/s{bursts}, {}",
-            plan.clients, plan.rate, plan.time
-        );
+        let description = format!("{faults}; {}", describe_load(&plan));
         (plan, description)
     }
 
@@ -268,14 +273,9 @@ impl<'a> Swarm<'a> {
         describe_tactic(nemesis)
     }
 
-    /// May give the plan compound faults: one that widens the windows of races, and others that strike
-    /// meanwhile. Then returns their description.
+    /// Gives the plan compound faults, and describes them: one that widens the windows of races, and
+    /// others that strike meanwhile. `None` if the suite has only aimed faults.
     fn draw_compound(&self, plan: &mut Plan, rng: &mut Pcg64Mcg) -> Option<String> {
-        if self.has_stated_pace()
-            || !rng.random_bool(COMPOUND_PROBABILITY[usize::from(has_leader(plan))])
-        {
-            return None;
-        }
         let mut faults = self.draw_entries(1, is_degrading, rng);
         // An aimed fault chooses its own time, so it cannot be a part of a compound one.
         let is_disruptive = |fault: &str| !is_degrading(fault) && !is_aimed(&plan.nemesis, fault);
@@ -318,6 +318,18 @@ fn is_aimed(nemesis: &NemesisPlan, fault: &str) -> bool {
     nemesis
         .fault(fault)
         .is_some_and(|fault| fault.as_aimed().is_some())
+}
+
+fn describe_load(plan: &Plan) -> String {
+    let bursts = if plan.workload.options["bursts"].is_null() {
+        ""
+    } else {
+        " in bursts"
+    };
+    format!(
+        "clients: {}, {}/s{bursts}, {}",
+        plan.clients, plan.rate, plan.time
+    )
 }
 
 fn describe_kind(kind: &FaultKind) -> String {

@@ -92,9 +92,13 @@ pub struct LinkSelector {
     /// Two nodes or groups. If set, all links between them are used instead of the links of `nodes`.
     between: Option<(String, String)>,
     clients: bool,
+    /// Whether faults of other types may affect the links meanwhile.
+    shared: bool,
 }
 
-const SELECTOR_FIELDS: [&str; 5] = ["nodes", "direction", "links", "between", "clients"];
+const SELECTOR_FIELDS: [&str; 6] = ["nodes", "direction", "links", "between", "clients", SHARED];
+/// The option of [`LinkSelector`] that an injection's `detail` keeps, beside the fault's own options.
+pub(crate) const SHARED: &str = "shared";
 
 impl LinkSelector {
     fn choose_links(
@@ -190,7 +194,11 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
             if F::IS_FRAMED && !context.fabric.is_framed() {
                 return InjectionOutcome::Skipped(Requirement::Messages.lack().into());
             }
-            match injection.decode_detail() {
+            let mut own = injection.clone();
+            if let Some(detail) = own.detail.as_object_mut() {
+                detail.remove(SHARED);
+            }
+            match own.decode_detail() {
                 Ok(options) => install(injection, context, F::rule(&options)),
                 Err(reason) => InjectionOutcome::Skipped(reason),
             }
@@ -215,6 +223,10 @@ fn choose_injection<F: LinkFault>(
     if links.is_empty() {
         return Err(selector.nodes.no_eligible_node(context));
     }
+    let mut detail = json!(options);
+    if let Some(detail) = detail.as_object_mut().filter(|_| selector.shared) {
+        detail.insert(SHARED.into(), true.into());
+    }
     let plural = if links.len() == 1 { "" } else { "s" };
     Ok(Injection {
         fault: F::NAME.to_owned(),
@@ -226,7 +238,7 @@ fn choose_injection<F: LinkFault>(
         ),
         nodes,
         links,
-        detail: json!(options),
+        detail,
     })
 }
 
