@@ -13,7 +13,8 @@ use crate::{EventBody, FaultEvent, FaultPhase, History, HistoryEvent, Nanos, Out
 /// data only once, from another thread.
 const STRIKES_MAX: u32 = 8;
 /// This fault repeats without pauses, and destroys no evidence of the previous one.
-const HARMLESS_FAULT: &str = "hold-request";
+#[doc(hidden)]
+pub const HARMLESS_FAULT: &str = "hold-request";
 
 /// What a power failure does to unsynced changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

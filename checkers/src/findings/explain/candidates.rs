@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tribunal_results::history::points::HARMLESS_FAULT;
 use tribunal_results::verdict::CANDIDATE_FAULTS;
 use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Outcome, Scalar};
 
@@ -45,6 +46,12 @@ pub(super) fn describe_candidates(
     let ends = calls.iter().map(|call| completion_time(call));
     let (until, remark) = match ends.fold(anomaly.span.1, Nanos::max) {
         0 => (Nanos::MAX, "latest first, as the anomaly has no time"),
+        _ if anomaly.name == RULE_ANOMALY && faults.iter().all(|fault| fault.end_time() < from) => {
+            (
+                Nanos::MAX,
+                "latest first, as the rule cites no earlier operation",
+            )
+        }
         _ if anomaly.name == RULE_ANOMALY => (Nanos::MAX, "ranked by timing"),
         end => (end, "ranked by timing"),
     };
@@ -62,7 +69,13 @@ pub(super) fn describe_candidates(
     let mut listed = rank_faults(during, anomaly, &calls);
     // An earlier fault always gets a line: it may have left damage behind, such as a stale lock.
     listed.truncate(LISTED_MAX - usize::from(!earlier.is_empty()));
-    earlier.sort_by_key(|fault| Reverse(fault.end_time()));
+    // A held request hardly leaves an outage, which is an anomaly without calls.
+    earlier.sort_by_key(|fault| {
+        (
+            calls.is_empty() && fault.name == HARMLESS_FAULT,
+            Reverse(fault.end_time()),
+        )
+    });
     earlier.truncate(EARLIER_MAX.min(LISTED_MAX - listed.len()));
     listed.extend(earlier);
     let mut lines = vec![format!(
@@ -104,6 +117,15 @@ fn rank_faults<'a>(
         };
         let distance = calls.iter().map(|call| fault.distance_to(call)).min();
         (relevance, distance, Reverse(fault.start_time()))
+    });
+    // Requests are held all the time. Of those that touch no call, only the nearest gets a line.
+    let mut distant_holds = 0_usize;
+    faults.retain(|fault| {
+        let is_distant_hold = fault.name == HARMLESS_FAULT
+            && calls.iter().all(|call| fault.distance_to(call) > 0)
+            && key.as_ref().is_none_or(|key| !fault.has_key(key));
+        distant_holds += usize::from(is_distant_hold);
+        !is_distant_hold || distant_holds == 1
     });
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let (mut ranked, mut surplus) = (Vec::new(), Vec::new());
@@ -209,6 +231,19 @@ mod tests {
         faults.extend((0..100).map(|n| ("hold", 2001 + 10 * n, 2005 + 10 * n)));
         let expected = ["hold", "hold", "hold", "crash", "kill", "and 98 more"];
         assert_eq!(list("stale-read", &faults), expected);
+    }
+
+    #[test]
+    fn only_the_nearest_hold_between_the_calls_is_listed() {
+        let faults = [
+            ("hold-request a", 2050, 2060),
+            ("hold-request b", 2200, 2210),
+            ("hold-request c", 2300, 2310),
+        ];
+        assert_eq!(
+            list("stale-read", &faults),
+            ["hold-request a", "hold-request b", "and 1 more"]
+        );
     }
 
     #[test]

@@ -147,14 +147,22 @@ fn list_nodes<'a>(rows: &[RequestRow<'a>]) -> Vec<&'a str> {
     nodes
 }
 
-/// Removes rows from the end until the rest fits, ordinary requests first. Returns their number.
+/// Removes rows until the rest fits, and returns their number. Ordinary requests go first: those
+/// furthest from a fault or an error, or else the last.
 fn shorten(rows: &mut Vec<RequestRow<'_>>, fits: impl Fn(&[RequestRow<'_>]) -> bool) -> u64 {
     let mut omitted = 0;
     while !rows.is_empty() && !fits(rows.as_slice()) {
-        let ordinary = rows
-            .iter()
-            .rposition(|row| row.connection.is_some() && row.alert.is_empty());
-        let at = ordinary.unwrap_or(rows.len() - 1);
+        let alerts = rows.iter().filter(|row| !row.alert.is_empty());
+        let alerts: Vec<_> = alerts.map(|row| row.time).take(ROWS_MAX).collect();
+        let at = (0..rows.len())
+            .filter(|at| rows[*at].connection.is_some() && rows[*at].alert.is_empty())
+            .max_by_key(|at| {
+                alerts
+                    .iter()
+                    .map(|time| time.abs_diff(rows[*at].time))
+                    .min()
+            })
+            .unwrap_or(rows.len() - 1);
         rows.remove(at);
         omitted += 1;
     }

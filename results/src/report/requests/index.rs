@@ -1,5 +1,6 @@
 //! Groups requests into transactions, and matches those with the calls that probably caused them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -17,6 +18,8 @@ const CONCURRENT_CALLS_MAX: usize = 128;
 const GROUP_REQUESTS_MAX: usize = 64;
 /// A value that occurs at most this often is rare, however short the run is.
 const RARE_COUNT_MAX: usize = 8;
+/// A value is not an id if so many requests of other calls have it by chance.
+const COINCIDENCES_MIN: usize = 2;
 /// The weight of a value that only one call has. Weights are integers, so that ties are exact.
 const FULL_WEIGHT: usize = 1 << 20;
 
@@ -70,6 +73,10 @@ impl<'a> MatchedCall<'a> {
 
     pub(super) fn end(&self) -> Nanos {
         self.call.completed.map_or(Nanos::MAX, |stamp| stamp.time)
+    }
+
+    fn has_value(&self, value: &str) -> bool {
+        self.arguments.contains(value) || self.results.contains(value)
     }
 
     fn name(&self) -> &'a str {
@@ -145,6 +152,52 @@ impl<'a> RequestIndex<'a> {
     pub(super) fn is_rare_in_requests(&self, name: &str, value: &str) -> bool {
         let (count, total) = self.count_requests(name, value);
         count <= RARE_COUNT_MAX.max(total / 20)
+    }
+
+    /// Whether calls without this value also send it in groups of this name. It then has a second
+    /// meaning, such as the seconds of a timestamp.
+    pub(super) fn is_ambiguous(&self, name: &str, value: &str) -> bool {
+        let coincidences = self.groups.iter().filter(|group| {
+            group.name == name
+                && group.has_value(value)
+                && !group.calls.is_empty()
+                && !group
+                    .calls
+                    .iter()
+                    .any(|at| self.calls[*at].has_value(value))
+        });
+        coincidences.count() >= COINCIDENCES_MIN
+    }
+
+    /// The call that probably created the object that `words` name and `read` observed. A number
+    /// alone may be a count, so it needs a second match: another value, or the operation's name.
+    pub(super) fn find_origin(&self, read: usize, words: &BTreeSet<&str>) -> Option<usize> {
+        let is_id = |word: &&str| word.bytes().any(|byte| byte.is_ascii_digit());
+        let is_unique = |word: &&str| {
+            is_id(word) && word.parse::<i64>().is_err() && self.is_rare_in_calls(word)
+        };
+        let mut ranked = Vec::new();
+        for (at, call) in self.calls[..read].iter().enumerate() {
+            let shared: Vec<&str> = words
+                .iter()
+                .copied()
+                .filter(|word| call.has_value(word))
+                .collect();
+            let matches = shared.len() + usize::from(words.contains(call.name()));
+            if call.name() != self.calls[read].name()
+                && (shared.iter().any(is_unique) || (matches > 1 && shared.iter().any(is_id)))
+            {
+                let weight: usize = shared.iter().map(|word| self.weigh_value(word)).sum();
+                ranked.push((weight, Reverse(at)));
+            }
+        }
+        let &(best, Reverse(at)) = ranked.iter().max()?;
+        let ties = ranked.iter().filter(|(weight, _)| *weight == best).count();
+        (ties <= RARE_COUNT_MAX).then_some(at)
+    }
+
+    fn weigh_value(&self, value: &str) -> usize {
+        FULL_WEIGHT.div_ceil(self.count_calls(value).max(1))
     }
 
     /// The number of requests that were sent until `time`, which is the position of the next one.
@@ -256,8 +309,8 @@ impl<'a> RequestIndex<'a> {
         }
         let values = group.values.iter().copied();
         values
-            .filter(|value| call.arguments.contains(*value) || call.results.contains(*value))
-            .map(|value| FULL_WEIGHT.div_ceil(self.count_calls(value).max(1)))
+            .filter(|value| call.has_value(value))
+            .map(|value| self.weigh_value(value))
             .sum()
     }
 
@@ -296,4 +349,21 @@ impl<'a> RequestIndex<'a> {
 /// Whether a client sent this request by HTTP, in which case it usually is the operation itself.
 pub(super) fn is_client_http(request: &LoggedRequest) -> bool {
     &*request.from == CLIENTS && request.name.contains(" /")
+}
+
+/// Whether a fault dropped the reply to this request, while its sender kept running.
+pub(super) fn has_lost_reply(request: &LoggedRequest) -> bool {
+    request
+        .fault
+        .as_ref()
+        .is_some_and(|fault| fault.starts_with("reply lost"))
+}
+
+/// Whether a fault did more to this request than to delay it.
+pub(super) fn is_disrupted(request: &LoggedRequest) -> bool {
+    has_lost_reply(request)
+        || request
+            .fault
+            .as_ref()
+            .is_some_and(|fault| fault.ends_with(" crashed"))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::index::{CLIENTS, RequestIndex};
+use super::index::{CLIENTS, RequestIndex, has_lost_reply};
 use super::rows::{NAME_MAX, RequestRow};
 use crate::history::fault::SelfExit;
 use crate::history::request::LoggedRequest;
@@ -134,6 +134,54 @@ pub(super) fn find_stall<'a>(
     None
 }
 
+/// Finds a node that runs on, but has sent nothing to one of its servers until `end`, as if it never
+/// reconnected. Returns the same as [`find_stall`]. An idle link is silent too, so its last reply
+/// must have been lost, or most requests to the node must have failed since.
+pub(super) fn find_silent_link<'a>(
+    index: &RequestIndex<'a>,
+    crashes: &[NodeCrash<'a>],
+    end: Nanos,
+) -> Option<(Vec<usize>, Vec<RequestRow<'a>>)> {
+    let requests: &'a [LoggedRequest] = &index.requests[..index.position_after(end)];
+    // The number of requests on each link, and the position of the last.
+    let mut links: BTreeMap<(&str, &str), (usize, usize)> = BTreeMap::new();
+    for (at, request) in requests.iter().enumerate() {
+        let link = links.entry((&*request.from, &*request.to)).or_default();
+        *link = (link.0 + 1, at);
+    }
+    let is_failing = |at: usize| {
+        let incoming = requests[at..]
+            .iter()
+            .filter(|request| request.to == requests[at].from);
+        let failed = incoming
+            .clone()
+            .filter(|request| has_failed(request))
+            .count();
+        failed >= REGULAR_COUNT_MIN && failed * 2 > incoming.count()
+    };
+    let silent = links.into_values().filter(|&(count, at)| {
+        let last = &requests[at];
+        &*last.from != CLIENTS
+            && count >= REGULAR_COUNT_MIN
+            && end.saturating_sub(last.sent) >= STALL_MIN
+            && !crashes
+                .iter()
+                .any(|crash| crash.node == &*last.from && crash.time >= last.sent)
+            && (has_lost_reply(last) || is_failing(at))
+    });
+    let (_, at) = silent.max()?;
+    let last = &requests[at];
+    let node = &*last.from;
+    let mut rows = summarize_requests(index, Some(node), (last.sent, end));
+    let text = format!(
+        "since {}, {node} has sent no request to {}",
+        instant(last.sent),
+        last.to
+    );
+    rows.push(RequestRow::from_note(end, node, text));
+    Some((vec![at], rows))
+}
+
 /// One row for each of the most frequent kinds of request in a period: those from or to `node`, or
 /// all.
 pub(super) fn summarize_requests<'a>(
@@ -146,7 +194,9 @@ pub(super) fn summarize_requests<'a>(
         .iter()
         .take(index.position_after(end))
         .skip(index.position_after(start));
+    // A fault that strikes a loop says nothing about why it repeats.
     let involved = period
+        .filter(|request| request.fault.is_none())
         .filter(|request| node.is_none_or(|node| &*request.from == node || &*request.to == node));
     let mut kinds = count_kinds(involved);
     // Repeated failures say more than a busy loop that works.
@@ -179,7 +229,7 @@ fn count_kinds<'a>(
 ) -> Vec<(&'a LoggedRequest, usize)> {
     let mut kinds = BTreeMap::new();
     for request in requests {
-        let outcome = (request.is_error, request.answered.is_some(), &request.fault);
+        let outcome = (request.is_error, request.answered.is_some());
         let key = (&request.name, &request.from, &request.to, outcome);
         kinds.entry(key).or_insert((request, 0_usize)).1 += 1;
     }

@@ -9,8 +9,9 @@ use crate::report::text::{clip, count};
 
 /// The statements of a transaction share a row up to this length, in bytes.
 const MERGED_LENGTH_MAX: usize = 80;
-/// The maximum lengths of a request's name or fault, and of a value, in characters.
-pub(super) const NAME_MAX: usize = 60;
+/// The maximum lengths of a request's name or fault, and of a value, in characters. Names that
+/// list commands or tables often differ only at their end.
+pub(super) const NAME_MAX: usize = 120;
 const VALUE_MAX: usize = 16;
 const VALUES_MAX: usize = 3;
 

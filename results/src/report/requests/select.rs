@@ -7,11 +7,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::index::{CLIENTS, MatchedCall, RequestGroup, RequestIndex, is_client_http};
+use super::index::{
+    CLIENTS, MatchedCall, RequestGroup, RequestIndex, has_lost_reply, is_client_http, is_disrupted,
+};
 use super::outages::{self, LAST_REQUESTS_MAX, NodeCrash, SAMPLE_SIZE};
 use super::rows::{RequestRow, build_rows};
+use crate::history::points::HARMLESS_FAULT;
 use crate::history::request::text_values;
-use crate::{Anomaly, Nanos};
+use crate::{Anomaly, FaultPhase, Nanos};
 
 /// The number of rows for requests. Notes come on top.
 const ROWS_MAX: usize = 21;
@@ -45,18 +48,27 @@ pub(super) fn select_rows<'a>(
             .ok()
     };
     let mut cited: Vec<usize> = anomaly.calls.iter().filter_map(find).collect();
+    let first = cited.iter().copied().min();
     cited.retain(|at| !index.calls[*at].is_listing);
     cited.sort_by_key(|at| Reverse(index.calls[*at].end()));
     let mut selection = RequestSelection {
         index,
         anomaly,
         cited,
+        start: anomaly.span.0,
         requests: BTreeSet::new(),
         notes: Vec::new(),
     };
     let crashes = outages::find_crashes(index.history, anomaly.span.1);
+    if let Some(read) = first
+        && selection.has_only_final_reads(&crashes)
+    {
+        selection.cite_origin(read);
+    }
     selection.add_cited_calls();
-    if let Some((last, rows)) = outages::find_stall(index, &crashes, anomaly.span.1)
+    let stall = outages::find_stall(index, &crashes, anomaly.span.1)
+        .or_else(|| outages::find_silent_link(index, &crashes, anomaly.span.1));
+    if let Some((last, rows)) = stall
         && selection.add_requests(last)
     {
         selection.notes = rows;
@@ -65,7 +77,8 @@ pub(super) fn select_rows<'a>(
     if selection.requests.is_empty() {
         selection.add_by_time(&crashes);
     }
-    selection.add_interruptions(&crashes);
+    selection.add_call_interruption(&crashes);
+    selection.add_background_crash(&crashes);
     selection.into_rows(&crashes)
 }
 
@@ -74,6 +87,8 @@ struct RequestSelection<'a, 'b> {
     anomaly: &'b Anomaly,
     /// The positions of the anomaly's calls without listings, the last to complete first.
     cited: Vec<usize>,
+    /// When the work that went wrong began.
+    start: Nanos,
     /// The positions of the chosen requests.
     requests: BTreeSet<usize>,
     notes: Vec<RequestRow<'a>>,
@@ -117,6 +132,32 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
         positions.any(|at| self.index.requests[*at].fault.is_some())
     }
 
+    /// Whether a rule cites only reads after the last fault, which just observe earlier damage.
+    fn has_only_final_reads(&self, crashes: &[NodeCrash<'a>]) -> bool {
+        let faults = self.index.history.fault_events().map(|(time, _)| time);
+        let last_fault = faults.chain(crashes.iter().map(|crash| crash.time)).max();
+        self.anomaly.name == "rule-violated"
+            && last_fault.is_some_and(|time| time <= self.start)
+            && !self.cited.iter().any(|call| self.has_writes(*call))
+    }
+
+    /// Replaces final reads with the call that created their object. Without one, it keeps the reads
+    /// that lead to a write.
+    fn cite_origin(&mut self, read: usize) {
+        let (index, mut words) = (self.index, self.sentence_values());
+        words.extend(index.calls[read].arguments.iter().map(String::as_str));
+        if let Some(origin) = index.find_origin(read, &words) {
+            self.start = index.calls[origin].call.invoked.time;
+            self.cited = vec![origin];
+        } else if self
+            .cited
+            .first()
+            .is_some_and(|last| self.find_source(*last).is_none())
+        {
+            self.cited.clear();
+        }
+    }
+
     fn add_cited_calls(&mut self) {
         let Some(&last) = self.cited.first() else {
             return;
@@ -126,7 +167,19 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
         self.add_calls(&[last]);
         if let Some(source) = self.find_source(last) {
             self.add_requests([source.requests[0]]);
-            self.add_calls(source.calls.get(..1).unwrap_or_default());
+            // The calls are listed newest first, and the oldest is the likeliest to be stale.
+            let writer = source
+                .calls
+                .iter()
+                .copied()
+                .max_by_key(|call| self.is_struck(*call));
+            self.add_calls(writer.as_slice());
+            if let Some(rival) = writer.and_then(|writer| self.find_rival(source, writer))
+                && self.add_calls(&[rival])
+                && self.cited.len() > CALLS_MAX
+            {
+                return;
+            }
         }
         let mut others = self.cited[1..].to_vec();
         if has_overlap && self.cited.len() > CALLS_MAX {
@@ -201,16 +254,39 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
             })
     }
 
+    /// The call whose write `source` overwrote while both ran, such as the invalidation of a cache.
+    fn find_rival(&self, source: &RequestGroup<'_>, writer: usize) -> Option<usize> {
+        let own = &self.index.calls[writer];
+        let overwritten = self.visible_writes(writer).into_iter().rfind(|group| {
+            group.first.to == source.first.to
+                && group.name != source.name
+                && group.last.forwarded() <= source.last.forwarded()
+                && own.arguments.iter().all(|value| group.has_value(value))
+        })?;
+        let mut calls = overwritten.calls.iter().copied();
+        calls.find(|&call| call != writer && self.index.calls[call].end() >= own.call.invoked.time)
+    }
+
+    fn sentence_values(&self) -> BTreeSet<&'b str> {
+        let anomaly = self.anomaly;
+        // The numbers in a sentence without calls are counts, and those with a point are times.
+        if anomaly.calls.is_empty() {
+            return BTreeSet::new();
+        }
+        let words = anomaly.sentence.split(' ');
+        let words = words.filter(|word| !word.trim_end_matches('.').contains('.'));
+        words.flat_map(text_values).collect()
+    }
+
+    /// The groups of the most important cited calls.
+    fn cited_groups(&self) -> Vec<&'b RequestGroup<'a>> {
+        let calls = self.cited.iter().take(CALLS_MAX);
+        calls.flat_map(|call| self.groups_of(*call)).collect()
+    }
+
     /// The values by which background work for the anomaly can be recognized.
     fn distinctive_values(&self) -> BTreeSet<&'b str> {
-        let (index, anomaly) = (self.index, self.anomaly);
-        let mut values: BTreeSet<&'b str> = BTreeSet::new();
-        // The numbers in a sentence without calls are counts, and those with a point are times.
-        if !anomaly.calls.is_empty() {
-            let words = anomaly.sentence.split(' ');
-            let words = words.filter(|word| !word.trim_end_matches('.').contains('.'));
-            values.extend(words.flat_map(text_values));
-        }
+        let (index, mut values) = (self.index, self.sentence_values());
         for &call in self.cited.iter().take(CALLS_MAX) {
             values.extend(index.calls[call].arguments.iter().map(String::as_str));
         }
@@ -220,6 +296,10 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
             if self.has_writes(call) {
                 values.extend(index.calls[call].results.iter().map(String::as_str));
             }
+        }
+        for group in self.cited_groups() {
+            values
+                .retain(|value| !group.has_value(value) || !index.is_ambiguous(group.name, value));
         }
         values
     }
@@ -232,7 +312,7 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
         let start = if is_unrestricted {
             0
         } else {
-            index.position_after(self.anomaly.span.0)
+            index.position_after(self.start)
         };
         let matches = (start..index.position_after(self.anomaly.span.1)).filter(|&at| {
             let request = &index.requests[at];
@@ -243,18 +323,49 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
                         && index.is_rare_in_requests(&request.name, value)
                 })
         });
-        let mut matches: Vec<usize> = matches.collect();
-        matches.sort_by_key(|at| index.requests[*at].fault.is_none());
-        matches.truncate(FOLLOWED_MAX);
+        let mut matches = self.rank_matches(matches.collect());
         matches.retain(|at| self.add_requests([*at]));
-        matches.retain(|at| self.is_background_node(&index.requests[*at].from, *at));
+        if is_unrestricted {
+            let times = matches.iter().map(|at| index.requests[*at].sent);
+            self.start = times.fold(self.start, Nanos::min);
+        }
+        // A node that serves calls does many jobs at once.
+        let own = self.cited_groups();
+        matches.retain(|at| {
+            let node = &index.requests[*at].from;
+            own.iter().all(|group| group.first.from != *node) && self.is_background_node(node, *at)
+        });
         for at in matches.into_iter().take(NEIGHBOURHOODS_MAX) {
             let node = &index.requests[at].from;
             let mut neighbours = index.last_requests(node, at, 1);
-            let mut later = at + 1..index.requests.len();
-            neighbours.extend(later.find(|next| index.requests[*next].from == *node));
+            if !is_disrupted(&index.requests[at]) {
+                let mut later = at + 1..index.requests.len();
+                neighbours.extend(later.find(|next| index.requests[*next].from == *node));
+            }
             self.add_requests(neighbours);
         }
+    }
+
+    /// Keeps a request of each of the transactions around the first struck one, the nearest first.
+    /// The struck request itself, such as a commit, need not have any value.
+    fn rank_matches(&self, mut matches: Vec<usize>) -> Vec<usize> {
+        let index = self.index;
+        let mut groups = BTreeSet::new();
+        matches.retain(|at| groups.insert(index.group_of[*at]));
+        let struck = (0..matches.len()).min_by_key(|rank| {
+            let positions = index.group_at(matches[*rank]).requests.iter();
+            let requests = positions.map(|at| &index.requests[*at]);
+            requests
+                .map(|request| (!is_disrupted(request), request.fault.is_none()))
+                .min()
+        });
+        let mut ranks: Vec<usize> = (0..matches.len()).collect();
+        ranks.sort_by_key(|rank| rank.abs_diff(struck.unwrap_or(0)));
+        ranks
+            .into_iter()
+            .take(FOLLOWED_MAX)
+            .map(|rank| matches[rank])
+            .collect()
     }
 
     /// Whether hardly any of a node's requests before the position `end` belong to calls. Only then
@@ -268,7 +379,7 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
     }
 
     /// If no value matches: the requests during the last call, or else a summary of the anomaly's
-    /// period with the last crash before it.
+    /// period with the last fault, if that was a crash or a lost reply.
     fn add_by_time(&mut self, crashes: &[NodeCrash<'a>]) {
         let index = self.index;
         if let Some(&last) = self.cited.first() {
@@ -280,45 +391,82 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
             }
         } else if self.anomaly.calls.is_empty() {
             let (start, end) = self.anomaly.span;
-            let crash = crashes.last();
+            let injections = index.history.fault_events().filter(|(time, event)| {
+                *time <= end && event.phase == FaultPhase::Inject && event.fault != HARMLESS_FAULT
+            });
+            let injected = injections.map(|(time, _)| time).max().unwrap_or(0);
+            let crash = crashes.last().filter(|crash| crash.until >= injected);
             let start = crash
                 .filter(|_| start == end)
                 .map_or(start, |crash| crash.time);
             self.notes = outages::summarize_requests(index, None, (start, end));
             if let Some(crash) = crash {
                 self.add_last_requests(crash);
+            } else {
+                let since = index.position_after(injected.saturating_sub(CRASH_DELAY_MAX));
+                let mut period = since..index.position_after(end);
+                self.add_requests(period.rfind(|at| has_lost_reply(&index.requests[*at])));
             }
         }
     }
 
-    /// Adds the crash that most likely interrupted a cited call, or its background work.
-    fn add_interruptions(&mut self, crashes: &[NodeCrash<'a>]) {
-        let index = self.index;
-        let during_call = crashes.iter().rfind(|crash| {
-            let mut calls = self.cited.iter().map(|at| &index.calls[*at]);
-            calls.any(|call| {
-                call.call.is_info()
-                    && !call.groups.is_empty()
-                    && crash.time <= call.end().saturating_add(CRASH_DELAY_MAX)
-                    && call.call.invoked.time < crash.until
-            })
+    /// The last cited call that sent requests, and has an indeterminate outcome.
+    fn interrupted_call(&self) -> Option<usize> {
+        let calls = &self.index.calls;
+        let mut cited = self.cited.iter().copied();
+        cited.find(|at| calls[*at].call.is_info() && !calls[*at].groups.is_empty())
+    }
+
+    /// Adds the crash of a node that served an interrupted call, or else a reply that it lost
+    /// meanwhile: calls may share a connection.
+    fn add_call_interruption(&mut self, crashes: &[NodeCrash<'a>]) {
+        let Some(at) = self.interrupted_call() else {
+            return;
+        };
+        let (index, groups) = (self.index, self.groups_of(at));
+        let (start, end) = (index.calls[at].call.invoked.time, index.calls[at].end());
+        let is_sender =
+            |node: &str| node != CLIENTS && groups.iter().any(|group| &*group.first.from == node);
+        let during = crashes.iter().filter(|crash| {
+            (is_sender(crash.node) || groups.iter().any(|group| &*group.first.to == crash.node))
+                && crash.time <= end.saturating_add(CRASH_DELAY_MAX)
+                && start < crash.until
         });
-        if let Some(crash) = during_call {
+        if let Some(crash) = during.max_by_key(|crash| is_sender(crash.node)) {
             self.add_crash(crash);
+        } else if !self.is_struck(at) {
+            let lost = (index.position_after(start)..index.position_after(end)).find(|at| {
+                let request = &index.requests[*at];
+                has_lost_reply(request) && is_sender(&request.from)
+            });
+            self.add_requests(lost);
         }
+    }
+
+    /// Adds the crash that most likely interrupted the background work, unless a fault has
+    /// disrupted one of the chosen requests, which is better evidence.
+    fn add_background_crash(&mut self, crashes: &[NodeCrash<'a>]) {
+        let index = self.index;
+        let is_explained = self
+            .requests
+            .iter()
+            .any(|at| is_disrupted(&index.requests[*at]));
         let mut background: Vec<&NodeCrash<'a>> = crashes.iter().collect();
         background.retain(|crash| {
-            crash.time >= self.anomaly.span.0
+            crash.time >= self.start
                 && self.is_background_node(crash.node, index.position_after(crash.time))
         });
         let near = background.iter().find(|crash| {
             let end = index.position_after(crash.time);
             let last = index.last_requests(crash.node, end, CRASH_DISTANCE_MAX);
-            last.iter().any(|at| self.requests.contains(at))
+            last.iter().any(|at| {
+                self.requests.contains(at) && (!is_explained || is_disrupted(&index.requests[*at]))
+            })
         });
         // Work that left no request with its values may have been lost in the next crash.
-        let (start, end) = self.anomaly.span;
-        let may_be_lost = end.saturating_sub(start) >= BACKGROUND_SPAN_MIN
+        let may_be_lost = self.anomaly.span.1.saturating_sub(self.start) >= BACKGROUND_SPAN_MIN
+            && self.cited.len() <= CALLS_MAX
+            && self.interrupted_call().is_none()
             && self.notes.is_empty()
             && self
                 .requests
@@ -330,9 +478,20 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
     }
 
     fn add_last_requests(&mut self, crash: &NodeCrash<'a>) {
-        let end = self.index.position_after(crash.time);
-        let last = self.index.last_requests(crash.node, end, LAST_REQUESTS_MAX);
-        if self.add_requests(last) {
+        let (index, start) = (self.index, self.start);
+        let end = index.position_after(crash.time);
+        let mut last = index.last_requests(crash.node, end, CRASH_DISTANCE_MAX);
+        // If the node has done little since the work began, all of it is shown, since it includes
+        // the request that took the job.
+        let recent = last.iter().position(|at| {
+            index.requests[*at]
+                .answered
+                .is_some_and(|time| time < start)
+        });
+        last.truncate(recent.unwrap_or(0).max(LAST_REQUESTS_MAX));
+        if self.add_requests(last.iter().copied())
+            || self.add_requests(last.into_iter().take(LAST_REQUESTS_MAX))
+        {
             self.add_crash(crash);
         }
     }

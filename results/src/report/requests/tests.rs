@@ -31,6 +31,7 @@ const PROVIDER: Connection = ("worker.n1", "provider.n1", 7);
 struct Shop {
     events: Vec<(u64, Process, EventBody)>,
     log: RequestLog,
+    sentence: &'static str,
 }
 
 impl Shop {
@@ -130,6 +131,8 @@ impl Shop {
             .iter()
             .filter(|call| starts.contains(&call.process));
         Anomaly {
+            name: "rule-violated".into(),
+            sentence: self.sentence.into(),
             key: Some("k1".into()),
             calls: calls.map(|call| call.event()).collect(),
             span: (starts.first().unwrap_or(&1000) * MS, 9001 * MS),
@@ -220,6 +223,85 @@ fn lost_work_shows_the_last_requests_before_the_next_crash() {
     shop.list_charges();
     let expected = ["COMMIT", "UPDATE outbox", "worker.n1 was killed"];
     shop.assert_shows(&[0, 9000], &expected, "cache");
+}
+
+#[test]
+fn an_id_that_is_also_part_of_a_timestamp_is_not_followed() {
+    let mut shop = Shop::default();
+    for (time, id) in [(10, 41), (3000, 70), (3100, 71)] {
+        shop.call((time, time + 5), "enqueue", json!(id), Json::Null);
+        shop.send(time + 1, CLIENT, "RPUSH jobs", &format!("{id} 41"));
+    }
+    shop.send(0, WORKER, "GET idle", "");
+    let multi = "MULTI [HSET rq:worker:*, EXPIRE rq:worker:*, HSET rq:job:*, ZADD rq:wip:default]";
+    for (time, name) in (20..).zip(["BLPOP jobs", "GET job", "GET state", multi]) {
+        shop.send(time, WORKER, name, "");
+    }
+    shop.kill(30, "worker.n1");
+    shop.send(3200, WORKER, "SET heartbeat", "41").fault = Some("then worker.n1 crashed".into());
+    shop.kill(3201, "worker.n1");
+    shop.assert_shows(&[10], &["RPUSH", "BLPOP", multi, "was killed"], "heartbeat");
+}
+
+#[test]
+fn an_interrupted_call_shows_the_fault_of_its_own_node() {
+    let mut shop = Shop::default();
+    shop.order(0, DB[0], "k1", 41);
+    // The call never completes.
+    shop.events.pop();
+    shop.send(35, WORKER, "SELECT jobs", "");
+    shop.send(36, CACHE, "GET other", "").fault = Some("reply lost".into());
+    shop.kill(41, "worker.n1");
+    shop.assert_shows(&[0], &["COMMIT", "reply lost"], "worker");
+    shop.kill(40, "api.n1");
+    shop.assert_shows(&[0], &["COMMIT", "api.n1 was killed"], "worker");
+}
+
+#[test]
+fn a_struck_commit_is_found_behind_many_steps() {
+    let mut shop = Shop::default();
+    shop.order(0, DB[0], "k1", 41);
+    for time in 100..120 {
+        shop.send(time, WORKER, &format!("INSERT t{time}"), "41");
+    }
+    shop.send(200, WORKER, "UPDATE stock", "41");
+    shop.send(201, WORKER, "COMMIT", "").fault = Some("reply lost".into());
+    shop.send(210, WORKER, "INSERT again", "41");
+    shop.assert_shows(&[0], &["COMMIT  ✗ reply lost", "INSERT again"], "t100");
+}
+
+#[test]
+fn a_final_read_is_replaced_by_the_origin_of_its_object() {
+    let mut shop = Shop::default();
+    shop.order(0, DB[0], "k1", 41);
+    shop.send(100, WORKER, "UPDATE outbox", "");
+    shop.kill(101, "worker.n1");
+    shop.call((8000, 8010), "unpaid", Json::Null, json!(1));
+    shop.send(8001, DB[0], "SELECT unpaid", "");
+    assert!(shop.lines(&[8000]).is_empty());
+    shop.sentence = "order 41 has 0 charges";
+    shop.assert_shows(
+        &[8000],
+        &["COMMIT", "UPDATE outbox", "was killed"],
+        "unpaid",
+    );
+}
+
+#[test]
+fn a_silent_link_is_shown_only_if_its_sender_fails() {
+    for is_error in [true, false] {
+        let mut shop = Shop::default();
+        for time in 0..10 {
+            shop.send(time, DB[0], "SELECT sessions", "");
+            shop.send(time + 2000, CLIENT, "POST /orders", "").is_error = is_error;
+        }
+        let text = shop.lines(&[]).concat();
+        assert_eq!(
+            text.contains("api.n1 has sent no request to db.n1"),
+            is_error,
+            "{text}"
+        );
+    }
 }
 
 #[test]
