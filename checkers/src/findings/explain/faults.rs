@@ -293,6 +293,11 @@ fn call_noun(call: &Call) -> &str {
 fn shortest_name(call: &Call, calls: &[&Call]) -> String {
     let noun = call_noun(call);
     let mut alike: Vec<&&Call> = calls.iter().filter(|it| call_noun(it) == noun).collect();
+    // A user's name for an operation need not be a singular noun.
+    let noun = match call.operation.kind() {
+        OperationKind::Custom => format!("`{noun}` call"),
+        _ => noun.to_owned(),
+    };
     if alike.len() <= 1 {
         return format!("the {noun}");
     }

@@ -104,12 +104,18 @@ fn elide_middle(answer: String) -> String {
     let Some(((head, _), (tail, _))) = head.zip(tail) else {
         return answer;
     };
-    let cut = answer[..head].rfind(", ").unwrap_or(head);
-    let resumed = answer[tail..].find(", ").map_or(tail, |at| tail + at);
+    let cut = answer[..head].rfind(',').unwrap_or(head);
+    let resumed = answer[tail..].find(',').map_or(tail, |at| tail + at);
     if head + ANSWER_END_CHARS > tail {
         return answer;
     }
-    format!("{}, …{}", &answer[..cut], &answer[resumed..])
+    // JSON has no space after a comma.
+    let space = if answer[cut..].starts_with(", ") {
+        " "
+    } else {
+        ""
+    };
+    format!("{},{space}…{}", &answer[..cut], &answer[resumed..])
 }
 
 /// Describes who made a call, what it returned, when, and on which node. A read gets the short form
@@ -209,4 +215,19 @@ pub(crate) fn events_and_span(calls: &[&Call]) -> (Vec<u64>, (Nanos, Nanos)) {
     let to = recorded().map(|call| time(call, call.completed.unwrap_or(call.invoked)));
     let to = to.max();
     (events, (from.unwrap_or_default(), to.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_is_cut_between_its_elements() {
+        for separator in [",", ", "] {
+            let text = elide_middle(["123456"; 100].join(separator));
+            let mut elements: Vec<&str> = text.split(separator).collect();
+            elements.dedup();
+            assert_eq!(elements, ["123456", "…", "123456"]);
+        }
+    }
 }
