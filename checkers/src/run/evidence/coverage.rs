@@ -9,8 +9,8 @@ use tribunal_results::history::points::{
 use tribunal_results::record::CAVEAT;
 use tribunal_results::{FaultSpan, History, Verdict};
 
-/// The number of untried points that are named.
-const NAMED_MAX: usize = 5;
+/// If a fault has more untried points, they are only counted.
+const NAMED_MAX: usize = 2;
 
 /// The field `coverage` in the evidence of a heal.
 #[derive(Debug, Default, Deserialize)]
@@ -45,11 +45,17 @@ pub(super) fn add_figures(mut verdict: Verdict, history: &History) -> Verdict {
 
 /// Describes the last recorded coverage of each aimed fault; `None` if there is none.
 fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<String> {
-    let mut last = BTreeMap::new();
+    let mut last: BTreeMap<_, &serde_json::Value> = BTreeMap::new();
     for span in spans {
         let recorded = span.proof.iter().filter_map(|proof| proof.get("coverage"));
         last.extend(recorded.map(|coverage| ((&span.fault, coverage["at"].as_str()), coverage)));
     }
+    let advice = last
+        .values()
+        .any(|coverage| coverage["tried"].as_u64() < coverage["known"].as_u64())
+        .then(|| {
+            "to try the other points, raise `time` or select them in the fault's options".to_owned()
+        });
     let describe = |((fault, at), recorded): ((&String, Option<&str>), _)| {
         let coverage = Coverage::deserialize(recorded).ok()?;
         let label = coverage_label(fault, at);
@@ -59,7 +65,7 @@ fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<Stri
             format!(" and {count} covered")
         });
         if at.is_some() {
-            return Some(format!("{label}: {}", coverage.describe(&covered)));
+            return Some(format!("{label}: {}", coverage.describe(&covered, true)));
         }
         let at_first_start: Vec<u64> = spans
             .iter()
@@ -74,12 +80,16 @@ fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<Stri
         });
         Some(format!(
             "{fault}: {}",
-            coverage.describe(&[covered, first_start.unwrap_or_default()].concat())
+            coverage.describe(
+                &[covered, first_start.unwrap_or_default()].concat(),
+                fault == "hold-request"
+            )
         ))
     };
     let texts: Vec<String> = last
         .into_iter()
         .filter_map(describe)
+        .chain(advice)
         .chain(describe_unused_full_disk(spans))
         .collect();
     (!texts.is_empty()).then(|| texts.join("; "))
@@ -106,21 +116,22 @@ pub(super) fn first_start_points(span: &FaultSpan) -> Option<u64> {
 }
 
 impl Coverage {
-    fn describe(&self, details: &str) -> String {
+    /// With `has_moments`, each request has two points, and the one after it is recorded by the
+    /// request's name alone.
+    fn describe(&self, details: &str, has_moments: bool) -> String {
         let more = if self.has_more { "more than " } else { "" };
         let mut text = format!(
             "{} of {more}{} points tried{details}",
             self.tried, self.known
         );
-        if let Some(named) = self.untried.chunks(NAMED_MAX).next() {
-            let rest = match self.known.saturating_sub(self.tried + named.len()) {
-                0 => String::new(),
-                rest => format!(" and {rest} more"),
-            };
-            text += &format!(
-                ", but not `{}`{rest}: raise `time`, or select them in the fault's options",
-                named.join("`, `")
-            );
+        let name_point = |point: &String| match point.strip_prefix("before ") {
+            _ if !has_moments => format!("`{point}`"),
+            Some(request) => format!("before `{request}`"),
+            None => format!("after `{point}`"),
+        };
+        if (1..=NAMED_MAX).contains(&self.untried.len()) {
+            let names: Vec<String> = self.untried.iter().map(name_point).collect();
+            text += &format!(", but not {}", names.join(" or "));
         }
         for reason in &self.unsupported {
             text += &format!(", and none where {reason}");
@@ -147,13 +158,25 @@ mod tests {
         assert_eq!(describe(&spans).unwrap(), "lose-reply: 1 of 1 points tried");
         let unsupported = ["HTTP/2 is not supported (a → b)"];
         spans.push(span(
-            json!({ "known": 4, "tried": 2, "untried": ["GET /"], "unsupported": unsupported }),
+            json!({ "known": 3, "tried": 2, "untried": ["GET /"], "unsupported": unsupported }),
         ));
         assert_eq!(
             describe(&spans).unwrap(),
-            "lose-reply: 2 of 4 points tried, but not `GET /` and 1 more: raise `time`, or select them \
-             in the fault's options, and none where HTTP/2 is not supported (a → b)"
+            "lose-reply: 2 of 3 points tried, but not `GET /`, and none where HTTP/2 is not supported \
+             (a → b); to try the other points, raise `time` or select them in the fault's options"
         );
+        let mut coverage = Coverage {
+            known: 2,
+            untried: vec!["before GET /".into(), "GET /".into()],
+            ..Coverage::default()
+        };
+        assert_eq!(
+            coverage.describe("", true),
+            "0 of 2 points tried, but not before `GET /` or after `GET /`"
+        );
+        coverage.known += 1;
+        coverage.untried.push("PUT /".into());
+        assert_eq!(coverage.describe("", true), "0 of 3 points tried");
         assert_eq!(describe(&[]), None);
     }
 }
