@@ -24,7 +24,7 @@ runs:
       - { type: crash-point, nodes: api, requests: [/second], moment: after }
       - { type: lose-reply, between: [api, store], requests: [/second], how: [http-error] }
       - { type: lose-reply, between: [api, store], requests: [/second], how: [resend], delay: 1ms..2ms }
-      - { type: hold-request, between: [api, store] }
+      - { type: hold-request, between: [api, store], delay: 100ms..150ms }
 "#;
 
 const FAULTS: [&str; 6] = [
@@ -58,7 +58,14 @@ fn assert_faults_match_their_effects(fabric: &str) {
         count_faults(),
         text_of(&output)
     );
-    let [before, after, errors, resent, ..] = count_faults();
+    let [before, after, errors, resent, held_first, held_second] = count_faults();
+    // On a busy machine, the store may answer a resend too late.
+    let resent = resent + count("history.jsonl", &["resend unanswered", "\"bit\":true"]);
+    // A busy machine can only make more requests late.
+    for (path, held) in [("/first", held_first), ("/second", held_second)] {
+        let late = count("nodes/store.n1/stdout", &[path, "late"]);
+        assert!(late >= held, "{path}: {held} held, but {late} arrived late");
+    }
     let [first, second] = ["/first", "/second"].map(|path| count("nodes/store.n1/stdout", &[path]));
     assert_eq!(second, first - before + resent);
     let seen =
