@@ -65,14 +65,23 @@ impl HeldMessage {
 
     /// Writes into the log what a fault does to the request.
     pub(crate) fn annotate(&self, fault: String) {
-        let Some(log) = &self.log else { return };
-        for number in &self.log_numbers {
-            log.update(*number, |request| request.fault = Some(fault.clone()));
+        self.annotator()(fault);
+    }
+
+    /// Like [`Self::annotate`], for an outcome that is known only after the message is gone.
+    pub(crate) fn annotator(&self) -> impl Fn(String) + use<> {
+        let (log, numbers) = (self.log.clone(), self.log_numbers.clone());
+        move |fault: String| {
+            let Some(log) = &log else { return };
+            for number in &numbers {
+                log.update(*number, |request| request.fault = Some(fault.clone()));
+            }
         }
     }
 
-    /// Discards the message, and closes its connection, unless that has ended already.
-    pub(crate) async fn lose(self, loss: ReplyLoss, delay: Duration) {
+    /// Discards the message, and closes its connection, unless that has ended already. Returns
+    /// whether the request was sent again and answered.
+    pub(crate) async fn lose(self, loss: ReplyLoss, delay: Duration) -> bool {
         if loss == ReplyLoss::LateClose {
             sleep(delay).await;
         }
@@ -81,12 +90,15 @@ impl HeldMessage {
             _ => b"",
         };
         let _ = self.decision.send(replacement);
-        if let (ReplyLoss::Resend, Some((server, request))) = (loss, self.repeatable) {
-            sleep(delay).await;
-            if let Ok(Err(e)) = timeout(RESEND_TIMEOUT, resend_request(&request, server)).await {
-                tracing::warn!("cannot deliver a request to {server} again: {e}");
-            }
+        let (ReplyLoss::Resend, Some((server, request))) = (loss, self.repeatable) else {
+            return false;
+        };
+        sleep(delay).await;
+        let result = timeout(RESEND_TIMEOUT, resend_request(&request, server)).await;
+        if let Ok(Err(e)) = &result {
+            tracing::warn!("cannot deliver a request to {server} again: {e}");
         }
+        matches!(result, Ok(Ok(())))
     }
 }
 
@@ -132,5 +144,18 @@ mod tests {
                 tokio::join!(resend_request(REQUEST, server.local_addr().unwrap()), serve);
             assert_eq!(result.is_ok(), last == FINAL);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unanswered_resend_is_not_reported_as_delivered() {
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let held = HeldMessage {
+            begins_response: true,
+            repeatable: Some((server.local_addr().unwrap(), REQUEST.to_vec())),
+            log: None,
+            log_numbers: Vec::new(),
+            decision: oneshot::channel().0,
+        };
+        assert!(!held.lose(ReplyLoss::Resend, Duration::ZERO).await);
     }
 }

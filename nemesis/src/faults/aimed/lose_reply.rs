@@ -197,16 +197,14 @@ fn prepare_strike(mut detail: LoseReplyDetail, hit: Hit<HeldMessage>) -> Strike 
     detail.point.get_or_insert_with(|| point.clone());
     let (client, server) = link_of(&occurrence);
     let instead = match loss {
-        ReplyLoss::Close => "connection closed".to_owned(),
+        ReplyLoss::Close | ReplyLoss::Resend => "connection closed".to_owned(),
         ReplyLoss::LateClose => format!("connection closed after {delay}"),
         ReplyLoss::HttpError => "HTTP 504 instead".to_owned(),
-        ReplyLoss::Resend => format!("delivered again after {delay}"),
     };
-    let what = format!(
-        "lost reply to {} ({client} → {server}, {instead})",
-        occurrence.text
-    );
-    let injection = POINTS.struck((client, server), what, json!(detail));
+    let link = format!("{client} → {server}");
+    let describe =
+        move |instead: &str| format!("lost reply to {} ({link}, {instead})", occurrence.text);
+    let mut injection = POINTS.struck((client, server), describe(&instead), json!(detail));
     Strike {
         injection: injection.clone(),
         action: Box::pin(async move {
@@ -214,8 +212,18 @@ fn prepare_strike(mut detail: LoseReplyDetail, hit: Hit<HeldMessage>) -> Strike 
                 let reason = "the connection ended before its reply was lost";
                 return (injection, InjectionOutcome::Skipped(reason.into()));
             }
-            held.annotate(format!("reply lost: {instead}"));
-            held.lose(loss, delay.0).await;
+            let annotate = held.annotator();
+            annotate(format!("reply lost: {instead}"));
+            let is_answered = held.lose(loss, delay.0).await;
+            if loss == ReplyLoss::Resend {
+                let instead = if is_answered {
+                    format!("delivered again after {delay}")
+                } else {
+                    format!("{instead}, resend unanswered")
+                };
+                annotate(format!("reply lost: {instead}"));
+                injection.what = describe(&instead);
+            }
             (
                 injection,
                 InjectionOutcome::Installed(json!({ "point": point })),
