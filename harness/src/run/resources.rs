@@ -26,6 +26,7 @@ use super::recorder::Recorder;
 use super::stalls::StallMonitor;
 use crate::cluster::{BypassMonitor, Cluster, ClusterError};
 use crate::program::clock::RunClock;
+use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
 
@@ -91,6 +92,7 @@ impl RunResources {
         status.phase(&describe_startup(&target, &ids));
         let network = RunNetwork::open(run, &target, &ids, *recorder.clock()).await?;
         let network = &*self.network.insert(network);
+        network.fabric.set_secret_mask(mask_secrets);
         if self.logs_requests {
             network.fabric.start_request_log(recorder.clock().moment(0));
         }

@@ -486,6 +486,12 @@ impl Fabric {
         self.traffic == FabricTraffic::Connections
     }
 
+    /// Sets the function that masks secrets in URLs and keys, before requests are named.
+    #[doc(hidden)]
+    pub fn set_secret_mask(&self, mask: fn(&str) -> String) {
+        self.requests.set_mask(mask);
+    }
+
     /// Starts to log requests, with their times since `origin`.
     #[doc(hidden)]
     pub fn start_request_log(&self, origin: std::time::Instant) {

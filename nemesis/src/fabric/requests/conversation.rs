@@ -16,7 +16,9 @@ use tribunal_results::history::request::{ObservedRequest, RequestKind};
 
 use super::held::{HeldMessage, PendingDecision};
 use super::log::RequestLog;
-use super::parser::{ParsedRequest, Protocol, ReplyStart, RequestParser, is_client_hello};
+use super::parser::{
+    ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
+};
 use crate::lock_mutex;
 use crate::points::{Moment, Occurrence, PointTable, Site};
 
@@ -37,6 +39,7 @@ pub(crate) struct RequestObserver {
     pub(crate) table: PointTable<HeldMessage>,
     offers_points: AtomicBool,
     log: OnceLock<Arc<RequestLog>>,
+    mask: OnceLock<SecretMask>,
     connection_count: AtomicU32,
     senders: Mutex<BTreeSet<NodeId>>,
 }
@@ -45,6 +48,10 @@ impl RequestObserver {
     /// Starts to offer requests to faults.
     pub(crate) fn observe(&self) {
         self.offers_points.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_mask(&self, mask: SecretMask) {
+        self.mask.get_or_init(|| mask);
     }
 
     pub(crate) fn start_log(&self, origin: Instant) {
@@ -181,8 +188,12 @@ impl Conversation {
             self.pending_bytes = Some(Vec::new());
         }
         let (first, table) = (self.pending.len(), &self.observer.table);
-        self.parser
-            .read_request(bytes, &|path| table.pattern_of(path), &mut self.pending);
+        let mask = self.observer.mask.get();
+        let namer = PathNamer {
+            mask: &|text: &str| mask.map_or_else(|| text.to_owned(), |mask| mask(text)),
+            pattern_of: &|path: &str| table.pattern_of(path),
+        };
+        self.parser.read_request(bytes, &namer, &mut self.pending);
         for request in self.pending.iter().skip(first) {
             self.log_numbers.push(self.log_request(request));
         }
@@ -246,13 +257,16 @@ impl Conversation {
             self.pending_bytes = None;
         }
         let answered = self.first_held.unwrap_or(self.pending.len());
-        if let Some(log) = self.observer.log.get() {
+        if answered > 0
+            && let Some(log) = self.observer.log.get()
+        {
+            let now = log.now();
             // In a pipeline, it is unknown which request failed.
             let is_error = reply == ReplyStart::Error && answered == 1;
             for (request, number) in self.pending.iter_mut().zip(&self.log_numbers[..answered]) {
                 let Some(number) = number else { continue };
                 log.update(*number, |logged| {
-                    (logged.answered, logged.is_error) = (Some(log.now()), is_error);
+                    (logged.answered, logged.is_error) = (Some(now), is_error);
                     // The body may have arrived after the request was logged.
                     logged.value_hashes = std::mem::take(&mut request.value_hashes);
                 });
@@ -282,7 +296,8 @@ impl Conversation {
                     Moment::Before => format!("before {}", request.name),
                     Moment::After | Moment::Sent => request.name.clone(),
                 },
-                text: request.text(),
+                // The actual path may hold a token that is not a known secret.
+                text: request.name.clone(),
                 actions: request.actions(),
                 paths: Vec::new(),
                 moment,
@@ -313,7 +328,7 @@ impl Conversation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::points::{PointFilter, TrapScope};
+    use crate::points::{Hit, PointFilter, TrapScope};
 
     fn logged_conversation() -> Conversation {
         let (observer, from) = (Arc::<RequestObserver>::default(), Some("a".into()));
@@ -400,7 +415,7 @@ mod tests {
         speaker: Speaker,
         bytes: &str,
         pattern: &str,
-    ) -> HeldMessage {
+    ) -> Hit<HeldMessage> {
         let observer = Arc::clone(&conversation.observer);
         observer.observe();
         let scope = TrapScope {
@@ -416,7 +431,24 @@ mod tests {
         let hear = async { conversation.hear(speaker, bytes.as_bytes(), true).is_some() };
         let (hit, is_held) = tokio::join!(observer.table.await_any_point(&scope), hear);
         assert!(is_held);
-        hit.unwrap().held
+        hit.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hit_describes_no_secret_or_token() {
+        for (request, text) in [
+            ("GET /s/9f3a77 HTTP/1.1\r\n\r\n", "GET /s/*"),
+            ("GET /s/open-7 HTTP/1.1\r\n\r\n", "GET /s/***"),
+            ("*2\r\n$3\r\nGET\r\n$8\r\ns:9f3a77\r\n", "GET s:*"),
+        ] {
+            let mut conversation = logged_conversation();
+            conversation
+                .observer
+                .set_mask(|text| text.replace("open-7", "***"));
+            let hit = hear_in_trap(&mut conversation, Speaker::Client, request, "*").await;
+            assert_eq!(hit.occurrence.text, text);
+            assert_eq!(hit.occurrence.name, format!("before {text}"));
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -425,7 +457,9 @@ mod tests {
         let delete = |key: &str| format!("*2\r\n$3\r\nDEL\r\n$1\r\n{key}\r\n");
         conversation.hear(Speaker::Client, delete("x").as_bytes(), true);
         let pipeline = delete("y") + &delete("z");
-        let held = hear_in_trap(&mut conversation, Speaker::Client, &pipeline, "DEL z").await;
+        let held = hear_in_trap(&mut conversation, Speaker::Client, &pipeline, "DEL z")
+            .await
+            .held;
         held.annotate("held".into());
         conversation.hear(Speaker::Server, b":1\r\n", true);
         conversation.resume(Speaker::Client);
@@ -452,7 +486,9 @@ mod tests {
             for piece in pieces {
                 conversation.hear(Speaker::Client, piece.as_bytes(), true);
             }
-            let held = hear_in_trap(&mut conversation, Speaker::Server, reply, "*").await;
+            let held = hear_in_trap(&mut conversation, Speaker::Server, reply, "*")
+                .await
+                .held;
             assert_eq!(held.begins_response, reply == ok);
             let bytes = held.repeatable.map(|(_, bytes)| bytes);
             assert_eq!(bytes.as_deref(), repeated.map(str::as_bytes));

@@ -1,11 +1,13 @@
 //! Names HTTP/1 requests by method and path. See RFC 9112.
 
+use std::borrow::Cow;
 use std::mem::MaybeUninit;
 
 use httparse::Status;
 use tribunal_results::history::request::RequestKind;
 
 use super::framing::{Frame, WINDOW, first_bytes};
+use super::namer::PathNamer;
 use super::values::{SEARCHED_BYTES_MAX, ValueHashes};
 use super::{ParsedRequest, ReplyStart, is_word};
 
@@ -52,12 +54,12 @@ impl HttpReader {
     pub(super) fn read(
         &mut self,
         bytes: &[u8],
-        pattern_of: &dyn Fn(&str) -> String,
+        namer: &PathNamer<'_>,
         pending: &mut Vec<ParsedRequest>,
     ) -> Frame {
         self.expects_continue = false;
         let (frame, next) = match self.next {
-            RequestPart::Head => return self.read_head(bytes, pattern_of, pending),
+            RequestPart::Head => return self.read_head(bytes, namer, pending),
             RequestPart::Body(size) => (self.read_body(bytes, size, pending), RequestPart::Head),
             RequestPart::Chunk(size) => {
                 (self.read_body(bytes, size, pending), RequestPart::ChunkSize)
@@ -86,7 +88,7 @@ impl HttpReader {
     fn read_head(
         &mut self,
         bytes: &[u8],
-        pattern_of: &dyn Fn(&str) -> String,
+        namer: &PathNamer<'_>,
         pending: &mut Vec<ParsedRequest>,
     ) -> Frame {
         let mut headers = [const { MaybeUninit::uninit() }; HEADERS_MAX];
@@ -115,11 +117,11 @@ impl HttpReader {
             "GET" | "HEAD" | "OPTIONS" => RequestKind::Read,
             _ => RequestKind::Write,
         };
-        let path = String::from_utf8_lossy(first_bytes(path_of(target).as_bytes(), PATH_BYTES_MAX));
+        let pattern = (namer.pattern_of)(&path_of(&namer.mask_secrets(target)));
         pending.push(ParsedRequest {
-            text: Some([method, &path].join(" ")),
+            text: Some([method, &path_of(target)].join(" ")),
             value_hashes: self.values.hashes.clone(),
-            ..ParsedRequest::new([method, &pattern_of(&path)].join(" "), kind)
+            ..ParsedRequest::new([method, &pattern].join(" "), kind)
         });
         frame
     }
@@ -173,13 +175,14 @@ impl HttpReader {
     }
 }
 
-/// A request's target without its query, and without the credentials of an absolute URL.
-fn path_of(target: &str) -> &str {
+/// The start of a request's target, without its query and the credentials of an absolute URL.
+fn path_of(target: &str) -> Cow<'_, str> {
     let path = target.split_once('?').map_or(target, |(path, _)| path);
-    match path.rsplit_once('@') {
+    let path = match path.rsplit_once('@') {
         Some((_, rest)) if !path.starts_with('/') => rest,
         _ => path,
-    }
+    };
+    String::from_utf8_lossy(first_bytes(path.as_bytes(), PATH_BYTES_MAX))
 }
 
 /// The status that follows any interim responses, once it has arrived. It is 0 for invalid bytes.

@@ -5,6 +5,7 @@
 //! | module | what it holds |
 //! |---|---|
 //! | [`framing`] | cuts a stream into messages |
+//! | [`namer`] | masks the secrets in URLs and keys |
 //! | [`values`] | the hashes of a request's values |
 //! | [`statement`] | the verb and the tables of an SQL statement |
 //! | [`session`] | the transaction of an SQL connection |
@@ -14,6 +15,7 @@
 mod framing;
 mod http;
 mod mysql;
+mod namer;
 mod postgres;
 mod redis;
 mod session;
@@ -29,6 +31,7 @@ use std::sync::LazyLock;
 use tribunal_results::history::request::RequestKind;
 
 use framing::Framer;
+pub(super) use namer::{PathNamer, SecretMask};
 
 /// The number of commands that a name lists.
 const LISTED_MAX: usize = 4;
@@ -64,7 +67,8 @@ pub(super) struct ParsedRequest {
     pub(super) name: String,
     pub(super) kind: RequestKind,
     pub(super) value_hashes: Vec<u32>,
-    /// The method and the actual path of an HTTP request.
+    /// The method and the actual path of an HTTP request. It may hold secrets, so it only selects
+    /// requests, and is never stored.
     text: Option<String>,
     /// The names of the commands in a batch, or a shorter form of the name.
     aliases: Vec<String>,
@@ -94,14 +98,10 @@ impl ParsedRequest {
         }
     }
 
-    /// The name, but for HTTP with the actual path instead of its pattern.
-    pub(super) fn text(&self) -> String {
-        self.text.as_ref().unwrap_or(&self.name).clone()
-    }
-
     /// The names by which a suite can select the request, including those of earlier releases.
     pub(super) fn actions(&self) -> Vec<String> {
-        let mut actions = vec![self.name.clone(), self.text()];
+        let mut actions = vec![self.name.clone()];
+        actions.extend(self.text.clone());
         actions.extend(self.aliases.iter().chain(&self.verbs).cloned());
         if let Some(position) = self.position {
             actions.push(unknown::name_position(position));
@@ -167,7 +167,7 @@ impl RequestParser {
     pub(super) fn read_request(
         &mut self,
         bytes: &[u8],
-        pattern_of: &dyn Fn(&str) -> String,
+        namer: &PathNamer<'_>,
         pending: &mut Vec<ParsedRequest>,
     ) {
         if bytes.is_empty() {
@@ -183,8 +183,8 @@ impl RequestParser {
             return self.unknown.read(bytes, position, begins_exchange, pending);
         };
         self.requests.feed(bytes, |bytes| match reader {
-            ProtocolReader::Http(reader) => reader.read(bytes, pattern_of, pending),
-            ProtocolReader::Redis(reader) => reader.read(bytes, pattern_of, pending),
+            ProtocolReader::Http(reader) => reader.read(bytes, namer, pending),
+            ProtocolReader::Redis(reader) => reader.read(bytes, namer, pending),
             ProtocolReader::Postgres(reader) => reader.read(bytes, position, pending),
             ProtocolReader::Mysql(reader) => reader.read(bytes, position, pending),
         });

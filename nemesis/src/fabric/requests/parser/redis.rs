@@ -3,6 +3,7 @@
 use tribunal_results::history::request::RequestKind;
 
 use super::framing::{Frame, WINDOW, first_bytes};
+use super::namer::PathNamer;
 use super::values::{SEARCHED_BYTES_MAX, ValueHashes};
 use super::{LISTED_MAX, ParsedRequest, WordSet, add_distinct, is_word, list_first};
 
@@ -86,7 +87,7 @@ impl RedisReader {
     pub(super) fn read(
         &mut self,
         bytes: &[u8],
-        pattern_of: &dyn Fn(&str) -> String,
+        namer: &PathNamer<'_>,
         pending: &mut Vec<ParsedRequest>,
     ) -> Frame {
         let begins_command = self.command.length == 0 || bytes.starts_with(b"*");
@@ -108,7 +109,7 @@ impl RedisReader {
         let Some(string) = bytes.get(start..limit.min(start + count)) else {
             return Frame::Incomplete;
         };
-        self.read_string(string, pattern_of);
+        self.read_string(string, string.len() < count, namer);
         self.command.index += 1;
         if self.command.index == self.command.length {
             pending.extend(self.finish_command());
@@ -116,7 +117,7 @@ impl RedisReader {
         Frame::Read(start + count + 2)
     }
 
-    fn read_string(&mut self, string: &[u8], pattern_of: &dyn Fn(&str) -> String) {
+    fn read_string(&mut self, string: &[u8], is_cut: bool, namer: &PathNamer<'_>) {
         let command = &mut self.command;
         let is_script = command.verb.starts_with("EVAL") || command.verb.starts_with("FCALL");
         let is_any = |words: &str| {
@@ -135,7 +136,7 @@ impl RedisReader {
                 command.kind = Some(RequestKind::Handshake);
             }
             _ if matches!(command.kind, None | Some(RequestKind::Handshake)) => {}
-            (1, _) if is_script => command.script = Some(name_script(string, pattern_of)),
+            (1, _) if is_script => command.script = Some(name_script(string, namer)),
             // Without keys, the arguments follow at once.
             (2, _) if is_script => {
                 command.key_index = matches!(string, [b'1'..=b'9', ..]).then_some(3)
@@ -146,7 +147,9 @@ impl RedisReader {
             (index, _) => {
                 self.values.add_text(string);
                 if command.key_index == Some(index) {
-                    command.key = Some(name_key(string, pattern_of));
+                    // A secret that was cut cannot be recognized.
+                    let key = if is_cut { &b"*"[..] } else { string };
+                    command.key = Some(name_key(key, namer));
                 }
             }
         }
@@ -199,16 +202,16 @@ fn parse_count(bytes: &[u8], marker: u8) -> Result<(usize, usize), Frame> {
     }
 }
 
-fn name_key(key: &[u8], pattern_of: &dyn Fn(&str) -> String) -> String {
+fn name_key(key: &[u8], namer: &PathNamer<'_>) -> String {
+    let key = namer.mask_secrets(&String::from_utf8_lossy(key));
     // Other characters indicate data, such as a mail address. This includes the `:` of surplus parts.
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-{}".contains(byte);
     let mut path = String::with_capacity(KEY_PART_BYTES_MAX);
-    for part in key.splitn(KEY_PARTS_MAX, |byte| *byte == b':') {
-        let is_name = part.len() <= KEY_PART_BYTES_MAX && part.iter().all(is_plain);
-        let name = str::from_utf8(part).ok().filter(|_| is_name);
-        path.extend([":", name.unwrap_or("*")]);
+    for part in key.splitn(KEY_PARTS_MAX, ':') {
+        let is_name = part.len() <= KEY_PART_BYTES_MAX && part.as_bytes().iter().all(is_plain);
+        path.extend([":", if is_name { part } else { "*" }]);
     }
-    let mut pattern = pattern_of(&path);
+    let mut pattern = (namer.pattern_of)(&path);
     if pattern.starts_with(':') {
         pattern.remove(0);
     }
@@ -217,10 +220,10 @@ fn name_key(key: &[u8], pattern_of: &dyn Fn(&str) -> String) -> String {
 
 /// Four letters that stand for a script. They pass through the patterns, which bound their number
 /// if an application writes values into its scripts. Hexadecimal digits would become `*` there.
-fn name_script(script: &[u8], pattern_of: &dyn Fn(&str) -> String) -> String {
+fn name_script(script: &[u8], namer: &PathNamer<'_>) -> String {
     let hash = crc32fast::hash(script).to_le_bytes();
     let mut path = String::from("script/");
     path.extend(hash.map(|byte| char::from(b'g' + byte % 20)));
-    let pattern = pattern_of(&path);
+    let pattern = (namer.pattern_of)(&path);
     pattern.rsplit('/').next().unwrap_or_default().to_owned()
 }

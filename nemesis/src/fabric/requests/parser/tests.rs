@@ -12,6 +12,7 @@ use crate::points::PathPatterns;
 #[derive(Default)]
 struct TestConnection {
     parser: RequestParser,
+    secret: Option<String>,
     patterns: RefCell<PathPatterns>,
     requests: Vec<ParsedRequest>,
     /// Each piece, and whether the client sent it.
@@ -23,7 +24,15 @@ impl TestConnection {
         let (bytes, first) = (bytes.as_ref(), self.requests.len());
         self.pieces.push((bytes.to_vec(), true));
         let pattern_of = |path: &str| self.patterns.borrow_mut().pattern_of(path);
-        (self.parser).read_request(bytes, &pattern_of, &mut self.requests);
+        let mask = |text: &str| match &self.secret {
+            Some(secret) => text.replace(secret.as_str(), "***"),
+            None => text.to_owned(),
+        };
+        let namer = PathNamer {
+            mask: &mask,
+            pattern_of: &pattern_of,
+        };
+        (self.parser).read_request(bytes, &namer, &mut self.requests);
         &self.requests[first..]
     }
 
@@ -375,5 +384,41 @@ fn tls_leaves_only_positions() {
     for mut link in links {
         link.reply("S");
         link.check(query("commit"), "request 2 of a connection", Write);
+    }
+}
+
+#[test]
+fn no_fragment_of_a_known_secret_is_named() {
+    // The letters occur nowhere else in the requests, so each one in a name is a fragment.
+    const ALPHABET: &[u8] = b"qwzqwzqwz7-_.:/?@+=";
+    let mut rng = rand_pcg::Pcg64Mcg::new(1);
+    for _ in 0..500 {
+        let (mut secret, mut sent) = (String::from("q"), String::from("q"));
+        let is_encoded = rng.random_bool(0.5);
+        for _ in 0..rng.random_range(8..40) {
+            let byte = ALPHABET[rng.random_range(0..ALPHABET.len())];
+            secret.push(char::from(byte));
+            match rng.random_range(0..6) {
+                0 if is_encoded => sent += &format!("%{byte:02x}"),
+                1 if is_encoded => sent += &format!("%{byte:02X}"),
+                _ => sent.push(char::from(byte)),
+            }
+        }
+        // The longer prefixes put the secret where a path or a key is cut.
+        let prefix = "n".repeat([1, 500, 1005][rng.random_range(0..3_usize)]);
+        let key = format!("{prefix}:{sent}:n");
+        let key = format!("${}\r\n{key}\r\n", key.len());
+        for request in [
+            format!("GET /{prefix}/{sent}/n HTTP/1.1\r\n\r\n"),
+            format!("*2\r\n$3\r\nGET\r\n{key}"),
+            format!("*3\r\n$6\r\nOBJECT\r\n$4\r\nFREQ\r\n{key}"),
+        ] {
+            let mut link = TestConnection {
+                secret: Some(secret.clone()),
+                ..TestConnection::default()
+            };
+            let name = &link.send(&request)[0].name;
+            assert!(!name.contains(['q', 'w', 'z', '7', '%']), "{sent}: {name}");
+        }
     }
 }
