@@ -27,8 +27,10 @@ use crate::suite::seed;
 
 /// Letters and digits that are not easily confused.
 const SUFFIX_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// The index of the first digit in that alphabet. All indices that have these bits are digits.
+const FIRST_DIGIT: u64 = 0b11000;
 /// The length of the random key suffix. Among ten thousand runs, the probability that any two share
-/// a suffix is below 0.0001.
+/// a suffix is below 0.0002.
 const SUFFIX_LENGTH: u32 = 8;
 
 /// Connects the clients of a plan to the nodes, round-robin.
@@ -123,7 +125,8 @@ pub(super) fn random_key_suffix(plan: &Plan) -> Option<String> {
     if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
         return None;
     }
-    let random = RandomState::new().hash_one(plan.seed);
+    // The second character is always a digit, so that the names of points leave the suffix out.
+    let random = RandomState::new().hash_one(plan.seed) | (FIRST_DIGIT << 5);
     let letter = |position: u32| {
         let index = (random >> (5 * position)) as usize % SUFFIX_ALPHABET.len();
         char::from(SUFFIX_ALPHABET[index])
