@@ -42,6 +42,8 @@ for line in sys.stdin:
         node = request["node"]
     elif mode == "hangs" and count and request.get("f") == "write" and is_first_to_hang():
         signal.pause()
+    elif mode == "leader-reads" and node != ("n4" if count else "n1") and request["type"] == "invoke":
+        answer = {"type": "fail", "error": "not-leader"}
     elif request.get("f") == "read":
         answer["value"] = json.loads(register.read_text()) if register.exists() else None
     elif mode == "read-only" and count == 1 and request["type"] == "invoke":

@@ -15,7 +15,7 @@ fn assert_result(mode: &str, liveness: &str, nemesis: &str, (code, expected): (i
 }
 
 fn store_suite(folder: &str, mode: &str, liveness: &str, nemesis: &str, recovery: &str) -> String {
-    let nodes = if mode == "leader-moves" { 4 } else { 1 };
+    let nodes = if mode.starts_with("leader") { 4 } else { 1 };
     let time = if nemesis == KILL_AT_THE_END {
         "2s"
     } else {
@@ -76,6 +76,11 @@ fn writes_are_tried_after_the_last_fault_unless_the_system_needs_an_operator() {
 #[test]
 fn a_leader_may_move_to_a_node_without_clients() {
     assert_result("leader-moves", "", KILL_AT_THE_END, (0, "nothing wrong"));
+}
+
+#[test]
+fn final_reads_find_a_leader_that_has_no_client() {
+    assert_result("leader-reads", "", KILL_AT_THE_END, (0, "nothing wrong"));
 }
 
 #[test]

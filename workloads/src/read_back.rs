@@ -197,6 +197,16 @@ impl ReadBackGenerator {
         self.overdue_since
     }
 
+    /// Whether reads are still due for objects that no node has returned.
+    #[doc(hidden)]
+    pub fn has_unanswered_reads(&self) -> bool {
+        let mut due = self
+            .queues
+            .iter()
+            .flat_map(|queue| queue.fresh.iter().chain(&queue.retries));
+        self.overdue_since.is_none() && due.any(|read| !self.answered.contains(&read.object))
+    }
+
     /// Resumes the retries with a longer time limit.
     pub const fn extend_limit(&mut self, by: Nanos) {
         self.limit = self.limit.saturating_add(by);

@@ -220,6 +220,19 @@ impl ClientDriver {
         (self.nodes.len().min(self.workers.len()), self.nodes.len())
     }
 
+    /// Moves the clients to the following nodes, if some nodes have no client.
+    pub(super) fn move_to_unused_nodes(&mut self) {
+        if self.has_unused_nodes() {
+            self.first_node += self.workers.len();
+            // They become new processes, because session guarantees may hold only at one node.
+            (0..self.workers.len()).for_each(|thread| self.threads.give_back(thread, true));
+        }
+    }
+
+    pub(super) fn has_unused_nodes(&self) -> bool {
+        self.workers.len() < self.nodes.len()
+    }
+
     fn generator_context(&self, time: u64) -> GeneratorContext<'_> {
         GeneratorContext {
             time,

@@ -30,6 +30,9 @@ const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
 /// restart with a node, so the first read may come too early to see their effect.
 const IDLE_TIME: Duration = Duration::from_millis(1500);
 
+/// How long all reads may fail before clients try the nodes that have none, such as the leader.
+const NODE_PATIENCE: Duration = Duration::from_millis(300);
+
 /// How often the continued workload checks whether it can end, if no operation completes.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -116,6 +119,7 @@ pub(super) async fn run_finale(
             break;
         }
         unless_stopped(stop, tokio::time::sleep(FINALE_PAUSE)).await;
+        clients.move_to_unused_nodes();
         generator = build_generators(plan, facts)?.finale;
     }
     if let Some(tracker) = clients.tracker.take() {
@@ -144,6 +148,7 @@ async fn read_back(
     let mut reference = tribunal_targets::reference::ALL.iter();
     if !reference.any(|target| target.name() == plan.target.target) {
         unless_stopped(stop, tokio::time::sleep(IDLE_TIME)).await;
+        clients.pin_to_nodes(0);
         reads = reads.again();
         if !read_all_objects(system, clients, (&mut reads, limit), stop).await {
             return;
@@ -168,6 +173,18 @@ async fn read_all_objects(
     stop: &mut watch::Receiver<bool>,
 ) -> bool {
     loop {
+        while clients.has_unused_nodes()
+            && reads.has_unanswered_reads()
+            && !*stop.borrow()
+            && !system.recorder.is_lost()
+        {
+            let (ok, total) = ok_and_total_counts(system.recorder);
+            clients.run_for(NODE_PATIENCE, reads, stop).await;
+            let (new_ok, new_total) = ok_and_total_counts(system.recorder);
+            if new_ok == ok && new_total > total {
+                clients.move_to_unused_nodes();
+            }
+        }
         clients.run_for(Duration::MAX, reads, stop).await;
         let Some(since) = reads.overdue_since() else {
             return true;
