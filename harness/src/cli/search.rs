@@ -46,8 +46,8 @@ It injects only faults that the suite lists, and affects a majority or all nodes
 says so, such as `nodes: all`. With `nemesis: auto`, it also chooses the faults, combines them, and
 varies clients, rate and time. Runs that pass are deleted.
 
-Exit codes: 0 nothing was found · 1 a violation was found · 3 one of the suite's runs never passed ·
-70 runs had no verdict · 130 interrupted.")]
+Exit codes: 0 nothing was found · 1 a violation was found · 3 one of the suite's runs never passed,
+or lacks required coverage · 70 runs had no verdict · 130 interrupted.")]
 pub(super) struct SearchArgs {
     /// Suite to search: a YAML file or a built-in suite
     suite: String,
@@ -143,7 +143,7 @@ fn search(
         async |stop| {
             let on_trial = |trial: &SearchTrial, coverage: &BehaviourCoverage| {
                 print_trial(trial, coverage, Duration::from_nanos(clock.now()));
-                result.summary.count(trial);
+                result.summary.count(trial, options);
                 // Parallel runs may fail, too; only the first is shrunk.
                 if trial.is_found() && result.found.is_none() {
                     result.found.clone_from(&trial.told);
@@ -174,6 +174,8 @@ fn search(
         coverage => coverage.ok().flatten().unwrap_or_default(),
     };
     result.summary.behaviours = result.coverage.names();
+    let (points, mut plans) = (&result.coverage.points, options.plans.iter());
+    result.summary.missing_coverage = plans.find_map(|plan| points.describe_missing_coverage(plan));
     Ok(result)
 }
 

@@ -94,6 +94,23 @@ impl SearchPoints {
         }
     }
 
+    /// Names a random fault whose coverage the plan requires, if the runs together have not reached it.
+    pub(crate) fn describe_missing_coverage(&self, plan: &Plan) -> Option<String> {
+        let is_covered = |label: &str| {
+            let points = self.0.get(&plan.name).and_then(|faults| faults.get(label));
+            points.is_some_and(|points| {
+                points.len() < POINTS_MAX && !points.values().any(PointCoverage::is_due)
+            })
+        };
+        let entries = plan.nemesis.faults.iter();
+        let mut goals = entries.filter_map(|entry| plan.nemesis.coverage_goal(entry));
+        let missed = goals.find(|goal| goal.is_required && !is_covered(&goal.label))?;
+        Some(format!(
+            "{}: {} lacks the required coverage; raise `--for`",
+            plan.name, missed.label
+        ))
+    }
+
     /// One line for each aimed fault of each plan.
     pub(crate) fn describe(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -119,6 +136,18 @@ mod tests {
             |name: &str| json!({ "is_recurring": true, "strikes": u32::from(name == struck) });
         serde_json::from_value(json!({ "crash-point": { "a": point("a"), "b": point("b") } }))
             .unwrap()
+    }
+
+    #[test]
+    fn required_coverage_is_missing_until_the_runs_reach_it_together() {
+        let (mut points, mut plan) = (SearchPoints::default(), Plan::default());
+        let faults = json!([{ "type": "power-failure" }, { "type": "crash-point", "coverage": { "required": true } }]);
+        plan.nemesis.faults = serde_json::from_value(faults).unwrap();
+        for point in ["a", "b"] {
+            assert!(points.describe_missing_coverage(&plan).is_some());
+            points.add(&plan.name, run_that_strikes(point));
+        }
+        assert_eq!(points.describe_missing_coverage(&plan), None);
     }
 
     #[test]

@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
-use tribunal_results::ResultClass;
 use tribunal_results::report::text::counted;
+use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
-use super::SearchTrial;
+use super::{SearchOptions, SearchTrial};
 use crate::campaign::prove::TrialOutcome;
 use crate::campaign::recorded::DEPTH_MAX;
 use crate::campaign::shard::ShardManifest;
 use crate::record;
+use crate::suite::plan::Plan;
 
 const STEM: &str = "tribunal-search-";
 
@@ -31,12 +32,35 @@ pub(crate) struct SearchSummary {
     /// The claim of the first run that failed.
     violation: Option<String>,
     pub(crate) behaviours: BTreeSet<String>,
+    /// Says which required coverage the runs together have not reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) missing_coverage: Option<String>,
+}
+
+/// Whether a run has the evidence that the suite demands. With `nemesis: auto`, a run may pass with
+/// less, since the search chooses its faults and clients.
+fn has_full_evidence(original: &Plan, evidence: &Evidence) -> bool {
+    !evidence.faults_bitten.is_empty()
+        && evidence.concurrency_peak >= original.evidence.concurrency
+        && evidence.cross_observations >= original.evidence.cross_observations
+}
+
+/// Whether the run suffices for its plan to pass.
+fn is_decisive(trial: &SearchTrial, options: &SearchOptions) -> bool {
+    let (TrialOutcome::Nothing, false, Some(run)) = (&trial.came, trial.omits_faults, &trial.told)
+    else {
+        return false;
+    };
+    let plans = options.plans.iter().zip(&options.origins);
+    let mut auto = plans.filter(|(plan, origin)| origin.is_auto && plan.name == trial.name);
+    !run.verdict.known.is_empty()
+        || auto.all(|(plan, _)| has_full_evidence(plan, &run.verdict.evidence))
 }
 
 impl SearchSummary {
-    pub(crate) fn count(&mut self, trial: &SearchTrial) {
+    pub(crate) fn count(&mut self, trial: &SearchTrial, options: &SearchOptions) {
         let is_nothing = matches!(trial.came, TrialOutcome::Nothing);
-        *self.decided.entry(trial.name.clone()).or_default() |= is_nothing && !trial.omits_faults;
+        *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
         let Some(run) = &trial.told else { return };
         if trial.is_found() {
             self.violation.get_or_insert(run.verdict.claim.clone());
@@ -59,10 +83,15 @@ impl SearchSummary {
             (Some(claim), _) => (ResultClass::Violation, claim.clone()),
             (_, Some((name, _))) => (
                 ResultClass::Insufficient,
-                format!("no run of {name} passed"),
+                format!(
+                    "no run of {name} passed with the faults and evidence that the suite demands"
+                ),
             ),
             _ if self.decided.is_empty() => (ResultClass::Insufficient, "no run ended".into()),
-            _ => (ResultClass::Pass, self.describe()),
+            _ => match &self.missing_coverage {
+                Some(sentence) => (ResultClass::Insufficient, sentence.clone()),
+                None => (ResultClass::Pass, self.describe()),
+            },
         }
     }
 
@@ -130,5 +159,39 @@ impl SearchShard {
             }
         }
         Ok(shards)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_evidence_needs_an_effective_fault_and_several_clients() {
+        for (fault, concurrency_peak, cross_observations, expected) in [
+            (Some("kill"), 2, 5, true),
+            (None, 2, 5, false),
+            (Some("kill"), 1, 5, false),
+            (Some("kill"), 2, 0, false),
+        ] {
+            let evidence = Evidence {
+                faults_bitten: fault.map(|name| (name.to_owned(), 1)).into_iter().collect(),
+                concurrency_peak,
+                cross_observations,
+                ..Evidence::default()
+            };
+            assert_eq!(has_full_evidence(&Plan::default(), &evidence), expected);
+        }
+    }
+
+    #[test]
+    fn missing_coverage_prevents_only_a_pass() {
+        let stored = r#"{"passed":1,"known":0,"tickets":[],"undecided":[],"decided":{"a":true},"behaviours":[]}"#;
+        let mut summary: SearchSummary = serde_json::from_str(stored).unwrap();
+        assert_eq!(summary.result().0, ResultClass::Pass);
+        summary.missing_coverage = Some("crash-point".into());
+        assert_eq!(summary.result().0, ResultClass::Insufficient);
+        summary.violation = Some("a stale read".into());
+        assert_eq!(summary.result().0, ResultClass::Violation);
     }
 }
