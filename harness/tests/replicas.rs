@@ -1,15 +1,14 @@
 //! Replicas whose defects the clients of a leader cannot see.
 
-use crate::common::{Run, assert_output, assert_recovery_result};
+use crate::common::{Run, assert_output, assert_recovery_result, tribunal};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/half_dead.py");
 
-/// Runs a correct store whose two nodes print this status.
-fn assert_result(status: &str, code: i32, expected: &str) {
-    let suite = |run: &Run, recovery: &str| {
-        let folder = run.out();
-        format!(
-            r#"
+/// A correct store whose two nodes print this status.
+fn suite(status: &str, run: &Run, recovery: &str) -> String {
+    let folder = run.out();
+    format!(
+        r#"
 runs:
   - target:
       type: command
@@ -27,9 +26,25 @@ runs:
     evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1, final_reads: 0 }}
     nemesis: none
 "#
-        )
-    };
-    assert_recovery_result(suite, code, &[expected]);
+    )
+}
+
+fn assert_result(status: &str, code: i32, expected: &str) {
+    assert_recovery_result(
+        |run, recovery| suite(status, run, recovery),
+        code,
+        &[expected],
+    );
+}
+
+#[test]
+fn a_search_warns_of_a_hash_without_a_position() {
+    let run = Run::new();
+    let file = run.folder().join("suite.yaml");
+    std::fs::write(&file, suite(r#"{"index": 7, "hash": 1}"#, &run, "30s")).unwrap();
+    let (file, out) = (file.to_str().unwrap(), run.out());
+    let output = tribunal(&["search", file, "--out", &out, "--for", "1s", "--jobs", "1"]);
+    assert_output(&output, 0, &["their status has no `applied`"]);
 }
 
 #[test]

@@ -115,7 +115,7 @@ fn describe_missing_positions(rounds: &[ReplicaRound]) -> Option<String> {
     }
     (!nodes.is_empty()).then(|| {
         format!(
-            "not judged as replicas, since their status has no `applied`: {}",
+            "not judged as replicas, since their status has no `applied` (the log position, which a `hash` needs): {}",
             join(&nodes, ", ")
         )
     })

@@ -1,5 +1,6 @@
 //! `tribunal search`: varies the faults of a suite until a run fails.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use tribunal_results::ResultClass;
 use tribunal_results::options::HumanDuration;
+use tribunal_results::record::CAVEAT;
 use tribunal_results::report::text::{counted, small_percent, visible};
 
 use super::known::{self, KnownIssuesArgs};
@@ -138,11 +140,13 @@ fn search(
         if options.adapts_jobs { " or more" } else { "" }
     );
     let (mut result, mut coverage) = (SearchResult::default(), None);
+    let mut warnings = BTreeSet::new();
     result.interrupted = stop::block_on_with_stop(
         "stopping the current runs (press Ctrl-C again to quit at once)",
         async |stop| {
             let on_trial = |trial: &SearchTrial, coverage: &BehaviourCoverage| {
                 print_trial(trial, coverage, Duration::from_nanos(clock.now()));
+                warn_of_unchecked_replicas(trial, &mut warnings);
                 result.summary.count(trial, options);
                 // Parallel runs may fail, too; only the first is shrunk.
                 if trial.is_found() && result.found.is_none() {
@@ -231,6 +235,22 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     // The violation counts even if shrinking fails.
     let _code = shrunk.unwrap_or_else(|failure| failure.print_and_exit_code());
     Ok(ResultClass::Violation.exit_code())
+}
+
+/// Prints each caveat about replicas once. A search neither shows nor keeps the claim of a passing run.
+fn warn_of_unchecked_replicas(trial: &SearchTrial, printed: &mut BTreeSet<String>) {
+    let passed = trial
+        .told
+        .iter()
+        .filter(|run| run.verdict.class == ResultClass::Pass);
+    let mut verdicts = passed.flat_map(|run| &run.verdict.verdicts);
+    let hashes = verdicts.find(|verdict| verdict.checker == "replica-hashes");
+    if let Some(caveat) = hashes.and_then(|verdict| verdict.figures.get(CAVEAT)?.as_str()) {
+        let warning = format!("{}: {}", trial.name, visible(caveat));
+        if printed.insert(warning.clone()) {
+            note!("warning: {warning}");
+        }
+    }
 }
 
 fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, elapsed: Duration) {
