@@ -235,7 +235,18 @@ fn find_late_recoveries(
     let judged = periods.iter().filter(is_judged);
     judged
         .filter_map(|period| find_not_serving(history, period, policy))
+        .filter(|late| !may_have_missed_leader(history, late.since, policy))
         .collect()
+}
+
+/// Whether no call within the limit went to some node, and the other nodes rejected them all, as
+/// followers may. That happens with fewer clients than nodes.
+fn may_have_missed_leader(history: &History, since: Nanos, policy: &RecoveryPolicy) -> bool {
+    let calls = calls_between(history, since, since.saturating_add(policy.limit));
+    let is_tried = |node: &NodeId| calls.iter().any(|call| call.node.as_ref() == Some(node));
+    calls.iter().all(Call::is_fail)
+        && policy.nodes.iter().any(is_tried)
+        && !policy.nodes.iter().all(is_tried)
 }
 
 /// The time at which the last fault was healed. The result is `Some(None)` if there were no faults,
@@ -477,7 +488,7 @@ mod tests {
     use tribunal_results::history::journal;
 
     /// A pause from 1 s to 2 s, and after that the given lines.
-    fn judge(after: &str) -> Verdict {
+    fn record_with(after: &str) -> RunRecord {
         let pause = |index: u64, time: &str, kind: &str, phase: &str| {
             format!(
                 r#"{{"index":{index},"time":{time}000000000,"process":"nemesis","type":"{kind}","f":"pause","value":{{"id":0,"phase":"{phase}","nodes":["n1"]}}}}"#
@@ -492,13 +503,16 @@ mod tests {
             after.to_owned(),
         ];
         let text = lines.join("\n") + "\n";
-        let record = RunRecord {
+        RunRecord {
             history: journal::read(text.as_bytes()).unwrap().history,
             recovery: Some(5_000_000_000),
             is_run: true,
             ..RunRecord::default()
-        };
-        RecoveryChecker.check(&record, Budget::default())
+        }
+    }
+
+    fn judge(after: &str) -> Verdict {
+        RecoveryChecker.check(&record_with(after), Budget::default())
     }
 
     /// A read with the given invocation time, completion time and outcome type.
@@ -530,6 +544,20 @@ mod tests {
             let anomaly = &verdict.anomalies[0];
             assert_eq!(anomaly.name, "not-serving");
             assert!(anomaly.sentence.contains(expected), "{}", anomaly.sentence);
+        }
+    }
+
+    #[test]
+    fn rejections_prove_an_outage_only_if_every_node_was_tried() {
+        for (nodes, outcome, validity) in [
+            (vec!["n1"], "fail", Validity::Invalid),
+            (vec!["n1", "n2"], "fail", Validity::Unknown),
+            (vec!["n1", "n2"], "info", Validity::Invalid),
+        ] {
+            let mut policy = RecoveryPolicy::new(5_000_000_000);
+            policy.nodes = nodes.into_iter().map(NodeId::from).collect();
+            let verdict = check_with_policy(&record_with(&read(3, 9, outcome)), &policy);
+            assert_eq!(verdict.validity, validity, "{}", verdict.summary);
         }
     }
 
