@@ -187,6 +187,7 @@ impl SearchOptions {
             // An error here means that the run's task panicked. The panic message has already been
             // printed.
             let Ok((candidate, output)) = result else {
+                failed = Some(anyhow!("the task of a run panicked"));
                 return PoolControl::End;
             };
             let mut search = search.borrow_mut();

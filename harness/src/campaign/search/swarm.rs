@@ -191,6 +191,12 @@ impl<'a> Swarm<'a> {
         if crate::run::program(plan).is_err() {
             plan.clients = self.original.clients;
         }
+        // The suite's thresholds are meant for its own load. The search as a whole must meet `evidence`.
+        plan.gates.clear();
+        plan.evidence.concurrency = plan.evidence.concurrency.min(plan.clients as u64);
+        if plan.clients == 1 {
+            plan.evidence.cross_observations = 0;
+        }
     }
 
     fn clients_max(&self) -> usize {
