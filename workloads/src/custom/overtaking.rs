@@ -57,7 +57,12 @@ impl Overtaking {
             .iter()
             .position(|call| call.thread == thread)?;
         let completed = self.outstanding.remove(index);
-        if completed.is_raced {
+        if !is_answered {
+            // An indeterminate call multiplies the orders to check, so its object gets no more races.
+            self.race_counts
+                .insert(completed.object, RACES_PER_OBJECT_MAX);
+            self.queue.retain(|(object, _)| *object != completed.object);
+        } else if completed.is_raced {
             // Further writes would hide what the race has left behind.
             self.queue.retain(|(object, _)| *object != completed.object);
             for read in &self.reads {
@@ -69,6 +74,9 @@ impl Overtaking {
         }
         self.start_race();
         self.queue.truncate(QUEUED_MAX);
+        while self.race_counts.len() > OBJECTS_MAX {
+            self.race_counts.pop_first();
+        }
         Some(completed.object)
     }
 
@@ -88,8 +96,5 @@ impl Overtaking {
             .extend(self.writes.iter().map(|write| (oldest.object, *write)));
         // A hold may be too short for all writes, so each comes first in turn.
         self.writes.rotate_left(self.writes.len().min(1));
-        if self.race_counts.len() > OBJECTS_MAX {
-            self.race_counts.pop_first();
-        }
     }
 }
