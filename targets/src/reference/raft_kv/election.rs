@@ -16,7 +16,11 @@ impl RaftNode {
     /// returns.
     pub(super) fn start_pre_vote(&mut self, now: Nanos, out: &mut Outbox) {
         self.reset_election_timer(now);
-        if !self.latest_members().contains(&self.id) && self.bug != Some(Bug::RemovedDisrupts) {
+        // Until its removal is committed, a node may be the only one whose log can win an election
+        // (section 4.2.2 of the dissertation). Its own vote does not count.
+        let is_member =
+            self.latest_members().contains(&self.id) || self.state.members().contains(&self.id);
+        if !is_member && self.bug != Some(Bug::RemovedDisrupts) {
             return;
         }
         self.leader = None;
