@@ -54,6 +54,9 @@ pub struct SystemFacts {
     /// Whether a fault holds single requests, so that others can overtake them.
     #[doc(hidden)]
     pub holds_requests: bool,
+    /// Whether a fault drops single replies, so that a successful call may have taken effect twice.
+    #[doc(hidden)]
+    pub loses_replies: bool,
 }
 
 impl SystemFacts {
@@ -67,6 +70,7 @@ impl SystemFacts {
             nodes: Vec::new(),
             client_nodes: Vec::new(),
             holds_requests: false,
+            loses_replies: false,
         }
     }
 }

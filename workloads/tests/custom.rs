@@ -155,7 +155,7 @@ fn the_object_of_a_held_call_is_written_meanwhile_and_read_afterwards() {
     let rare = |is_read| json!({ "args": { "k": "$key" }, "weight": 1e-6, "read_only": is_read });
     let operations =
         json!({ "work": { "args": { "k": "$key" } }, "put": rare(false), "get": rare(true) });
-    let options = json!({ "model": ["true"], "key": "k", "operations": operations });
+    let options = json!({ "model": ["true"], "key": "k", "operations_per_key": 10_000, "operations": operations });
     for (seed, holds_requests) in (0..20).zip([true, false].into_iter().cycle()) {
         let mut facts = SystemFacts::new(true, Default::default());
         facts.holds_requests = holds_requests;
@@ -186,5 +186,30 @@ fn the_object_of_a_held_call_is_written_meanwhile_and_read_afterwards() {
             Vec::from_iter(steered.cloned()),
             expected.unwrap_or_default()
         );
+    }
+}
+
+#[test]
+fn a_replaced_object_is_read_after_its_last_write_if_replies_are_lost() {
+    let get = json!({ "args": { "k": "$key" }, "weight": 0.2, "read_only": true });
+    let operations = json!({ "put": { "args": { "k": "$key" } }, "get": get });
+    let options = json!({ "model": ["true"], "key": "k", "operations": operations });
+    for seed in 0..10 {
+        let mut facts = SystemFacts::new(true, Default::default());
+        facts.loses_replies = true;
+        let generators = find("custom")
+            .unwrap()
+            .program_for(&options, &context(seed), &facts);
+        let system = |_: &SimulatedRequest| (1_000_000, Outcome::Ok(Answer::Custom(Json::Null)));
+        let mut steps = simulate::run(&mut *generators.unwrap().main, 6, system).steps;
+        steps.sort_by_key(|step| std::cmp::Reverse(step.asked.time));
+        let mut keys = BTreeSet::new();
+        for step in steps {
+            let call = step.asked.operation.value().unwrap();
+            if keys.insert(call["value"].to_string()) && step.asked.time < 1_500_000_000 {
+                assert_eq!(call["name"], "get", "seed {seed}");
+            }
+        }
+        assert!(keys.len() > 30);
     }
 }

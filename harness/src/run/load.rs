@@ -114,6 +114,7 @@ fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
     facts.nodes = node_names(plan).into_iter().map(NodeId::from).collect();
     facts.client_nodes = client_nodes(plan);
     facts.holds_requests = plan.nemesis.kinds().any(|fault| fault == "hold-request");
+    facts.loses_replies = plan.nemesis.kinds().any(|fault| fault == "lose-reply");
     facts
 }
 

@@ -111,7 +111,9 @@ impl BurstGenerator {
             let names_object = |argument: &Argument| {
                 *argument == Argument::Key || argument.as_reference().is_some()
             };
-            context.system.holds_requests && spec.args.values().any(names_object)
+            let is_needed = context.system.holds_requests
+                || (context.system.loses_replies && spec.is_read_only());
+            is_needed && spec.args.values().any(names_object)
         };
         let steered = (0..operations.len()).filter(|index| is_steered(&operations[*index].1));
         let (reads, writes) = steered.partition(|index| operations[*index].1.is_read_only());
@@ -469,6 +471,9 @@ impl Generator for BurstGenerator {
             .position(|object| is_used_up && *object == id)
         {
             self.replace_object(slot);
+            if !self.overtaking.is_in_race(id) {
+                self.overtaking.queue_reads(id);
+            }
         }
     }
 
@@ -504,6 +509,16 @@ impl Generator for BurstGenerator {
                 name,
                 (value.clone(), Some(result.clone())),
             );
+            // Nothing else would show what a fault did to the last write of a replaced object.
+            let is_write = self
+                .operations
+                .iter()
+                .any(|(known, spec)| known == name && !spec.is_read_only());
+            if let Some(id) = id.filter(|id| {
+                is_write && !self.active.contains(id) && !self.overtaking.is_in_race(*id)
+            }) {
+                self.overtaking.queue_reads(id);
+            }
         }
     }
 }

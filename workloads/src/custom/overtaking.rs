@@ -64,10 +64,7 @@ impl Overtaking {
             self.queue.retain(|(object, _)| *object != completed.object);
         } else if completed.is_raced {
             // Further writes would hide what the race has left behind.
-            self.queue.retain(|(object, _)| *object != completed.object);
-            for read in &self.reads {
-                self.queue.push_front((completed.object, *read));
-            }
+            self.queue_reads(completed.object);
         }
         for earlier in self.outstanding.iter_mut().take(index) {
             earlier.overtaken_count += u32::from(is_answered);
@@ -78,6 +75,20 @@ impl Overtaking {
             self.race_counts.pop_first();
         }
         Some(completed.object)
+    }
+
+    /// Replaces what is queued for an object by each read.
+    pub(super) fn queue_reads(&mut self, object: u64) {
+        self.queue.retain(|(queued, _)| *queued != object);
+        for read in &self.reads {
+            self.queue.push_front((object, *read));
+        }
+    }
+
+    pub(super) fn is_in_race(&self, object: u64) -> bool {
+        self.outstanding
+            .iter()
+            .any(|call| call.object == object && call.is_raced)
     }
 
     /// Queues each write for the object of the oldest call, if that is delayed.
