@@ -182,8 +182,14 @@ impl BurstGenerator {
                 .nth(rng.random_range(0..self.objects.len())),
             false => self.active.choose(&mut rng),
         };
-        let object = object.copied().unwrap_or_default();
-        let size = rng.random_range(1..=BURST_SIZE_MAX).min(threads.max(1));
+        let room_at = |object: &u64| self.overtaking.room_at(*object);
+        let object = object.copied().filter(|object| room_at(object) > 0);
+        let object = object
+            .or_else(|| self.active.iter().copied().max_by_key(room_at))
+            .unwrap_or_default();
+        let size = rng
+            .random_range(1..=BURST_SIZE_MAX)
+            .min(threads.min(room_at(&object)).max(1));
         let mut planner = BurstPlanner {
             generator: self,
             rng,
@@ -192,7 +198,12 @@ impl BurstGenerator {
                 ..self.burst.clone()
             },
         };
-        for (object, index) in &self.overtaking.queue {
+        for (object, index) in self
+            .overtaking
+            .queue
+            .iter()
+            .take_while(|(object, _)| room_at(object) > 0)
+        {
             planner.burst.object = *object;
             planner.burst.dequeued += 1;
             let (name, spec) = &self.operations[*index];

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 const OVERTAKEN_MIN: u32 = 4;
 /// How often clients are steered to one object. Its history must stay short enough to check.
 const RACES_PER_OBJECT_MAX: u32 = 4;
+/// How many calls may wait for one object. A crash makes all of them indeterminate.
+const OUTSTANDING_MAX: usize = 4;
 const OBJECTS_MAX: usize = 256;
 const QUEUED_MAX: usize = 32;
 
@@ -83,6 +85,15 @@ impl Overtaking {
         for read in &self.reads {
             self.queue.push_front((object, *read));
         }
+    }
+
+    /// How many more calls the object can take. There is no limit unless requests are held.
+    pub(super) fn room_at(&self, object: u64) -> usize {
+        if self.writes.is_empty() {
+            return usize::MAX;
+        }
+        let waiting = self.outstanding.iter().filter(|call| call.object == object);
+        OUTSTANDING_MAX.saturating_sub(waiting.count())
     }
 
     pub(super) fn is_in_race(&self, object: u64) -> bool {
