@@ -80,10 +80,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict {
     let history = &record.history;
     let tracker = ProgressTracker::from_history(history, policy.clone());
-    let (mut excused, late): (Vec<LateRecovery>, Vec<LateRecovery>) =
-        find_late_recoveries(history, &tracker.periods, policy)
-            .into_iter()
-            .partition(|late| late.is_caused_by_stall(history, record.recovery));
+    let mut late = find_late_recoveries(history, &tracker.periods, policy);
+    let is_stalled = |late: &mut LateRecovery| late.is_caused_by_stall(history, record.recovery);
+    let mut excused = Vec::from_iter(late.extract_if(.., is_stalled));
+    let unproven = take_unproven_outages(&mut late, history, policy);
     let outages = tracker
         .outages
         .iter()
@@ -133,6 +133,9 @@ pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict
     }
     if let Some(outage) = tracker.outages.iter().find(|outage| !outage.has_recovered) {
         return undecided_verdict(outage);
+    }
+    if let Some(verdict) = unproven {
+        return verdict;
     }
     let verdict = Verdict::valid(NAME, describe_recovery(policy, &tracker.unconfirmed));
     let last_calls = all_ready_time(history).map(|from| calls_between(history, from, Nanos::MAX));
@@ -235,8 +238,21 @@ fn find_late_recoveries(
     let judged = periods.iter().filter(is_judged);
     judged
         .filter_map(|period| find_not_serving(history, period, policy))
-        .filter(|late| !may_have_missed_leader(history, late.since, policy))
         .collect()
+}
+
+/// Removes the outages in which clients may have missed the leader, and returns the verdict on them.
+fn take_unproven_outages(
+    late: &mut Vec<LateRecovery>,
+    history: &History,
+    policy: &RecoveryPolicy,
+) -> Option<Verdict> {
+    let is_unproven = |late: &mut LateRecovery| {
+        late.anomaly.name == NOT_SERVING && may_have_missed_leader(history, late.since, policy)
+    };
+    let symptom = late.extract_if(.., is_unproven).last()?.anomaly.sentence;
+    let text = format!("{symptom}; not every node was tried, so use a client for each");
+    Some(Verdict::unknown(NAME, "not-answering", text))
 }
 
 /// Whether no call within the limit went to some node, and the other nodes rejected them all, as
@@ -559,6 +575,19 @@ mod tests {
             let verdict = check_with_policy(&record_with(&read(3, 9, outcome)), &policy);
             assert_eq!(verdict.validity, validity, "{}", verdict.summary);
         }
+    }
+
+    #[test]
+    fn an_unproven_outage_is_no_pass_although_it_ends() {
+        let mut policy = RecoveryPolicy::new(5_000_000_000);
+        policy.nodes = vec!["n1".into(), "n2".into()];
+        let later = read(10, 11, "ok")
+            .replace(r#""index":4"#, r#""index":6"#)
+            .replace(r#""index":5"#, r#""index":7"#);
+        let record = record_with(&format!("{}\n{later}", read(3, 9, "fail")));
+        let verdict = check_with_policy(&record, &policy);
+        assert_eq!(verdict.validity, Validity::Unknown);
+        assert!(verdict.summary.contains("not every node"), "{verdict:?}");
     }
 
     #[test]
