@@ -511,3 +511,22 @@ fn a_broken_model_is_an_error_and_never_a_violation() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn many_indeterminate_calls_that_store_numeric_ids_are_decided() {
+    fn orders(state: &Json, name: &str, args: &Json, result: Option<&Json>) -> Option<Json> {
+        if name == "count" {
+            return Some(returns(state, &json!(state.as_object().unwrap().len())));
+        }
+        let mut next = state.clone();
+        next[args["ref"].as_str().unwrap()] = result?["id"].clone();
+        Some(ok(next))
+    }
+    let order = |number: u64| custom("order", json!({ "ref": format!("r{number}") }));
+    let known = (0..4).map(|number| (order(number), answer(json!({ "id": 100 * number }))));
+    let lost = (4..10).map(|number| (order(number), unknown()));
+    let count = (custom("count", json!({})), answer(json!(10)));
+    let ops = sequential(known.chain(lost).chain([count]).collect());
+    let verdict = judge(orders, &json!({}), &ops, &CustomSpec::default());
+    assert_eq!(verdict.validity, Validity::Valid, "{verdict:?}");
+}

@@ -277,13 +277,15 @@ pub(super) struct Guesses {
     pub(super) may_derive: bool,
 }
 
-/// Asks `question`, which has no result, with results like `samples`. The last argument comes from
-/// [`RevealedValues::for_step`].
+/// Asks `question`, which has no result, with results like `samples`. The pair comes from
+/// [`RevealedValues::for_step`]. Without `is_wide`, a model that stores placeholders gets no
+/// values of other calls.
 pub(super) fn guess_predictions(
     oracle: &mut Oracle<'_>,
     question: Question,
     samples: &[Json],
     (first, revealed): (i64, Vec<LeafValues>),
+    is_wide: bool,
 ) -> Result<Guesses, ProgramError> {
     let request = serde_json::from_str(&format!("{{{}}}", oracle.text(question.request)));
     let known = [oracle.value(question.state), request.unwrap_or_default()];
@@ -325,7 +327,7 @@ pub(super) fn guess_predictions(
     }
     // A model that reads a result, but keeps nothing of it, may wait for a value that no call returned.
     guesser.guesses.is_complete &= guesser.copies_values || has_booleans;
-    if !guesser.guesses.is_complete {
+    if !guesser.guesses.is_complete && (is_wide || !guesser.copies_values) {
         for by in [1, 0, -1, 2] {
             for variant in &variants {
                 guesser.add_guess(&shift_integers(variant, by))?;

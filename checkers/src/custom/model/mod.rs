@@ -170,6 +170,9 @@ impl ModelTally {
         use LinearizationSearchOutcome::{Exhausted, Linearizable, Stuck, TooWide};
         let (name, ops) = (object.name(), model.ops.clone());
         let mut result = model.search(&ops, SearchMode::Strict)?;
+        if result.finding != Linearizable && model.transitions().widen_guesses() {
+            result = model.search(&ops, SearchMode::Strict)?;
+        }
         if let Stuck(at) = result.finding
             && !model.transitions().guessed.is_empty()
         {

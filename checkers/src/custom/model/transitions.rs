@@ -100,6 +100,8 @@ pub(super) struct Transitions<'a, 'o, 'p> {
     revealed: RevealedValues,
     /// Whether a revealed value has added transitions, so that the search must start again.
     pub(super) has_new_guesses: bool,
+    /// See [`Self::widen_guesses`].
+    has_wide_guesses: bool,
 }
 
 impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
@@ -121,8 +123,19 @@ impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
             assumed_opaque: BTreeSet::new(),
             revealed: RevealedValues::default(),
             has_new_guesses: false,
+            has_wide_guesses: false,
         };
         (transitions, ops)
+    }
+
+    /// From now on, also guesses the values that other calls returned, and the numbers next to them.
+    /// A model that only stores an id does not need them, and would get dozens of states for each
+    /// indeterminate call. Returns whether a new search may find more.
+    pub(super) fn widen_guesses(&mut self) -> bool {
+        self.has_wide_guesses = true;
+        self.successors.clear();
+        self.assumed_opaque.clear();
+        !std::mem::take(&mut self.guessed).is_empty() && !self.oracle.is_exhausted()
     }
 
     /// Whether the model rules out any call of this object in any of its states, or expects a result.
@@ -244,7 +257,8 @@ impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
         let class = &self.classes[step as usize];
         let samples = self.samples.for_call(class.first, self.calls);
         let revealed = self.revealed.for_step(step, self.oracle.text(state));
-        let guesses = guess_predictions(self.oracle, class.question(state), &samples, revealed)?;
+        let (question, is_wide) = (class.question(state), self.has_wide_guesses);
+        let guesses = guess_predictions(self.oracle, question, &samples, revealed, is_wide)?;
         let mut next = compare(state, &class.ending, &guesses.predictions);
         // A refusal cannot depend on a result, so any guess that the model can read decides it.
         if class.ending == Ending::Unknown || guesses.predictions.is_empty() {
