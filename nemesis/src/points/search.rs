@@ -103,13 +103,13 @@ impl PointRecord {
                 .is_none_or(|precursor| precursor == struck)
     }
 
-    /// The number of tries, scaled so that preferred points get two before another point gets its first,
-    /// and three for each further one.
+    /// The number of tries, scaled so that preferred points get their head start before another point
+    /// gets its first try, and three tries for each further one.
     fn weighted_tries(&self) -> u32 {
         if self.is_preferred {
             self.counted_tries()
         } else {
-            3 * self.counted_tries() + 2
+            3 * self.counted_tries() + self.head_start
         }
     }
 
@@ -406,6 +406,7 @@ mod tests {
                 ..PointFilter::default()
             },
             is_preferred: |occurrence| occurrence.name != "read",
+            head_start: 2,
         }
     }
 

@@ -120,6 +120,8 @@ pub(crate) struct TrapScope {
     pub(crate) filter: PointFilter,
     /// Selects the points at which this fault most likely shows a bug. They are tried first, and more often.
     pub(crate) is_preferred: fn(&Occurrence) -> bool,
+    /// How many tries the preferred points get before any other.
+    pub(crate) head_start: u32,
 }
 
 /// An occurrence that hit a trap. `held` holds the call or the reply until it is dropped.
@@ -164,6 +166,8 @@ pub(super) enum Phase {
 pub(super) struct PointRecord {
     pub(super) place: String,
     pub(super) is_preferred: bool,
+    /// See [`TrapScope::head_start`].
+    pub(super) head_start: u32,
     pub(super) tries: u32,
     /// How many waits for the point have timed out since it was last struck or sighted.
     pub(super) misses: u32,
@@ -203,6 +207,7 @@ pub(super) struct FaultPoints {
     /// The filters and places of all traps so far. Only points within them are recorded.
     scopes: Vec<(PointFilter, BTreeSet<String>)>,
     is_preferred: Option<fn(&Occurrence) -> bool>,
+    head_start: u32,
     pub(super) points: BTreeMap<String, PointRecord>,
     /// The coverage of earlier runs.
     pub(super) earlier: BTreeMap<String, PointCoverage>,
@@ -217,6 +222,7 @@ pub(super) struct FaultPoints {
 impl FaultPoints {
     fn add_scope(&mut self, scope: &TrapScope) {
         self.is_preferred = Some(scope.is_preferred);
+        self.head_start = scope.head_start;
         let places = scope.sites.iter().map(Site::place);
         match self
             .scopes
@@ -252,6 +258,7 @@ impl FaultPoints {
             is_preferred: self
                 .is_preferred
                 .is_none_or(|is_preferred| is_preferred(occurrence)),
+            head_start: self.head_start,
             // Only file calls are struck during a restart.
             precursor: (self.last_strikes.get(&occurrence.site).cloned())
                 .filter(|_| occurrence.site.from.is_none()),

@@ -427,6 +427,7 @@ mod tests {
                 moments: &[Moment::Before, Moment::After],
             },
             is_preferred: |_| true,
+            head_start: 0,
         };
         let hear = async { conversation.hear(speaker, bytes.as_bytes(), true).is_some() };
         let (hit, is_held) = tokio::join!(observer.table.await_any_point(&scope), hear);

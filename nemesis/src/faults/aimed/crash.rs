@@ -167,6 +167,7 @@ impl Crash {
                 moments: options.moment.unwrap_or(Moment::Before).as_filter(),
             },
             is_preferred: |_| true,
+            head_start: 0,
         }
     }
 }

@@ -32,6 +32,7 @@ pub(super) const POINTS: RequestPoints = RequestPoints {
     fault: "crash-point",
     moments: &[Moment::Before, Moment::After, Moment::Sent],
     is_preferred: |occurrence| is_write(occurrence) && occurrence.moment != Moment::After,
+    head_start: 2,
 };
 
 /// Selects one running node of each group that sends requests.

@@ -29,6 +29,8 @@ const POINTS: RequestPoints = RequestPoints {
     fault: "hold-request",
     moments: &[Moment::Before, Moment::After],
     is_preferred: is_between_check_and_act,
+    // A hold shows a race only if the right operation overtakes it, so one try says less than a crash.
+    head_start: 5,
 };
 
 /// Most races lie after a read or before a write. Both ends are tried, because a request that is held
@@ -62,7 +64,7 @@ impl Default for HoldRequestOptions {
         Self {
             between: None,
             requests: RequestPatterns::default(),
-            delay: DurationRange::millis(50, 250),
+            delay: DurationRange::millis(100, 250),
             coverage: CoverageOptions::default(),
         }
     }

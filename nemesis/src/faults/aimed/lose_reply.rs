@@ -23,6 +23,7 @@ const POINTS: RequestPoints = RequestPoints {
     fault: "lose-reply",
     moments: &[Moment::After],
     is_preferred: is_write,
+    head_start: 2,
 };
 
 /// The fault `lose-reply`.

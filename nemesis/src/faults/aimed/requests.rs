@@ -59,6 +59,8 @@ pub(super) struct RequestPoints {
     pub(super) moments: &'static [Moment],
     /// See [`TrapScope::is_preferred`].
     pub(super) is_preferred: fn(&Occurrence) -> bool,
+    /// See [`TrapScope::head_start`].
+    pub(super) head_start: u32,
 }
 
 pub(super) fn is_write(occurrence: &Occurrence) -> bool {
@@ -80,6 +82,7 @@ impl RequestPoints {
                 moments: self.moments,
             },
             is_preferred: self.is_preferred,
+            head_start: self.head_start,
         }
     }
 
