@@ -14,7 +14,7 @@ const KEY_PART_BYTES_MAX: usize = 80;
 
 static HANDSHAKES: WordSet = WordSet::new(|| {
     let words = "ASKING AUTH CLIENT COMMAND ECHO HELLO INFO PING QUIT READONLY READWRITE REPLCONF \
-        RESET ROLE SCRIPT SELECT TIME UNWATCH";
+        RESET ROLE SCRIPT SELECT UNWATCH";
     words.split(' ').collect()
 });
 static KEYED_READS: WordSet = WordSet::new(|| {
@@ -45,7 +45,7 @@ fn classify_command(verb: &str) -> (RequestKind, Option<usize>) {
         "EVAL_RO" | "EVALSHA_RO" | "FCALL_RO" => (RequestKind::Read, Some(3)),
         "BITOP" | "LMPOP" | "XGROUP" | "ZMPOP" => (RequestKind::Write, Some(2)),
         "OBJECT" | "XINFO" => (RequestKind::Read, Some(2)),
-        "DBSIZE" | "KEYS" | "SCAN" | "WAIT" | "XREAD" => (RequestKind::Read, None),
+        "DBSIZE" | "KEYS" | "SCAN" | "TIME" | "WAIT" | "XREAD" => (RequestKind::Read, None),
         "DISCARD" => (RequestKind::Uncommitted, None),
         _ if KEYED_READS.contains(verb) => (RequestKind::Read, Some(1)),
         _ if KEYED_WRITES.contains(verb) => (RequestKind::Write, Some(1)),

@@ -9,8 +9,15 @@ const IDENTIFIER_BYTES_MAX: usize = 64;
 /// Functions that write nothing, and that drivers call without a table.
 static READ_ONLY_CALLS: WordSet = WordSet::new(|| {
     let words = "cast connection_id convert_tz count current_database current_schema \
-        current_setting database last_insert_id now pg_advisory_unlock_all pg_backend_pid \
+        current_setting database last_insert_id pg_advisory_unlock_all pg_backend_pid \
         pg_is_in_recovery set_config version";
+    words.split(' ').collect()
+});
+
+/// A program that asks for the server's time acts on it afterwards, as on any other read.
+static CLOCKS: WordSet = WordSet::new(|| {
+    let words = "clock_timestamp current_timestamp localtimestamp now statement_timestamp sysdate \
+        transaction_timestamp unix_timestamp utc_timestamp";
     words.split(' ').collect()
 });
 
@@ -274,6 +281,7 @@ struct WordScan<'a> {
     function: Option<&'a str>,
     lock: &'static str,
     reads_catalog: bool,
+    reads_clock: bool,
 }
 
 impl<'a> WordScan<'a> {
@@ -305,6 +313,7 @@ impl<'a> WordScan<'a> {
                 {
                     scan.aliases.push(unquote(word));
                 }
+                _ if CLOCKS.contains(word) => scan.reads_clock = true,
                 (_, ["(", ..]) if matches!(previous, "select" | "from" | "," | ".") => {
                     let name = split_name(&words[i..]).map(|(name, _)| name);
                     scan.function = scan
@@ -354,6 +363,8 @@ impl<'a> WordScan<'a> {
             .function
             .filter(|_| table.is_none() && !self.reads_catalog);
         let function = function.map(|name| name_identifier(name) + "()");
+        let is_clock = self.reads_clock && function.is_none() && !self.reads_catalog;
+        let table = table.or_else(|| is_clock.then(|| "now()".to_owned()));
         summary.effect = match (function.is_some(), &table) {
             (true, _) => SqlEffect::Write,
             (false, Some(_)) => SqlEffect::Read,

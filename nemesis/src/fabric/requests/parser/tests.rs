@@ -152,6 +152,10 @@ fn statements_are_named_by_verb_and_table() {
         Write | COMMIT | commit
         Uncommitted | ROLLBACK TO SAVEPOINT | rollback to s1
         Handshake | SQL | ;
+        Read | SELECT now() | SELECT now() AS now_1
+        Read | SELECT now() | select current_timestamp
+        Read | SELECT a | select clock_timestamp() from a
+        Write | SELECT claim() | select claim(now())
         Handshake | SELECT | select 1
         Handshake | SELECT | select pg_catalog.version(), current_schema()
         Handshake | SELECT | select format_type(t.oid) from pg_type t join pg_catalog.pg_class c
