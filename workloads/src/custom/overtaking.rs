@@ -120,3 +120,20 @@ impl Overtaking {
         self.writes.rotate_left(self.writes.len().min(1));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_has_no_room_until_one_of_its_waiting_calls_returns() {
+        let mut overtaking = Overtaking::new(vec![0], vec![1]);
+        for thread in 0..OUTSTANDING_MAX {
+            overtaking.note_invocation(thread, 7);
+        }
+        assert_eq!(overtaking.room_at(7), 0);
+        assert_eq!(overtaking.room_at(8), OUTSTANDING_MAX);
+        overtaking.note_completion(2, true);
+        assert_eq!(overtaking.room_at(7), 1);
+    }
+}
