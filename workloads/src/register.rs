@@ -144,6 +144,7 @@ impl TypedWorkload for RegisterWorkload {
         };
         let (read_share, stride) = (options.read_share, value_stride(options.operations_per_key));
         let (value_count, names) = (options.values, context.object_names().clone());
+        let nodes = context.nodes;
         let keys = PerKey::with_group_sizes(
             seed.named("groups"),
             &options.group_sizes(context.clients),
@@ -153,6 +154,7 @@ impl TypedWorkload for RegisterWorkload {
                 key_generator(
                     assignment,
                     key,
+                    nodes,
                     read_share,
                     cas_share,
                     value_count.ok_or(stride),
@@ -185,11 +187,20 @@ fn value_stride(operations_per_key: u64) -> u64 {
 fn key_generator(
     assignment: KeyAssignment,
     key: Scalar,
+    nodes: usize,
     read_share: f64,
     cas_share: f64,
     values: Result<u64, u64>,
 ) -> Box<dyn Generator> {
     let readers = count_readers(assignment.threads, READERS_SHARE);
+    // With one thread at each node, the readers of all groups would be at the same nodes, and the
+    // other nodes would get no reads while writes block. So the roles swap at every second key.
+    let is_swapped = readers > 0 && assignment.threads == nodes && assignment.key.is_multiple_of(2);
+    let readers = if is_swapped {
+        assignment.threads - readers
+    } else {
+        readers
+    };
     let reserved = readers as f64 / assignment.threads.max(1) as f64;
     let shares = OperationShares {
         // The read-only threads already make up the fraction `reserved` of all operations. The
@@ -203,11 +214,16 @@ fn key_generator(
     };
     let writes =
         RegisterGenerator::new(assignment.seed.named("writes"), key.clone(), values, shares);
-    Box::new(Reserve::new(
-        assignment.seed.named("reserve"),
-        vec![(assignment.threads - readers, Box::new(writes))],
+    let (writes, reads) = (
+        Box::new(writes),
         Box::new(FromFn::repeat(Operation::Read { key })),
-    ))
+    );
+    let seed = assignment.seed.named("reserve");
+    Box::new(if is_swapped {
+        Reserve::new(seed, vec![(readers, reads)], writes)
+    } else {
+        Reserve::new(seed, vec![(assignment.threads - readers, writes)], reads)
+    })
 }
 
 /// Reads each recent key through threads of different nodes, retrying until the reads succeed.
