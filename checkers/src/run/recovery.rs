@@ -362,6 +362,8 @@ fn find_not_serving(
         .take_while(|call| call.invoked.time < since + waited);
     // The next fault may have caused the errors of the last calls.
     let failures = failures.filter(|call| explain::end_time(call) <= until);
+    let mut facts = vec!["This is a liveness failure, not a wrong result.".to_owned()];
+    facts.extend(outage::describe_differing_errors(failures.clone()));
     let last_error =
         outage::describe_last_error(failures.filter_map(|call| call.outcome.reason()).last());
     let (requests, fault) = (requests.count(), period.describe_start());
@@ -393,7 +395,7 @@ fn find_not_serving(
         sentence,
         key: None,
         calls: Vec::new(),
-        facts: vec!["This is a liveness failure, not a wrong result.".into()],
+        facts,
         span: (since, since + waited),
     };
     Some(LateRecovery {

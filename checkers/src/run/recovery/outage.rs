@@ -1,6 +1,8 @@
 //! Something that stopped working in a quiet period.
 
-use tribunal_results::{Anomaly, Nanos, Reason};
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_results::{Anomaly, Call, Nanos, Reason};
 
 use super::periods::{QuietPeriod, Stalls};
 use crate::findings::explain::{ERROR_LENGTH_MAX, format_seconds};
@@ -62,6 +64,27 @@ impl Outage {
             span: self.span,
         }
     }
+}
+
+/// The last error of each node, if their codes differ. Followers only refer to the leader, whose error
+/// says what is wrong.
+pub(super) fn describe_differing_errors<'h>(
+    failures: impl Iterator<Item = &'h Call>,
+) -> Vec<String> {
+    let errors = failures.filter_map(|call| call.node.as_ref().zip(call.outcome.reason()));
+    let mut last = BTreeMap::new();
+    last.extend(errors);
+    let codes = BTreeSet::from_iter(last.values().map(|reason| &reason.code));
+    let describe = |(node, reason)| {
+        format!(
+            "Calls at {node} failed{}",
+            describe_last_error(Some(reason))
+        )
+    };
+    last.into_iter()
+        .filter(|_| codes.len() > 1)
+        .map(describe)
+        .collect()
 }
 
 /// The end of a sentence about an outage.
