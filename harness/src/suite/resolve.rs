@@ -56,6 +56,9 @@ pub(super) fn resolve_plan(
     if origin.is_auto && !origin.stated.contains("time") {
         plan.time = auto::DEFAULT_TIME;
     }
+    if origin.is_auto && !origin.stated.contains("ready") {
+        plan.ready = auto::DEFAULT_READY;
+    }
     if !is_recorded {
         resolver.quicken_aimed_faults(&mut plan);
         if !origin.stated.contains("time") {

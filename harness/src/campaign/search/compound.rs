@@ -1,77 +1,123 @@
 //! Draws schedules in which faults meet before the system has recovered, which random faults never do.
 //!
 //! ```text
-//! delay       ├───────────┤ ├─────────────┤  ├──────────────┤
+//! delay       ├───────────┤                  ├──────────────┤
+//! slow-fsync                ├─────────────┤
+//! partition        ├─┤ ├──┤                           ├─────┤
+//! kill                              ├─────┤       ├───┤
 //! transfer     ├┤ ├┤  ├┤ ├┤├┤  ├┤ ├┤   ├┤ ├┤ ├┤  ├┤├┤  ├┤ ├┤
-//! kill             ├───┤           ├──┤                  ├───┤
 //! load     ─────────────────────────────────────────────────┤
 //! ```
 //!
-//! Each fault repeats at its own pace, so that the faults meet in many orders. The last occurrence of
-//! each lasts until the load ends.
-
-use std::time::Duration;
+//! In each *episode*, a fault that widens the windows of races begins, and others strike inside it.
+//! A run has only a few kinds of faults, but each episode draws its own victims, intensities and times.
 
 use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
 use rand_pcg::Pcg64Mcg;
 use serde_json::json;
-use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart};
+use tribunal_nemesis::schedule::{FaultPlan, STEPS_MAX, ScheduleStep, StepAction, StepStart};
 use tribunal_results::options::HumanDuration;
 
-use super::faults::{describe_fault, is_degrading, log_uniform};
+use super::faults::{describe_fault, draw_victims, log_uniform};
 use crate::campaign::shrink::start_time;
+use crate::suite::plan::Plan;
 
-/// The mean time from one occurrence of a fault to the next, in seconds. The range covers the usual
-/// election timeouts.
-const PERIOD: (f64, f64) = (0.15, 3.0);
-/// The share of that time for which the fault lasts.
-const DUTY: (f64, f64) = (0.15, 0.8);
-/// The same for a fault under which the system keeps working.
-const DEGRADED_PERIOD: (f64, f64) = (0.5, 4.0);
-const DEGRADED_DUTY: (f64, f64) = (0.6, 1.0);
+/// The length of an episode, in seconds. The range covers the usual election timeouts.
+const EPISODE: (f64, f64) = (0.25, 2.5);
+/// The mean time between two occurrences of an action, in seconds. Several must fit into one term.
+const ACTION_PERIOD: (f64, f64) = (0.1, 0.5);
 /// The longest delay of a message or sync, in seconds.
 const LATENCY: (f64, f64) = (0.02, 0.6);
-const OCCURRENCES_MAX: usize = 200;
+/// In kilobytes per second.
+const BANDWIDTH: (f64, f64) = (2.0, 50.0);
 /// The load runs for this many seconds first, so that the checkers learn what works without faults.
 const WARM_UP: f64 = 0.5;
+/// The share of the load's time after which the episodes end, unless they end with the load. Actions
+/// can then bring out the damage, such as that of a node which fails only when it leads.
+const EARLY_END: f64 = 0.8;
 
-/// Returns steps for a load that lasts for `time`, and their description.
-pub(super) fn draw_compound_steps(
-    faults: &[FaultPlan],
-    time: Duration,
-    rng: &mut Pcg64Mcg,
-) -> (Vec<ScheduleStep>, String) {
-    let (mut steps, mut descriptions) = (Vec::new(), Vec::new());
-    for fault in faults {
-        let fault = draw_intensity(fault, rng);
-        let (period, duty) = if is_degrading(&fault.fault) {
-            (DEGRADED_PERIOD, DEGRADED_DUTY)
-        } else {
-            (PERIOD, DUTY)
+/// The faults of one run.
+pub(super) struct CompoundFaults {
+    /// Faults under which nodes keep working.
+    pub(super) degrading: Vec<FaultPlan>,
+    pub(super) disruptive: Vec<FaultPlan>,
+    pub(super) actions: Vec<FaultPlan>,
+}
+
+impl CompoundFaults {
+    pub(super) fn describe(&self) -> String {
+        let list = |faults: &Vec<FaultPlan>| {
+            let mut names = Vec::from_iter(faults.iter().map(describe_fault));
+            names.sort();
+            names.dedup();
+            (!names.is_empty()).then(|| names.join(", "))
         };
-        let period = log_uniform(period, rng).min(time.as_secs_f64() / 2.0);
-        let hold = period * rng.random_range(duty.0..duty.1);
-        let mut end = time.as_secs_f64();
-        for number in 0..OCCURRENCES_MAX {
-            let length = hold * rng.random_range(0.5..1.5);
-            if end - length < WARM_UP && number > 0 {
-                break;
-            }
-            steps.push(ScheduleStep {
-                start: StepStart::At(duration(end - length)),
-                hold: duration(length),
-                act: StepAction::Drawn(fault.clone()),
-            });
-            end -= length + (period - hold) * rng.random_range(0.0..2.0);
-        }
-        descriptions.push(format!(
-            "{} every {}",
-            describe_fault(&fault),
-            duration(period)
-        ));
+        let inner = [&self.disruptive[..], &self.actions].concat();
+        Vec::from_iter([&inner, &self.degrading].into_iter().filter_map(list)).join(" during ")
     }
-    steps.sort_by_key(start_time);
-    (steps, descriptions.join(" with "))
+
+    /// Draws as many steps as the plan has room for.
+    pub(super) fn draw_steps(&self, plan: &Plan, rng: &mut Pcg64Mcg) -> Vec<ScheduleStep> {
+        let (time, mut steps) = (plan.time.0.as_secs_f64(), Vec::new());
+        let ends_early = !self.actions.is_empty() && rng.random();
+        let mut end = if ends_early { EARLY_END * time } else { time };
+        while end > WARM_UP + EPISODE.0 {
+            let length = log_uniform(EPISODE, rng).min(end - WARM_UP);
+            steps.extend(self.draw_episode(plan, (end - length, end), rng));
+            end -= length * rng.random_range(1.0..1.4);
+        }
+        for action in &self.actions {
+            let (mut start, period) = (WARM_UP, log_uniform(ACTION_PERIOD, rng));
+            while start < time {
+                steps.push(step(action.clone(), (start, start)));
+                start += period * rng.random_range(0.5..1.5);
+            }
+        }
+        steps.sort_by_key(start_time);
+        steps.truncate(STEPS_MAX.saturating_sub(plan.nemesis.schedule.len()));
+        steps
+    }
+
+    fn draw_episode(
+        &self,
+        plan: &Plan,
+        (start, end): (f64, f64),
+        rng: &mut Pcg64Mcg,
+    ) -> Vec<ScheduleStep> {
+        let draw_step = |fault: &FaultPlan, span, rng: &mut Pcg64Mcg| {
+            let aimed = draw_victims(fault, plan, rng);
+            step(draw_intensity(&aimed, rng), span)
+        };
+        let count = rng.random_range(1..=2);
+        let outer = Vec::from_iter(self.degrading.sample(rng, count));
+        let mut steps = Vec::from_iter(
+            outer
+                .iter()
+                .map(|fault| draw_step(fault, (start, end), rng)),
+        );
+        // The first part of the episode is left for queues to build up. Strikes may overlap.
+        let count = rng.random_range(1..=3);
+        let slot = (end - start) * rng.random_range(0.4..0.8) / f64::from(count);
+        for number in 0..count {
+            let until = end - slot * f64::from(number);
+            let span = (until - slot * rng.random_range(0.4..1.25), until);
+            steps.extend(
+                self.disruptive
+                    .choose(rng)
+                    .map(|fault| draw_step(fault, span, rng)),
+            );
+        }
+        steps
+    }
+}
+
+fn step(fault: FaultPlan, (start, end): (f64, f64)) -> ScheduleStep {
+    ScheduleStep {
+        start: StepStart::At(duration(start)),
+        hold: duration(end - start),
+        act: StepAction::Drawn(fault),
+    }
 }
 
 /// Draws the options of a fault that `auto` chose. Which delays matter depends on the system's timeouts.
@@ -96,7 +142,17 @@ fn draw_intensity(fault: &FaultPlan, rng: &mut Pcg64Mcg) -> FaultPlan {
         "stall" => vec![shared, probability, ("time", json!(duration(latency)))],
         "reordering" | "duplication" => vec![shared, probability, ("by", json!(duration(latency)))],
         "omission" => vec![shared, probability],
-        "partition" if rng.random() => vec![("connections", json!("reset"))],
+        "throttle" => {
+            let rate = format!("{:.0}kB/s", log_uniform(BANDWIDTH, rng));
+            vec![shared, ("rate", json!(rate))]
+        }
+        "partition" => {
+            let connections = if rng.random() { "reset" } else { "keep" };
+            vec![
+                ("direction", json!("random")),
+                ("connections", json!(connections)),
+            ]
+        }
         _ => Vec::new(),
     };
     let mut fault = fault.clone();

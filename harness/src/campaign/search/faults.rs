@@ -107,8 +107,22 @@ pub(super) fn has_leader(plan: &Plan) -> bool {
 pub(super) fn is_degrading(fault: &str) -> bool {
     matches!(
         fault,
-        "delay" | "stall" | "slow-fsync" | "slow-cpu" | "omission" | "duplication" | "reordering"
+        "delay"
+            | "stall"
+            | "throttle"
+            | "slow-fsync"
+            | "slow-cpu"
+            | "clock-drift"
+            | "omission"
+            | "duplication"
+            | "reordering"
     )
+}
+
+/// Whether the fault is a command that leaves nothing to heal, such as a leadership transfer.
+pub(super) fn is_action(fault: &FaultPlan) -> bool {
+    let heal = &fault.options["heal"];
+    fault.fault == "command" && (heal.is_null() || *heal == serde_json::json!(["true"]))
 }
 
 /// Aims a fault at a role, or leaves it as it is.

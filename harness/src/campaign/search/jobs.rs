@@ -8,8 +8,8 @@ use tokio::sync::watch;
 const INTERVAL: Duration = Duration::from_secs(4);
 /// Above the first share of idle time, a run is added. Below the second, nodes would soon wait for a
 /// processor, and the next run that ends is not replaced.
-const IDLE_TO_ADD: f64 = 0.4;
-const IDLE_TO_REMOVE: f64 = 0.15;
+const IDLE_TO_ADD: f64 = 0.25;
+const IDLE_TO_REMOVE: f64 = 0.1;
 const JOBS_PER_PROCESSOR_MAX: usize = 4;
 
 /// The idle and the total time of all processors, in ticks. `None` if this process may use only some of them.

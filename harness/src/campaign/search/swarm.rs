@@ -14,9 +14,9 @@ use serde_json::json;
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan};
 use tribunal_results::options::{DurationRange, HumanDuration};
 
-use super::compound::draw_compound_steps;
+use super::compound::CompoundFaults;
 use super::faults::{
-    HOLD, QUIET, describe_tactic, draw_victims, has_leader, is_degrading, log_uniform,
+    HOLD, QUIET, describe_tactic, draw_victims, has_leader, is_action, is_degrading, log_uniform,
     random_duration_range,
 };
 use crate::suite::PlanOrigin;
@@ -34,6 +34,8 @@ const MAJOR_FAULTS: [&str; 7] = [
     "pause",
 ];
 const MAJOR_WEIGHT: f64 = 6.0;
+/// A partition has many shapes and directions, each like a fault of its own.
+const PARTITION_WEIGHT: f64 = 2.0 * MAJOR_WEIGHT;
 /// How often an aimed fault with uncovered points runs alone again. In a mix, it tries far fewer.
 const UNCOVERED_PROBABILITY: f64 = 0.8;
 /// After this many runs, that probability has halved, since some points are never covered.
@@ -58,6 +60,8 @@ const BURST: (f64, f64) = (0.2, 1.5);
 
 /// Without and with a leader. Consensus survives single faults; its bugs lie in unfinished recoveries.
 const COMPOUND_PROBABILITY: [f64; 2] = [0.2, 0.8];
+/// How often each action is part of compound faults. Actions are ordinary work, and suppress no fault.
+const ACTION_PROBABILITY: f64 = 0.6;
 const BURST_PROBABILITY: f64 = 0.2;
 const OVERLAP_PROBABILITY: f64 = 0.3;
 
@@ -153,12 +157,11 @@ impl<'a> Swarm<'a> {
             self.single_count += usize::from(single.is_some());
             plan.nemesis.faults.clone_from(&kind.entries);
             let has_many_places = kind.entries.len() > 1 || are_all_aimed(&plan.nemesis);
-            self.set_load(
-                &mut plan,
-                self.original.clients,
-                self.original.rate,
-                SINGLE_TIME[usize::from(has_many_places)],
-            );
+            // The points that are left may need more work to occur, as a compaction does.
+            let rate_max = single.map_or(self.rate_max(), |_| self.original.rate);
+            let rate = log_uniform((self.original.rate, rate_max), rng);
+            let time = SINGLE_TIME[usize::from(has_many_places)];
+            self.set_load(&mut plan, self.original.clients, rate, time);
             self.set_pace(
                 &mut plan.nemesis,
                 self.original.nemesis.quiet,
@@ -218,10 +221,10 @@ impl<'a> Swarm<'a> {
     }
 
     fn draw_load(&self, plan: &mut Plan, rng: &mut Pcg64Mcg) {
-        // The larger of two draws: a light load must occur, but gives less evidence.
-        let mut draw_high = |range| log_uniform(range, rng).max(log_uniform(range, rng));
-        let clients = draw_high((1.0, self.clients_max() as f64 + 1.0)) as usize;
-        let rate = draw_high((RATE.0.min(self.rate_max()), self.rate_max()));
+        // The larger of two draws: a single client must occur, but gives less evidence.
+        let range = (1.0, self.clients_max() as f64 + 1.0);
+        let clients = log_uniform(range, rng).max(log_uniform(range, rng)) as usize;
+        let rate = log_uniform((RATE.0.min(self.rate_max()), self.rate_max()), rng);
         let time = HumanDuration(Duration::from_secs(log_uniform(TIME, rng).round() as u64));
         self.set_load(plan, clients, rate, time);
         if rng.random_bool(BURST_PROBABILITY) && plan.workload.options["bursts"].is_null() {
@@ -235,18 +238,22 @@ impl<'a> Swarm<'a> {
     fn draw_entries(
         &self,
         count: usize,
-        is_wanted: impl Fn(&str) -> bool,
+        is_wanted: impl Fn(&FaultPlan) -> bool,
         rng: &mut Pcg64Mcg,
     ) -> Vec<FaultPlan> {
-        let kinds = Vec::from_iter(self.kinds.iter().filter(|kind| is_wanted(&kind.name)));
-        let weight = |kind: &&FaultKind| kind.major_rank.map_or(1.0, |_| MAJOR_WEIGHT);
+        let kinds = Vec::from_iter(
+            self.kinds
+                .iter()
+                .filter(|kind| kind.entries.iter().all(&is_wanted)),
+        );
+        let weight = |kind: &&FaultKind| match kind.major_rank {
+            Some(_) if kind.name == "partition" => PARTITION_WEIGHT,
+            Some(_) => MAJOR_WEIGHT,
+            None => 1.0,
+        };
         let mut draw_entry = || {
-            let entry = kinds
-                .choose_weighted(rng, weight)
-                .ok()?
-                .entries
-                .choose(rng)?;
-            Some(draw_victims(entry, self.original, rng))
+            let kind = kinds.choose_weighted(rng, weight).ok()?;
+            kind.entries.choose(rng).cloned()
         };
         (0..count).filter_map(|_| draw_entry()).collect()
     }
@@ -268,7 +275,11 @@ impl<'a> Swarm<'a> {
         let nemesis = &mut plan.nemesis;
         nemesis.faults = match earlier.filter(|earlier| !earlier.faults.is_empty()) {
             Some(earlier) => earlier.faults,
-            None => self.draw_entries(rng.random_range(1..=SUBSET_MAX), |_| true, rng),
+            None => {
+                let drawn = self.draw_entries(rng.random_range(1..=SUBSET_MAX), |_| true, rng);
+                let aim = |entry| draw_victims(entry, self.original, rng);
+                drawn.iter().map(aim).collect()
+            }
         };
         let [quiet, hold] =
             [QUIET, HOLD].map(|range| random_duration_range(range, plan.time.0, rng));
@@ -279,20 +290,27 @@ impl<'a> Swarm<'a> {
         describe_tactic(nemesis)
     }
 
-    /// Gives the plan compound faults, and describes them: one that widens the windows of races, and
-    /// others that strike meanwhile. `None` if the suite has only aimed faults.
+    /// Gives the plan compound faults, and describes them. `None` if the suite has only aimed faults.
     fn draw_compound(&self, plan: &mut Plan, rng: &mut Pcg64Mcg) -> Option<String> {
-        let mut faults = self.draw_entries(1, is_degrading, rng);
+        let is_slow = |entry: &FaultPlan| is_degrading(&entry.fault);
         // An aimed fault chooses its own time, so it cannot be a part of a compound one.
-        let is_disruptive = |fault: &str| !is_degrading(fault) && !is_aimed(&plan.nemesis, fault);
-        faults.extend(self.draw_entries(rng.random_range(1..SUBSET_MAX), is_disruptive, rng));
-        if faults.is_empty() {
+        let is_disruptive = |entry: &FaultPlan| {
+            !is_slow(entry) && !is_action(entry) && !is_aimed(&plan.nemesis, &entry.fault)
+        };
+        let mut actions = plan.nemesis.faults.clone();
+        actions.retain(|entry| is_action(entry) && rng.random_bool(ACTION_PROBABILITY));
+        let faults = CompoundFaults {
+            degrading: self.draw_entries(rng.random_range(1..=SUBSET_MAX), is_slow, rng),
+            disruptive: self.draw_entries(rng.random_range(1..SUBSET_MAX), is_disruptive, rng),
+            actions,
+        };
+        let steps = faults.draw_steps(plan, rng);
+        if steps.is_empty() {
             return None;
         }
-        let (steps, description) = draw_compound_steps(&faults, plan.time.0, rng);
         plan.nemesis.faults.clear();
         plan.nemesis.schedule.extend(steps);
-        Some(description)
+        Some(faults.describe())
     }
 
     fn set_pace(
