@@ -325,3 +325,16 @@ fn one_key_or_one_client_must_recover_too() {
         );
     }
 }
+
+#[test]
+fn the_errors_of_followers_do_not_hide_that_of_a_stalled_leader() {
+    let events = simulate(0, |ms, is_write, node| {
+        let code = if node == 0 { "stalled" } else { "not-leader" };
+        register_call(is_write, (ms >= 2_000).then_some(code))
+    });
+    let facts = judge(events, &policy()).anomalies.remove(0).facts;
+    assert!(
+        facts.contains(&"Calls at n1 failed; last error: stalled".to_owned()),
+        "{facts:?}"
+    );
+}

@@ -123,12 +123,12 @@ fn every_value_is_written_at_most_once() {
 fn each_key_has_a_group_that_spans_nodes_and_threads_that_only_read() {
     let (main, _) = run(json!({"keys": 2}), &setting());
     let mut threads: BTreeMap<Scalar, BTreeSet<usize>> = BTreeMap::new();
-    let mut writers = BTreeSet::new();
+    let mut writers = threads.clone();
     for SimulatedOperation { asked, .. } in &main.steps {
         let key = asked.operation.key().unwrap().clone();
-        threads.entry(key).or_default().insert(asked.thread);
+        threads.entry(key.clone()).or_default().insert(asked.thread);
         if asked.operation.kind().mutates() {
-            writers.insert(asked.thread);
+            writers.entry(key).or_default().insert(asked.thread % 5);
         }
     }
     assert!(threads.len() >= 14, "{threads:?}");
@@ -136,7 +136,11 @@ fn each_key_has_a_group_that_spans_nodes_and_threads_that_only_read() {
         threads.iter().all(|t| *t < 5) || threads.iter().all(|t| *t >= 5)
     };
     assert!(threads.values().all(one_group), "{threads:?}");
-    assert_eq!(writers, BTreeSet::from([0, 1, 2, 5, 6, 7]));
+    // Each of the five nodes has keys that it only reads.
+    assert_eq!(
+        BTreeSet::from_iter(writers.into_values()),
+        [[0, 1, 2].into(), [3, 4].into()].into()
+    );
 }
 
 #[test]

@@ -144,7 +144,7 @@ impl NodeSelector {
             Self::Of(selector, _) => return selector.no_eligible_node(context),
             _ if running(context).is_empty() => "no node is running",
             Self::Leader | Self::Followers if context.roles.leaders.is_empty() => {
-                "the leader is unknown; set `leader` or `status` in a `command` target"
+                "the leader is unknown: no node reports that role"
             }
             Self::Holder if context.roles.holders.is_empty() => "no node holds a lock",
             _ => return "no eligible node".into(),

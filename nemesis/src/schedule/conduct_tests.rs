@@ -281,8 +281,7 @@ async fn a_fault_heals_without_an_event_receiver() {
 
 #[tokio::test(start_paused = true)]
 async fn a_fault_that_cannot_happen_is_skipped_with_the_reason() {
-    let unknown = "no eligible node (the leader is unknown; set `leader` or `status` in \
-                   a `command` target)";
+    let unknown = "no eligible node (the leader is unknown: no node reports that role)";
     let died = "no eligible node (no node is running)";
     let kill = json!({"type": "kill"});
     let leader = json!({"type": "kill", "nodes": "leader"});

@@ -19,7 +19,8 @@ use serde_json::json;
 use tribunal_nemesis::schedule::{FaultPlan, STEPS_MAX, ScheduleStep, StepAction, StepStart};
 use tribunal_results::options::HumanDuration;
 
-use super::faults::{describe_fault, draw_victims, log_uniform};
+use super::faults::{describe_fault, draw_victims, has_leader, is_degrading, log_uniform};
+use crate::campaign::selectors::{aimed_at_leader, with_node_selector};
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
 
@@ -36,6 +37,46 @@ const WARM_UP: f64 = 0.5;
 /// The share of the load's time after which the episodes end, unless they end with the load. Actions
 /// can then bring out the damage, such as that of a node which fails only when it leads.
 const EARLY_END: f64 = 0.8;
+
+/// How often all faults of an episode meet at the leader. Otherwise, each draws its own victims.
+const LEADER_PROBABILITY: f64 = 0.6;
+
+/// Which side of the exchange between a leader and its followers is slow.
+struct SlowSide {
+    nodes: &'static str,
+    /// The direction of the leader's links that is slow, and the one that a partition cuts. Cutting
+    /// the slow direction would hide its late messages.
+    direction: &'static str,
+    cut: &'static str,
+}
+
+const SLOW_SIDES: [SlowSide; 2] = [
+    SlowSide {
+        nodes: "followers",
+        direction: "in",
+        cut: "out",
+    },
+    SlowSide {
+        nodes: "leader",
+        direction: "out",
+        cut: "in",
+    },
+];
+
+impl SlowSide {
+    /// `None` if the fault cannot be aimed, or the suite has chosen its options.
+    fn aim(&self, fault: &FaultPlan) -> Option<FaultPlan> {
+        let at_leader =
+            |direction| aimed_at_leader(&with_node_selector(fault, ("direction", direction))?);
+        if !fault.is_from_auto() {
+            None
+        } else if is_degrading(&fault.fault) {
+            at_leader(self.direction).or_else(|| with_node_selector(fault, ("nodes", self.nodes)))
+        } else {
+            at_leader(self.cut).or_else(|| aimed_at_leader(fault))
+        }
+    }
+}
 
 /// The faults of one run.
 pub(super) struct CompoundFaults {
@@ -85,8 +126,11 @@ impl CompoundFaults {
         (start, end): (f64, f64),
         rng: &mut Pcg64Mcg,
     ) -> Vec<ScheduleStep> {
+        let is_at_leader = has_leader(plan) && rng.random_bool(LEADER_PROBABILITY);
+        let side = SLOW_SIDES.choose(rng).filter(|_| is_at_leader);
         let draw_step = |fault: &FaultPlan, span, rng: &mut Pcg64Mcg| {
-            let aimed = draw_victims(fault, plan, rng);
+            let aimed = side.and_then(|side| side.aim(fault));
+            let aimed = aimed.unwrap_or_else(|| draw_victims(fault, plan, rng));
             step(draw_intensity(&aimed, rng), span)
         };
         let count = rng.random_range(1..=2);
@@ -146,13 +190,7 @@ fn draw_intensity(fault: &FaultPlan, rng: &mut Pcg64Mcg) -> FaultPlan {
             let rate = format!("{:.0}kB/s", log_uniform(BANDWIDTH, rng));
             vec![shared, ("rate", json!(rate))]
         }
-        "partition" => {
-            let connections = if rng.random() { "reset" } else { "keep" };
-            vec![
-                ("direction", json!("random")),
-                ("connections", json!(connections)),
-            ]
-        }
+        "partition" if rng.random() => vec![("connections", json!("reset"))],
         _ => Vec::new(),
     };
     let mut fault = fault.clone();

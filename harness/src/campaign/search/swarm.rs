@@ -36,6 +36,8 @@ const MAJOR_FAULTS: [&str; 7] = [
 const MAJOR_WEIGHT: f64 = 6.0;
 /// A partition has many shapes and directions, each like a fault of its own.
 const PARTITION_WEIGHT: f64 = 2.0 * MAJOR_WEIGHT;
+/// For the plain slowdowns of links and disks, of which the others are variants.
+const SLOWDOWN_WEIGHT: f64 = 2.5;
 /// How often an aimed fault with uncovered points runs alone again. In a mix, it tries far fewer.
 const UNCOVERED_PROBABILITY: f64 = 0.8;
 /// After this many runs, that probability has halved, since some points are never covered.
@@ -221,10 +223,10 @@ impl<'a> Swarm<'a> {
     }
 
     fn draw_load(&self, plan: &mut Plan, rng: &mut Pcg64Mcg) {
-        // The larger of two draws: a single client must occur, but gives less evidence.
-        let range = (1.0, self.clients_max() as f64 + 1.0);
-        let clients = log_uniform(range, rng).max(log_uniform(range, rng)) as usize;
-        let rate = log_uniform((RATE.0.min(self.rate_max()), self.rate_max()), rng);
+        // The larger of two draws: a light load must occur, but gives less evidence.
+        let mut draw_high = |range| log_uniform(range, rng).max(log_uniform(range, rng));
+        let clients = draw_high((1.0, self.clients_max() as f64 + 1.0)) as usize;
+        let rate = draw_high((RATE.0.min(self.rate_max()), self.rate_max()));
         let time = HumanDuration(Duration::from_secs(log_uniform(TIME, rng).round() as u64));
         self.set_load(plan, clients, rate, time);
         if rng.random_bool(BURST_PROBABILITY) && plan.workload.options["bursts"].is_null() {
@@ -249,6 +251,7 @@ impl<'a> Swarm<'a> {
         let weight = |kind: &&FaultKind| match kind.major_rank {
             Some(_) if kind.name == "partition" => PARTITION_WEIGHT,
             Some(_) => MAJOR_WEIGHT,
+            None if matches!(&*kind.name, "delay" | "slow-fsync") => SLOWDOWN_WEIGHT,
             None => 1.0,
         };
         let mut draw_entry = || {
@@ -368,7 +371,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use rand::SeedableRng as _;
-    use tribunal_nemesis::schedule::check;
+    use tribunal_nemesis::schedule::{StepStart, check};
 
     use super::*;
 
@@ -405,6 +408,29 @@ mod tests {
             clients.first() <= Some(&2) && clients.last() > Some(&100),
             "{clients:?}"
         );
+    }
+
+    #[test]
+    fn compound_faults_strike_inside_a_slowdown_until_the_load_ends() {
+        let mut runs = draw_runs(3, &[]);
+        runs.retain(|run| !run.nemesis.schedule.is_empty());
+        assert!(runs.len() > 100);
+        for run in runs {
+            let spans = |is_outer: bool| {
+                let steps = run.nemesis.schedule.iter();
+                steps
+                    .filter(move |step| is_degrading(step.act.fault()) == is_outer)
+                    .map(|step| match step.start {
+                        StepStart::At(at) => (at.0, at.0 + step.hold.0),
+                        StepStart::When(_) => panic!("{step:?}"),
+                    })
+            };
+            for (start, _) in spans(false) {
+                assert!(spans(true).any(|(from, to)| (from..to).contains(&start)));
+            }
+            let end = spans(false).map(|(_, end)| end).max().unwrap();
+            assert!(end.abs_diff(run.time.0) < Duration::from_millis(3));
+        }
     }
 
     #[test]
