@@ -70,6 +70,21 @@ fn the_end_of_the_run_waits_for_a_replica_that_is_behind() {
     );
 }
 
+#[test]
+fn a_replica_that_stops_reporting_its_position_does_not_pass() {
+    let run = Run::new();
+    let status = format!(
+        r#"[ -s {}/*/2*/replicas.jsonl ] && echo {{}} || echo {{\"applied\":7}}"#,
+        run.out()
+    );
+    let suite = suite(&status, &run, "1s").replace("[echo,", "[sh, -c,");
+    assert_output(
+        &run.run_yaml(&suite),
+        2,
+        &["did not report its position at the end"],
+    );
+}
+
 /// An adapter that answers with the node to which it is connected, and rules that check the answers.
 const NODE_ECHO: &str = r#"
 import json, sys

@@ -209,7 +209,7 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     } = search(args, &options, clock)?;
     write_shard(!interrupted, &summary)?;
     let Some(failing_run) = found else {
-        print_summary(&summary, &coverage);
+        print_summary(&summary, &coverage, &options);
         return Ok(match interrupted {
             true => exit::INTERRUPTED,
             false => summary.result().0.exit_code(),
@@ -282,6 +282,9 @@ fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, elapsed: Durat
         trial.seed,
         minutes(elapsed)
     );
+    if let (TrialOutcome::Undecided(_), Some(run)) = (&trial.came, &trial.told) {
+        say!("      {faint}kept in {}{faint:#}", run.directory.display());
+    }
     // Do not list the new behaviours of the first run, in which every behaviour is new.
     if trial.new.is_empty() || runs <= 1 {
         return;
@@ -307,7 +310,7 @@ fn new_behaviour_probability(coverage: &BehaviourCoverage) -> String {
     small_percent(coverage.more().max(1.0 / (coverage.runs() + 2) as f64))
 }
 
-fn print_summary(summary: &SearchSummary, coverage: &BehaviourCoverage) {
+fn print_summary(summary: &SearchSummary, coverage: &BehaviourCoverage, options: &SearchOptions) {
     let decided = summary.passed + summary.known;
     say!(
         "no {}violation in {}, which showed {} behaviours; the next run would show a new one with a \
@@ -317,7 +320,12 @@ fn print_summary(summary: &SearchSummary, coverage: &BehaviourCoverage) {
         coverage.behaviours(),
         new_behaviour_probability(coverage)
     );
-    for line in coverage.points.describe() {
+    for line in [
+        coverage.points.describe(),
+        summary.describe_untested_faults(options),
+    ]
+    .concat()
+    {
         say!("  {}", visible(&line));
     }
     let undecided = coverage.runs().saturating_sub(decided);

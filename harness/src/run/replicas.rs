@@ -3,7 +3,7 @@
 //! Samples are sparse under load, and dense while the run waits for replicas to catch up. A system
 //! whose status has neither field gets no request and no file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -48,12 +48,13 @@ pub(super) struct ReplicaMonitor {
 
 impl ReplicaMonitor {
     pub(super) fn start(run: ActiveRun<'_>, system: &RunningSystem<'_>) -> Self {
-        let sampler = ReplicaSampler {
+        let mut sampler = ReplicaSampler {
             target: system.target.clone(),
             cluster: Arc::clone(system.cluster),
             recorder: Arc::clone(system.recorder),
             nodes: system.status_addresses(),
             path: record::replicas_file(run.dir),
+            with_position: BTreeSet::new(),
         };
         let (load, load_end) = oneshot::channel();
         let mut task = JoinSet::new();
@@ -81,10 +82,12 @@ struct ReplicaSampler {
     recorder: Arc<Recorder>,
     nodes: Vec<(NodeId, SocketAddr)>,
     path: PathBuf,
+    /// The nodes that have reported a position.
+    with_position: BTreeSet<NodeId>,
 }
 
 impl ReplicaSampler {
-    async fn sample_under_load(&self, mut load_end: oneshot::Receiver<()>) -> io::Result<()> {
+    async fn sample_under_load(&mut self, mut load_end: oneshot::Receiver<()>) -> io::Result<()> {
         loop {
             let round = self.record_round(false).await?;
             tokio::select! {
@@ -106,7 +109,7 @@ impl ReplicaSampler {
         }
     }
 
-    async fn sample_until_aligned(&self) -> io::Result<()> {
+    async fn sample_until_aligned(&mut self) -> io::Result<()> {
         let mut attempts = 0;
         while let Some(round) = self.record_round(true).await? {
             let pause = match self.pause_while_awaited() {
@@ -142,7 +145,7 @@ impl ReplicaSampler {
     }
 
     /// Asks all ready replicas at once, and records their reports; `None` if there is no such node.
-    async fn record_round(&self, is_final: bool) -> io::Result<Option<ReplicaRound>> {
+    async fn record_round(&mut self, is_final: bool) -> io::Result<Option<ReplicaRound>> {
         let from = self.recorder.clock().now();
         let (mut nodes, mut requests) = (BTreeMap::new(), JoinSet::new());
         for (node, address) in self.nodes.iter().filter(|(node, _)| self.is_replica(node)) {
@@ -160,7 +163,15 @@ impl ReplicaSampler {
             return Ok(None);
         }
         for (node, mut report) in requests.join_all().await {
+            // A replica that stops reporting its position is silent, and not exempt like a witness.
+            report.take_if(|report| {
+                report.applied.is_none()
+                    && report.problem.is_none()
+                    && self.with_position.contains(&node)
+            });
             if let Some(report) = &mut report {
+                self.with_position
+                    .extend(report.applied.map(|_| node.clone()));
                 // A list of URLs or numbers must not exempt every node from the checks.
                 report.members.take_if(|members| {
                     members.is_empty()

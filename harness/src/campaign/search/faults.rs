@@ -160,11 +160,16 @@ pub(super) fn random_duration_range(
     }
 }
 
+/// The name that the suite gave to a command, or else the fault's type.
+pub(super) fn fault_name(fault: &FaultPlan) -> &str {
+    fault.options["name"].as_str().unwrap_or(&fault.fault)
+}
+
 pub(super) fn describe_fault(fault: &FaultPlan) -> String {
     let options = fault.own_options();
     // Commands are long, and may hold secrets.
     let is_shown = |(name, _): &(&String, _)| {
-        !["coverage", "shared", "inject", "heal"].contains(&name.as_str())
+        !["coverage", "shared", "inject", "heal", "shows", "name"].contains(&name.as_str())
     };
     let describe = |(name, value): (&String, &serde_json::Value)| match value.as_str() {
         Some(text) => format!("{name} {text}"),
@@ -179,9 +184,9 @@ pub(super) fn describe_fault(fault: &FaultPlan) -> String {
             .map(describe),
     );
     if shown.is_empty() {
-        return fault.fault.clone();
+        return fault_name(fault).to_owned();
     }
-    format!("{} ({})", fault.fault, shown.join(", "))
+    format!("{} ({})", fault_name(fault), shown.join(", "))
 }
 
 pub(super) fn describe_tactic(plan: &NemesisPlan) -> String {

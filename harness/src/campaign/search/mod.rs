@@ -103,6 +103,8 @@ pub struct SearchTrial {
     pub faults: String,
     /// Whether the suite has faults, but this run has none. Its pass alone then proves too little.
     pub(crate) omits_faults: bool,
+    /// The name of the run's only fault, if the suite itself lists it.
+    pub(crate) listed_fault: Option<String>,
     pub came: TrialOutcome,
     /// Behaviours that no earlier run showed.
     pub new: Vec<String>,
@@ -509,6 +511,10 @@ impl<'a> SearchState<'a> {
             faults: description,
             omits_faults: strategy == SearchStrategy::Tactic
                 && plan.nemesis.kinds().next().is_none(),
+            listed_fault: match (&plan.nemesis.faults[..], &plan.nemesis.schedule[..]) {
+                ([only], []) if !only.is_from_auto() => Some(faults::fault_name(only).to_owned()),
+                _ => None,
+            },
             came: match &output {
                 Ok(output) => classify_trial(output),
                 Err(reason) => TrialOutcome::Broken(reason.clone()),

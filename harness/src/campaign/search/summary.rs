@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::counted;
+use tribunal_results::text::join;
 use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
@@ -29,6 +30,9 @@ pub(crate) struct SearchSummary {
     pub(crate) undecided: BTreeSet<String>,
     /// For each plan that was run, whether any of its runs passed or showed a known issue.
     decided: BTreeMap<String, bool>,
+    /// For each plan with `nemesis: auto`, the faults that it must have survived, and whether it has.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    survived: BTreeMap<String, BTreeMap<String, bool>>,
     /// The claim of the first run that failed.
     violation: Option<String>,
     pub(crate) behaviours: BTreeSet<String>,
@@ -51,10 +55,13 @@ fn is_decisive(trial: &SearchTrial, options: &SearchOptions) -> bool {
     else {
         return false;
     };
+    let mut auto = auto_plans(options).filter(|plan| plan.name == trial.name);
+    auto.all(|plan| has_full_evidence(plan, &run.verdict.evidence))
+}
+
+fn auto_plans(options: &SearchOptions) -> impl Iterator<Item = &Plan> {
     let plans = options.plans.iter().zip(&options.origins);
-    let mut auto = plans.filter(|(plan, origin)| origin.is_auto && plan.name == trial.name);
-    !run.verdict.known.is_empty()
-        || auto.all(|(plan, _)| has_full_evidence(plan, &run.verdict.evidence))
+    plans.filter_map(|(plan, origin)| origin.is_auto.then_some(plan))
 }
 
 impl SearchSummary {
@@ -62,6 +69,19 @@ impl SearchSummary {
         let is_nothing = matches!(trial.came, TrialOutcome::Nothing);
         *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
         let Some(run) = &trial.told else { return };
+        if auto_plans(options).any(|plan| plan.name == trial.name) {
+            let class = if is_nothing {
+                ResultClass::Pass
+            } else {
+                run.verdict.class
+            };
+            self.count_faults(
+                &trial.name,
+                trial.listed_fault.as_ref(),
+                class,
+                &run.verdict.evidence,
+            );
+        }
         if trial.is_found() {
             self.violation.get_or_insert(run.verdict.claim.clone());
         } else if !run.verdict.known.is_empty() {
@@ -75,8 +95,48 @@ impl SearchSummary {
         }
     }
 
+    /// Passes under other faults must neither hide a fault that always leaves the checkers undecided,
+    /// nor a `listed` one that never works.
+    fn count_faults(
+        &mut self,
+        plan: &str,
+        listed: Option<&String>,
+        class: ResultClass,
+        evidence: &Evidence,
+    ) {
+        let (effective, is_pass) = (&evidence.faults_bitten, class == ResultClass::Pass);
+        let judged = effective
+            .keys()
+            .filter(|_| is_pass || class == ResultClass::Inconclusive);
+        let survived = self.survived.entry(plan.to_owned()).or_default();
+        for fault in judged.chain(listed) {
+            *survived.entry(fault.clone()).or_default() |= is_pass && !effective.is_empty();
+        }
+    }
+
+    fn describe_unproven_fault(&self) -> Option<String> {
+        self.survived.iter().find_map(|(plan, faults)| {
+            let (fault, _) = faults.iter().find(|(_, has_survived)| !**has_survived)?;
+            Some(format!(
+                "{plan}: each run with {fault} was undecided, or that fault had no effect"
+            ))
+        })
+    }
+
+    /// One line for each plan with `nemesis: auto` that has faults about which the search says nothing.
+    pub(crate) fn describe_untested_faults(&self, options: &SearchOptions) -> Vec<String> {
+        let describe = |plan: &Plan| {
+            let tested = self.survived.get(&plan.name)?;
+            let mut kinds = BTreeSet::from_iter(plan.nemesis.kinds());
+            kinds.retain(|kind| !tested.contains_key(*kind));
+            (!kinds.is_empty())
+                .then(|| format!("{}, not tested: {}", plan.name, join(&kinds, ", ")))
+        };
+        auto_plans(options).filter_map(describe).collect()
+    }
+
     /// The result of the search, and a sentence about it. A variation of the faults may leave too
-    /// little evidence, so undecided runs matter only if a plan has no others.
+    /// little evidence, so undecided runs matter only if a plan or a fault has no others.
     pub(crate) fn result(&self) -> (ResultClass, String) {
         let undecided = self.decided.iter().find(|(_, is_decided)| !**is_decided);
         match (&self.violation, undecided) {
@@ -88,8 +148,11 @@ impl SearchSummary {
                 ),
             ),
             _ if self.decided.is_empty() => (ResultClass::Insufficient, "no run ended".into()),
-            _ => match &self.missing_coverage {
-                Some(sentence) => (ResultClass::Insufficient, sentence.clone()),
+            _ => match self
+                .describe_unproven_fault()
+                .or(self.missing_coverage.clone())
+            {
+                Some(sentence) => (ResultClass::Insufficient, sentence),
                 None => (ResultClass::Pass, self.describe()),
             },
         }
@@ -181,6 +244,31 @@ mod tests {
                 ..Evidence::default()
             };
             assert_eq!(has_full_evidence(&Plan::default(), &evidence), expected);
+        }
+    }
+
+    #[test]
+    fn a_fault_that_is_always_undecided_or_never_works_prevents_a_pass() {
+        use ResultClass::{Inconclusive, Insufficient, Pass};
+        let mut summary = SearchSummary {
+            decided: [("a".to_owned(), true)].into(),
+            ..SearchSummary::default()
+        };
+        for (listed, effective, class, expected) in [
+            (None, Some("pause"), Insufficient, Pass),
+            (None, Some("kill"), Inconclusive, Insufficient),
+            (None, Some("pause"), Pass, Insufficient),
+            (None, Some("kill"), Pass, Pass),
+            (Some("transfer"), None, Pass, Insufficient),
+            (Some("snapshot"), Some("command"), Pass, Insufficient),
+            (Some("transfer"), Some("command"), Pass, Pass),
+        ] {
+            let mut evidence = Evidence::default();
+            evidence
+                .faults_bitten
+                .extend(effective.map(|name| (name.to_owned(), 1)));
+            summary.count_faults("a", listed.map(String::from).as_ref(), class, &evidence);
+            assert_eq!(summary.result().0, expected, "{summary:?}");
         }
     }
 
