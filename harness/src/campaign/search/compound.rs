@@ -1,15 +1,17 @@
 //! Draws schedules in which faults meet before the system has recovered, which random faults never do.
 //!
 //! ```text
-//! delay       ├───────────┤                  ├──────────────┤
-//! slow-fsync                ├─────────────┤
-//! partition        ├─┤ ├──┤                           ├─────┤
-//! kill                              ├─────┤       ├───┤
+//! reordering  ├─────────────────────────────────────────────┤
+//! delay       ├─────────────┤                ├──────────────┤
+//! slow-fsync                ├────────────────┤
+//! partition      ├─┤ ├──┤                             ├─────┤
+//! kill                           ├─────┤          ├───┤
 //! transfer     ├┤ ├┤  ├┤ ├┤├┤  ├┤ ├┤   ├┤ ├┤ ├┤  ├┤├┤  ├┤ ├┤
 //! load     ─────────────────────────────────────────────────┤
 //! ```
 //!
 //! In each *episode*, a fault that widens the windows of races begins, and others strike inside it.
+//! It lasts while the system recovers from them. A milder one may slow all nodes throughout.
 //! A run has only a few kinds of faults, but each episode draws its own victims, intensities and times.
 
 use rand::RngExt as _;
@@ -25,11 +27,13 @@ use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
 
 /// The length of an episode, in seconds. The range covers the usual election timeouts.
-const EPISODE: (f64, f64) = (0.25, 2.5);
+const EPISODE: (f64, f64) = (0.3, 3.0);
 /// The mean time between two occurrences of an action, in seconds. Several must fit into one term.
 const ACTION_PERIOD: (f64, f64) = (0.1, 0.5);
 /// The longest delay of a message or sync, in seconds.
 const LATENCY: (f64, f64) = (0.02, 0.6);
+/// The same for a fault that lasts throughout, and must therefore let elections succeed.
+const BACKGROUND_LATENCY: (f64, f64) = (0.01, 0.1);
 /// In kilobytes per second.
 const BANDWIDTH: (f64, f64) = (2.0, 50.0);
 /// The load runs for this many seconds first, so that the checkers learn what works without faults.
@@ -82,6 +86,8 @@ impl SlowSide {
 pub(super) struct CompoundFaults {
     /// Faults under which nodes keep working.
     pub(super) degrading: Vec<FaultPlan>,
+    /// Another such fault, which lasts throughout.
+    pub(super) background: Option<FaultPlan>,
     pub(super) disruptive: Vec<FaultPlan>,
     pub(super) actions: Vec<FaultPlan>,
 }
@@ -95,7 +101,8 @@ impl CompoundFaults {
             (!names.is_empty()).then(|| names.join(", "))
         };
         let inner = [&self.disruptive[..], &self.actions].concat();
-        Vec::from_iter([&inner, &self.degrading].into_iter().filter_map(list)).join(" during ")
+        let outer = [&self.degrading, self.background.as_slice()].concat();
+        Vec::from_iter([&inner, &outer].into_iter().filter_map(list)).join(" during ")
     }
 
     /// Draws as many steps as the plan has room for.
@@ -103,10 +110,18 @@ impl CompoundFaults {
         let (time, mut steps) = (plan.time.0.as_secs_f64(), Vec::new());
         let ends_early = !self.actions.is_empty() && rng.random();
         let mut end = if ends_early { EARLY_END * time } else { time };
+        if let Some(fault) = &self.background {
+            let at_all = with_node_selector(fault, ("nodes", "all"));
+            let fault = draw_intensity(at_all.as_ref().unwrap_or(fault), BACKGROUND_LATENCY, rng);
+            steps.push(step(fault, (WARM_UP, end)));
+        }
+        // Episodes are drawn backwards. The last one has no time for recovery.
+        let mut recovery_share = 0.0;
         while end > WARM_UP + EPISODE.0 {
             let length = log_uniform(EPISODE, rng).min(end - WARM_UP);
-            steps.extend(self.draw_episode(plan, (end - length, end), rng));
-            end -= length * rng.random_range(1.0..1.4);
+            let times = [end - length, end - recovery_share * length, end];
+            steps.extend(self.draw_episode(plan, times, rng));
+            (end, recovery_share) = (end - length, rng.random_range(0.0..0.4));
         }
         for action in &self.actions {
             let (mut start, period) = (WARM_UP, log_uniform(ACTION_PERIOD, rng));
@@ -123,7 +138,7 @@ impl CompoundFaults {
     fn draw_episode(
         &self,
         plan: &Plan,
-        (start, end): (f64, f64),
+        [start, last_heal, end]: [f64; 3],
         rng: &mut Pcg64Mcg,
     ) -> Vec<ScheduleStep> {
         let is_at_leader = has_leader(plan) && rng.random_bool(LEADER_PROBABILITY);
@@ -131,7 +146,7 @@ impl CompoundFaults {
         let draw_step = |fault: &FaultPlan, span, rng: &mut Pcg64Mcg| {
             let aimed = side.and_then(|side| side.aim(fault));
             let aimed = aimed.unwrap_or_else(|| draw_victims(fault, plan, rng));
-            step(draw_intensity(&aimed, rng), span)
+            step(draw_intensity(&aimed, LATENCY, rng), span)
         };
         let count = rng.random_range(1..=2);
         let outer = Vec::from_iter(self.degrading.sample(rng, count));
@@ -142,9 +157,9 @@ impl CompoundFaults {
         );
         // The first part of the episode is left for queues to build up. Strikes may overlap.
         let count = rng.random_range(1..=3);
-        let slot = (end - start) * rng.random_range(0.4..0.8) / f64::from(count);
+        let slot = (last_heal - start) * rng.random_range(0.4..0.8) / f64::from(count);
         for number in 0..count {
-            let until = end - slot * f64::from(number);
+            let until = last_heal - slot * f64::from(number);
             let span = (until - slot * rng.random_range(0.4..1.25), until);
             steps.extend(
                 self.disruptive
@@ -165,8 +180,8 @@ fn step(fault: FaultPlan, (start, end): (f64, f64)) -> ScheduleStep {
 }
 
 /// Draws the options of a fault that `auto` chose. Which delays matter depends on the system's timeouts.
-fn draw_intensity(fault: &FaultPlan, rng: &mut Pcg64Mcg) -> FaultPlan {
-    let latency = log_uniform(LATENCY, rng);
+fn draw_intensity(fault: &FaultPlan, latency: (f64, f64), rng: &mut Pcg64Mcg) -> FaultPlan {
+    let latency = log_uniform(latency, rng);
     let range = |share: f64| {
         json!(format!(
             "{}..{}",

@@ -36,7 +36,7 @@ const MAJOR_FAULTS: [&str; 7] = [
 const MAJOR_WEIGHT: f64 = 6.0;
 /// A partition has many shapes and directions, each like a fault of its own.
 const PARTITION_WEIGHT: f64 = 2.0 * MAJOR_WEIGHT;
-/// For the plain slowdowns of links and disks, of which the others are variants.
+/// For the plain slowdowns of links, messages and disks, of which the others are variants.
 const SLOWDOWN_WEIGHT: f64 = 2.5;
 /// How often an aimed fault with uncovered points runs alone again. In a mix, it tries far fewer.
 const UNCOVERED_PROBABILITY: f64 = 0.8;
@@ -251,7 +251,7 @@ impl<'a> Swarm<'a> {
         let weight = |kind: &&FaultKind| match kind.major_rank {
             Some(_) if kind.name == "partition" => PARTITION_WEIGHT,
             Some(_) => MAJOR_WEIGHT,
-            None if matches!(&*kind.name, "delay" | "slow-fsync") => SLOWDOWN_WEIGHT,
+            None if matches!(&*kind.name, "delay" | "reordering" | "slow-fsync") => SLOWDOWN_WEIGHT,
             None => 1.0,
         };
         let mut draw_entry = || {
@@ -302,8 +302,17 @@ impl<'a> Swarm<'a> {
         };
         let mut actions = plan.nemesis.faults.clone();
         actions.retain(|entry| is_action(entry) && rng.random_bool(ACTION_PROBABILITY));
+        let mut degrading = self.draw_entries(rng.random_range(1..SUBSET_MAX), is_slow, rng);
+        let background = degrading.pop_if(|_| rng.random());
+        // A fault ends an earlier one of its type.
+        degrading.retain(|entry| {
+            background
+                .as_ref()
+                .is_none_or(|other| other.fault != entry.fault)
+        });
         let faults = CompoundFaults {
-            degrading: self.draw_entries(rng.random_range(1..=SUBSET_MAX), is_slow, rng),
+            degrading,
+            background,
             disruptive: self.draw_entries(rng.random_range(1..SUBSET_MAX), is_disruptive, rng),
             actions,
         };
