@@ -104,6 +104,9 @@ pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict
     if !anomalies.is_empty() {
         let total = anomalies.len() as u64;
         anomalies.truncate(LISTED_MAX);
+        anomalies
+            .iter_mut()
+            .for_each(|anomaly| add_errors_of_nodes(anomaly, history));
         return Verdict::invalid(NAME, anomalies, total);
     }
     // Earlier periods leave the verdict open only if an operation did not recover in them.
@@ -142,6 +145,18 @@ pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict
     match last_calls.and_then(|calls| time_to_first_answer(calls.iter(), Nanos::MAX)) {
         Some(latency) => verdict.figure("first-answer-ms", latency / 1_000_000),
         None => verdict,
+    }
+}
+
+fn add_errors_of_nodes(anomaly: &mut Anomaly, history: &History) {
+    let (from, to) = anomaly.span;
+    if anomaly.name == NOT_SERVING {
+        let calls = calls_between(history, from, to).iter();
+        let failures =
+            calls.filter(|call| !is_served(&call.outcome) && explain::end_time(call) <= to);
+        anomaly
+            .facts
+            .extend(outage::describe_differing_errors(failures));
     }
 }
 
@@ -362,8 +377,6 @@ fn find_not_serving(
         .take_while(|call| call.invoked.time < since + waited);
     // The next fault may have caused the errors of the last calls.
     let failures = failures.filter(|call| explain::end_time(call) <= until);
-    let mut facts = vec!["This is a liveness failure, not a wrong result.".to_owned()];
-    facts.extend(outage::describe_differing_errors(failures.clone()));
     let last_error =
         outage::describe_last_error(failures.filter_map(|call| call.outcome.reason()).last());
     let (requests, fault) = (requests.count(), period.describe_start());
@@ -395,7 +408,7 @@ fn find_not_serving(
         sentence,
         key: None,
         calls: Vec::new(),
-        facts,
+        facts: vec!["This is a liveness failure, not a wrong result.".into()],
         span: (since, since + waited),
     };
     Some(LateRecovery {
