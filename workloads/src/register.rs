@@ -194,10 +194,12 @@ fn key_generator(
 ) -> Box<dyn Generator> {
     let readers = count_readers(assignment.threads, READERS_SHARE);
     // With one thread at each node, the readers of all groups would be at the same nodes, and the
-    // other nodes would get no reads while writes block. So the roles swap at every second key.
-    let is_swapped = readers > 0 && assignment.threads == nodes && assignment.key.is_multiple_of(2);
-    let readers = if is_swapped {
-        assignment.threads - readers
+    // other nodes would get no reads while writes block. So readers come first at every second key.
+    let are_readers_first =
+        readers > 0 && assignment.threads == nodes && assignment.key.is_multiple_of(2);
+    // At every fourth, they also include the threads in the middle.
+    let readers = if are_readers_first && assignment.key.is_multiple_of(4) {
+        readers.max(assignment.threads - readers)
     } else {
         readers
     };
@@ -219,7 +221,7 @@ fn key_generator(
         Box::new(FromFn::repeat(Operation::Read { key })),
     );
     let seed = assignment.seed.named("reserve");
-    Box::new(if is_swapped {
+    Box::new(if are_readers_first {
         Reserve::new(seed, vec![(readers, reads)], writes)
     } else {
         Reserve::new(seed, vec![(assignment.threads - readers, writes)], reads)

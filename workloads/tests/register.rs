@@ -139,7 +139,7 @@ fn each_key_has_a_group_that_spans_nodes_and_threads_that_only_read() {
     // Each of the five nodes has keys that it only reads.
     assert_eq!(
         BTreeSet::from_iter(writers.into_values()),
-        [[0, 1, 2].into(), [3, 4].into()].into()
+        [[0, 1, 2].into(), [2, 3, 4].into(), [3, 4].into()].into()
     );
 }
 
