@@ -125,6 +125,36 @@ pub(super) fn is_action(fault: &FaultPlan) -> bool {
     fault.fault == "command" && (heal.is_null() || *heal == serde_json::json!(["true"]))
 }
 
+/// Whether the fault may restart a node that needs others in order to start. Such a node may rightly
+/// exit if another fault keeps it from them, as when its migration cannot reach the database.
+pub(super) fn may_restart_dependent(fault: &FaultPlan, plan: &Plan) -> bool {
+    let is_restart = matches!(
+        &*fault.fault,
+        "kill"
+            | "kill-starting"
+            | "terminate"
+            | "restart"
+            | "upgrade"
+            | "crash-point"
+            | "power-failure"
+            | "lose-unsynced"
+            | "wipe"
+            | "tear"
+            | "truncate"
+            | "bit-flip"
+            | "disk-full"
+            | "disk-error"
+    );
+    let Some(groups) = plan.target.options["groups"].as_object() else {
+        return is_restart && plan.target.target == "compose";
+    };
+    let has_needs = |group: &serde_json::Value| !group["needs"][0].is_null();
+    let victim = fault.options["nodes"]
+        .as_str()
+        .and_then(|name| groups.get(name));
+    is_restart && victim.map_or_else(|| groups.values().any(has_needs), has_needs)
+}
+
 /// Aims a fault at a role, or leaves it as it is.
 pub(super) fn draw_victims(fault: &FaultPlan, plan: &Plan, rng: &mut Pcg64Mcg) -> FaultPlan {
     // A majority is only slowed down.

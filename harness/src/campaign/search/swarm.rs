@@ -17,7 +17,7 @@ use tribunal_results::options::{DurationRange, HumanDuration};
 use super::compound::CompoundFaults;
 use super::faults::{
     HOLD, QUIET, describe_tactic, draw_victims, has_leader, is_action, is_degrading, log_uniform,
-    random_duration_range,
+    may_restart_dependent, random_duration_range,
 };
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
@@ -236,7 +236,7 @@ impl<'a> Swarm<'a> {
         }
     }
 
-    /// Draws `count` entries of the kinds that `is_wanted` accepts, or none if there are no such kinds.
+    /// Draws `count` entries that `is_wanted` accepts, or none if there are no such entries.
     fn draw_entries(
         &self,
         count: usize,
@@ -246,7 +246,7 @@ impl<'a> Swarm<'a> {
         let kinds = Vec::from_iter(
             self.kinds
                 .iter()
-                .filter(|kind| kind.entries.iter().all(&is_wanted)),
+                .filter(|kind| kind.entries.iter().any(&is_wanted)),
         );
         let weight = |kind: &&FaultKind| match kind.major_rank {
             Some(_) if kind.name == "partition" => PARTITION_WEIGHT,
@@ -256,7 +256,11 @@ impl<'a> Swarm<'a> {
         };
         let mut draw_entry = || {
             let kind = kinds.choose_weighted(rng, weight).ok()?;
-            kind.entries.choose(rng).cloned()
+            kind.entries
+                .iter()
+                .filter(|entry| is_wanted(entry))
+                .choose(rng)
+                .cloned()
         };
         (0..count).filter_map(|_| draw_entry()).collect()
     }
@@ -287,7 +291,11 @@ impl<'a> Swarm<'a> {
         let [quiet, hold] =
             [QUIET, HOLD].map(|range| random_duration_range(range, plan.time.0, rng));
         self.set_pace(nemesis, quiet, hold);
-        if !self.has_stated_pace() && !are_all_aimed(nemesis) {
+        let can_overlap = |entry| !may_restart_dependent(entry, self.original);
+        if !self.has_stated_pace()
+            && !are_all_aimed(nemesis)
+            && nemesis.faults.iter().all(can_overlap)
+        {
             nemesis.overlap += usize::from(rng.random_bool(OVERLAP_PROBABILITY));
         }
         describe_tactic(nemesis)
@@ -298,7 +306,10 @@ impl<'a> Swarm<'a> {
         let is_slow = |entry: &FaultPlan| is_degrading(&entry.fault);
         // An aimed fault chooses its own time, so it cannot be a part of a compound one.
         let is_disruptive = |entry: &FaultPlan| {
-            !is_slow(entry) && !is_action(entry) && !is_aimed(&plan.nemesis, &entry.fault)
+            !is_slow(entry)
+                && !is_action(entry)
+                && !is_aimed(&plan.nemesis, &entry.fault)
+                && !may_restart_dependent(entry, plan)
         };
         let mut actions = plan.nemesis.faults.clone();
         actions.retain(|entry| is_action(entry) && rng.random_bool(ACTION_PROBABILITY));
@@ -387,9 +398,12 @@ mod tests {
     const FAULTS: [&str; 5] = ["delay", "kill", "partition", "power-failure", "slow-fsync"];
 
     fn draw_runs(nodes: usize, stated: &[&str]) -> Vec<Plan> {
-        let mut plan: Plan =
-            serde_yaml::from_str("{ target: { type: raft-kv }, workload: { type: register } }")
-                .unwrap();
+        draw_runs_of("{ type: raft-kv }", nodes, stated)
+    }
+
+    fn draw_runs_of(target: &str, nodes: usize, stated: &[&str]) -> Vec<Plan> {
+        let text = format!("{{ target: {target}, workload: {{ type: register }} }}");
+        let mut plan: Plan = serde_yaml::from_str(&text).unwrap();
         (plan.nodes, plan.nemesis.faults) = (nodes, FAULTS.map(FaultPlan::from_auto).into());
         let origin = PlanOrigin {
             is_auto: true,
@@ -439,6 +453,22 @@ mod tests {
             }
             let end = spans(false).map(|(_, end)| end).max().unwrap();
             assert!(end.abs_diff(run.time.0) < Duration::from_millis(3));
+        }
+    }
+
+    #[test]
+    fn a_node_that_needs_others_never_restarts_during_another_fault() {
+        for (needs, is_combined) in [("[]", true), ("[db]", false)] {
+            let target = format!(
+                "{{ type: command, options: {{ groups: {{ db: {{}}, api: {{ needs: {needs} }} }} }} }}"
+            );
+            let mut runs = draw_runs_of(&target, 2, &[]);
+            runs.retain(|run| run.nemesis.overlap > 1 || !run.nemesis.schedule.is_empty());
+            let has = |fault| {
+                runs.iter()
+                    .any(|run| run.nemesis.kinds().any(|kind| kind == fault))
+            };
+            assert_eq!((has("partition"), has("kill")), (true, is_combined));
         }
     }
 
