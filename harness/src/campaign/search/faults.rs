@@ -112,7 +112,6 @@ pub(super) fn is_degrading(fault: &str) -> bool {
             | "throttle"
             | "slow-fsync"
             | "slow-cpu"
-            | "clock-drift"
             | "omission"
             | "duplication"
             | "reordering"
