@@ -84,7 +84,25 @@ fn share(trace: &SimulationTrace, of: impl Fn(&SimulatedOperation) -> bool) -> f
 
 #[test]
 fn it_keeps_to_the_rate_the_time_and_the_shares() {
-    let (main, _) = run(Json::Null, &setting());
+    // Readers move between the threads of a group with five nodes, but not with four.
+    let success = check_shares(4, setting().seed);
+    assert!(success > 0.7, "{success} of compare-and-sets took effect");
+    // One run varies by about 0.02, so the two layouts are compared over several.
+    let mean = |nodes| (0..20).map(|seed| check_shares(nodes, seed)).sum::<f64>() / 20.0;
+    let (fixed, moving) = (mean(4), mean(5));
+    assert!(moving >= fixed, "{moving} < {fixed}");
+}
+
+/// Checks the rate, time and mix of a run. Returns the share of compare-and-sets that took effect.
+fn check_shares(nodes: usize, seed: u64) -> f64 {
+    let (main, _) = run(
+        Json::Null,
+        &WorkloadContext {
+            nodes,
+            seed,
+            ..setting()
+        },
+    );
     assert!(
         (2_900..3_500).contains(&main.steps.len()),
         "{}",
@@ -98,11 +116,7 @@ fn it_keeps_to_the_rate_the_time_and_the_shares() {
     let cas = |step: &SimulatedOperation| step.asked.operation.kind() == OperationKind::Cas;
     let tried = share(&main, cas);
     assert!((0.10..0.20).contains(&tried), "{tried}");
-    let done = share(&main, |step| cas(step) && is_ok(step));
-    assert!(
-        done > 0.7 * tried,
-        "{done} of {tried} compare-and-sets took effect"
-    );
+    share(&main, |step| cas(step) && is_ok(step)) / tried
 }
 
 #[test]
