@@ -23,6 +23,8 @@ mod event_source;
 ))]
 mod external;
 mod garbage;
+#[cfg(feature = "http")]
+mod http_api;
 #[cfg(feature = "nats")]
 mod nats;
 #[cfg(feature = "postgres")]

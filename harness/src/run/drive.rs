@@ -17,13 +17,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::context::Clients as _;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
-use tribunal_targets::target::Session;
+use tribunal_targets::target::{LoginState, Session};
 use tribunal_workloads::generator::{
     ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
 };
 use tribunal_workloads::read_back::ReadBackTracker;
 
 use crate::program::clock::nanos;
+use crate::program::secrets;
 use crate::run::critical_sections::CriticalSections;
 use crate::run::recorder::Recorder;
 
@@ -134,7 +135,8 @@ impl ClientDriver {
     /// load.
     ///
     /// # Errors
-    /// If the adapters of all clients fail to start, for example since the file is missing.
+    /// If the adapters of all clients fail to start, for example since the file is missing, or if
+    /// all logins are rejected.
     pub async fn connected(&mut self) -> anyhow::Result<()> {
         let mut failed = Vec::new();
         while let Some(reason) = self.connecting.recv().await {
@@ -142,9 +144,12 @@ impl ClientDriver {
         }
         match failed.first() {
             Some(first)
-                if failed.len() == self.workers.len() && failed.iter().all(is_adapter_down) =>
+                if failed.len() == self.workers.len() && failed.iter().all(cannot_start) =>
             {
-                anyhow::bail!("no client could start: {}", first.text)
+                anyhow::bail!(
+                    "no client could start: {}",
+                    secrets::mask_secrets(&first.text)
+                )
             }
             _ => Ok(()),
         }
@@ -466,6 +471,7 @@ impl ClientDriver {
                 if let Err(reason) = connect_with_retries(&mut session).await {
                     let _ignored = connect_errors.send(reason).await;
                 }
+                register_credentials(&mut session);
                 drop(connect_errors);
             }
             let mut current = process;
@@ -487,6 +493,7 @@ impl ClientDriver {
                     .progress()
                     .and_then(|monitor| monitor.deadline_of_call(&operation));
                 reply.outcome = Some(session.perform_until(&operation, deadline).await);
+                register_credentials(&mut session);
             }
         });
         requests
@@ -496,15 +503,22 @@ impl ClientDriver {
 async fn connect_with_retries(session: &mut Session) -> Result<(), Reason> {
     let mut connected = session.try_connect().await;
     for _ in 1..CONNECT_ATTEMPTS {
-        if connected.as_ref().is_err_and(is_adapter_down) {
+        if connected.as_ref().is_err_and(cannot_start) {
             connected = session.try_connect().await;
         }
     }
     connected
 }
 
-fn is_adapter_down(reason: &Reason) -> bool {
-    ADAPTER_DOWN_CODES.contains(&reason.code.as_ref())
+fn cannot_start(reason: &Reason) -> bool {
+    ADAPTER_DOWN_CODES.contains(&reason.code.as_ref()) || LoginState::is_rejection(reason)
+}
+
+/// Nodes may quote the tokens of a login in their errors and logs.
+fn register_credentials(session: &mut Session) {
+    if let Some(credentials) = session.take_new_credentials() {
+        secrets::register_secrets(&credentials);
+    }
 }
 
 /// Sends a worker's outcome to the scheduler when it is dropped, so that the scheduler also hears

@@ -46,6 +46,12 @@ pub trait Client: Send {
     /// future closes the connection, and the outcome is then indeterminate.
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome>;
 
+    /// Called on each new connection. Continues the worker's login, or performs one.
+    #[doc(hidden)]
+    fn log_in(&mut self, _login: super::login::SharedLogin) -> Pending<'_, Result<(), Reason>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Opaque session state that the node returned, such as a vector clock. The session passes it
     /// to its next connection.
     fn context(&self) -> Option<&Json> {

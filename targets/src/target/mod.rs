@@ -6,6 +6,7 @@
 //! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
 //! | `client` | the trait [`Client`]: one connection to one node |
 //! | `session` | [`Session`]: a worker's connections, with timeouts |
+//! | `login` | the credentials that a worker keeps across connections |
 //! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
 //! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
 //! | [`program`] | finds installed programs and their versions |
@@ -15,6 +16,7 @@ pub mod assertion_files;
 mod client;
 mod configured;
 mod interface;
+mod login;
 pub mod network;
 pub mod program;
 mod session;
@@ -28,6 +30,8 @@ pub use client::{Client, ClientSpec, Failure, Pending, Probe, unknown};
 pub(crate) use client::{error_reply_to_outcome, peek_readable, write_request};
 pub use configured::{Configured, Facts, Typed};
 pub use interface::{System, Target};
+#[doc(hidden)]
+pub use login::{LoginState, SharedLogin};
 pub use session::Session;
 pub(crate) use tribunal_results::support::lock_mutex;
 

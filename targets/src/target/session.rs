@@ -5,7 +5,7 @@ use tokio::time::{sleep, timeout};
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Operation, Outcome, Reason};
 
-use super::{Client, ClientSpec, System, Target, unknown};
+use super::{Client, ClientSpec, SharedLogin, System, Target, lock_mutex, unknown};
 
 /// A worker's access to its node. Connects on demand, applies timeouts, and never mistakes a late
 /// answer for that of a later operation.
@@ -15,6 +15,7 @@ pub struct Session {
     client: Option<Box<dyn Client>>,
     /// The last context that a node returned.
     context: Option<Json>,
+    login: SharedLogin,
 }
 
 impl Session {
@@ -25,6 +26,7 @@ impl Session {
             spec,
             client: None,
             context: None,
+            login: SharedLogin::default(),
         }
     }
 
@@ -34,6 +36,7 @@ impl Session {
     pub fn moved(self, to: Self) -> Self {
         Self {
             context: self.context,
+            login: self.login,
             ..to
         }
     }
@@ -50,7 +53,7 @@ impl Session {
     /// The connection failed or timed out.
     pub async fn try_connect(&mut self) -> Result<(), Reason> {
         if self.client.is_none() {
-            self.client = Some(open_with_timeout(&*self.target, &self.spec).await?);
+            self.client = Some(open_with_timeout(&*self.target, &self.spec, &self.login).await?);
         }
         Ok(())
     }
@@ -72,7 +75,7 @@ impl Session {
         // Taken out of `self`, so that the connection is closed if this future is dropped.
         let mut client = match self.client.take().and_then(keep_if_usable) {
             Some(client) => client,
-            None => match open_with_timeout(&*self.target, &self.spec).await {
+            None => match open_with_timeout(&*self.target, &self.spec, &self.login).await {
                 Ok(mut client) => {
                     self.context.iter().cloned().for_each(|c| client.resume(c));
                     client
@@ -109,6 +112,12 @@ impl Session {
         outcome
     }
 
+    /// The credentials that a login has returned since the last call.
+    #[doc(hidden)]
+    pub fn take_new_credentials(&mut self) -> Option<Json> {
+        lock_mutex(&self.login).new_credentials.take()
+    }
+
     /// Switches to a new process number, and discards the connection and the context.
     pub fn renumber(&mut self, process: u64) {
         self.client = None;
@@ -120,9 +129,15 @@ impl Session {
 async fn open_with_timeout(
     target: &dyn Target,
     spec: &ClientSpec,
+    login: &SharedLogin,
 ) -> Result<Box<dyn Client>, Reason> {
     let limit = target.opens_within(spec.timeout);
-    timeout(limit, target.open(spec)).await.unwrap_or_else(|_| {
+    let open = async {
+        let mut client = target.open(spec).await?;
+        client.log_in(SharedLogin::clone(login)).await?;
+        Ok(client)
+    };
+    timeout(limit, open).await.unwrap_or_else(|_| {
         let text = format!(
             "{} did not complete the handshake within {limit:?}",
             spec.node

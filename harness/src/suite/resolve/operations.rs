@@ -3,6 +3,7 @@
 use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{OperationKind, template};
+use tribunal_targets::custom::http::fill;
 use tribunal_targets::target::program;
 use tribunal_workloads::custom::CustomOptions;
 
@@ -146,12 +147,20 @@ impl Resolver<'_> {
     /// Checks that the HTTP request of an operation uses only arguments that the operation has.
     fn check_request_variables(&mut self, plan: &Plan, name: &str, arguments: &[String]) {
         let (client, path) = client_options(plan);
-        for field in ["path", "body"] {
-            let text = client["http"]["operations"][name][field].as_str();
+        let call = &client["http"]["operations"][name];
+        let headers = call["headers"].as_object().into_iter().flatten();
+        let texts = ["path", "body", "next"].map(|field| (field, &call[field]));
+        for (field, text) in texts
+            .into_iter()
+            .chain(headers.map(|(_, text)| ("headers", text)))
+        {
+            let text = text.as_str();
             let is_known = |variable: &str| {
                 let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
                 let is_argument = |name: &str| arguments.iter().any(|it| it == name);
                 let is_known = ["args", "process"].contains(&variable)
+                    || fill::is_from_login(variable)
+                    || (field == "next" && fill::is_from_response(variable))
                     || variable.strip_prefix("args.").is_some_and(is_argument);
                 is_known.then(String::new)
             };

@@ -1,31 +1,27 @@
 //! The client that sends the requests of the suite.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use http_body_util::Full;
-use hyper::Request;
-use hyper::body::Bytes;
 use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, Outcome, Reason};
 
-use super::connection::HttpConnection;
 use super::events::{self, ServerEvents, receive_notices};
-use super::fill::OperationVariables;
+use super::sender::{HttpEndpoint, RequestSender, RequestTemplate};
+use super::variables::{ResponseVariables, parse_body};
 use super::{HttpApi, HttpOperation};
-use crate::target::{Client, ClientSpec, Failure, Pending, unknown};
+use crate::target::{Client, ClientSpec, Failure, Pending, SharedLogin, lock_mutex, unknown};
 
 /// How many redirects `subscribe` follows; the limit of the Fetch standard.
 const REDIRECTS_MAX: usize = 20;
+/// An operation that follows pages may take this multiple of the timeout.
+const PAGES_TIMEOUT_FACTOR: u32 = 10;
 
 struct HttpClient {
-    api: Arc<HttpApi>,
-    connection: HttpConnection,
+    sender: RequestSender,
     process: u64,
-    address: SocketAddr,
-    authority: String,
+    timeout: Duration,
     /// The subscription, which has a connection of its own.
     events: Option<ServerEvents>,
     learned_types: events::LearnedTypes,
@@ -37,46 +33,75 @@ struct HttpClient {
 /// # Errors
 /// The connection or the TLS handshake failed.
 pub async fn open(api: Arc<HttpApi>, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-    open_with_authority(api, spec, None).await
+    let endpoint = HttpEndpoint {
+        api,
+        extensions: Arc::default(),
+        address: spec.address,
+        authority: None,
+        has_login: false,
+    };
+    open_endpoint(endpoint, spec).await
 }
 
-/// Like [`open`]. HTTPS verifies the host of `authority` (`HOST:PORT`) if given, and otherwise the
-/// node's IP address.
-pub(crate) async fn open_with_authority(
-    api: Arc<HttpApi>,
+pub(crate) async fn open_endpoint(
+    endpoint: HttpEndpoint,
     spec: &ClientSpec,
-    authority: Option<String>,
 ) -> Result<Box<dyn Client>, Reason> {
-    let address = spec.address;
-    let no_connection =
-        |e| Reason::new("no-connection", format!("{} at {address}: {e}", spec.node));
-    let authority = authority.unwrap_or_else(|| address.to_string());
-    let connection = connect(&api, address, &authority).await;
+    let no_connection = |e| {
+        Reason::new(
+            "no-connection",
+            format!("{} at {}: {e}", spec.node, spec.address),
+        )
+    };
     Ok(Box::new(HttpClient {
-        api,
-        connection: connection.map_err(no_connection)?,
+        sender: RequestSender {
+            connection: endpoint.connect().await.map_err(no_connection)?,
+            endpoint: Arc::new(endpoint),
+            login: SharedLogin::default(),
+        },
         process: spec.process,
-        address,
-        authority,
+        timeout: spec.timeout,
         events: None,
         learned_types: Arc::default(),
     }))
 }
 
-async fn connect(
-    api: &HttpApi,
-    address: SocketAddr,
-    authority: &str,
-) -> io::Result<HttpConnection> {
-    match &api.tls {
-        Some(tls) => HttpConnection::open_tls(address, authority, tls).await,
-        None => HttpConnection::open(address).await,
+impl HttpEndpoint {
+    /// The name under which the suite describes the request of an operation.
+    fn request_name<'a>(&self, operation: &'a Operation) -> &'a str {
+        match operation {
+            Operation::Custom { name, .. } if self.api.operations.contains_key(name) => name,
+            _ => operation.kind().name(),
+        }
+    }
+
+    fn request_template<'a>(
+        &'a self,
+        call: &'a HttpOperation,
+        operation: &'a Operation,
+        process: u64,
+    ) -> RequestTemplate<'a> {
+        RequestTemplate {
+            method: call.method,
+            path: &call.path,
+            body: call.body.as_deref(),
+            headers: self.extensions.headers.get(self.request_name(operation)),
+            operation: Some(operation),
+            process,
+        }
+    }
+
+    fn next_page_path(&self, operation: &Operation) -> Option<&str> {
+        self.extensions
+            .next
+            .get(self.request_name(operation))
+            .map(String::as_str)
     }
 }
 
 impl HttpClient {
     async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
-        let api = Arc::clone(&self.api);
+        let api = Arc::clone(&self.sender.endpoint.api);
         let own = match operation {
             Operation::Custom { name, .. } => api.operations.get(name),
             _ => None,
@@ -97,15 +122,74 @@ impl HttpClient {
             let text = format!("the suite defines no request for {operation}");
             return Outcome::Fail(Reason::new("not-supported", text));
         };
-        let result = match self.build_request(call, operation) {
-            Ok(request) => self.connection.send_request(request).await,
-            Err(error) => Err(Failure::not_sent(error)),
+        let outcome = self.send_call(call, operation, own.is_some()).await;
+        outcome.unwrap_or_else(|failure| failure.outcome(operation))
+    }
+
+    async fn send_call(
+        &mut self,
+        call: &HttpOperation,
+        operation: &Operation,
+        is_custom: bool,
+    ) -> Result<Outcome, Failure> {
+        let endpoint = Arc::clone(&self.sender.endpoint);
+        let template = endpoint.request_template(call, operation, self.process);
+        let request = self.sender.build_request(template, None)?;
+        let (path, response) = self.sender.send_request(request).await?;
+        let status = response.status;
+        self.check_login(call, status)?;
+        let has_value = call.ok.contains(&status) && !call.absent.contains(&status);
+        let value = match (endpoint.next_page_path(operation), call.answer.clone()) {
+            (Some(next), _) if has_value => {
+                let next = RequestTemplate {
+                    path: next,
+                    ..template
+                };
+                // The first request may have had an effect, whatever happens to the later ones.
+                self.sender
+                    .read_pages(call, next, (path, response))
+                    .await
+                    .map_err(Failure::Unknown)?
+            }
+            (_, Some(mut answer)) if has_value => {
+                ResponseVariables::new(&path, &response)
+                    .fill_answer(&mut answer)
+                    .map_err(Failure::bad_answer)?;
+                answer
+            }
+            _ if is_custom => return Ok(call.custom_outcome(operation, status, &response.body)),
+            _ => return Ok(call.response_to_outcome(operation, status, &response.body)),
         };
-        match result {
-            Ok(reply) if own.is_some() => call.custom_outcome(operation, reply.status, &reply.body),
-            Ok(reply) => call.response_to_outcome(operation, reply.status, &reply.body),
-            Err(failure) => failure.outcome(operation),
+        operation
+            .parse_answer(Some(value))
+            .map(Outcome::Ok)
+            .map_err(Failure::bad_answer)
+    }
+
+    /// Fails if the status says that the login has expired. That is no refusal by the application's
+    /// logic, and the request "has not been applied" (RFC 9110, 15.5.2).
+    fn check_login(&self, call: &HttpOperation, status: u16) -> Result<(), Failure> {
+        let has_expired = match status {
+            401 => !call.ok.contains(&status) && !call.absent.contains(&status),
+            403 => call.fail.contains(&status),
+            _ => false,
+        };
+        if !has_expired
+            || self
+                .sender
+                .endpoint
+                .extensions
+                .login
+                .as_ref()
+                .is_none_or(Vec::is_empty)
+        {
+            return Ok(());
         }
+        lock_mutex(&self.sender.login).is_valid = false;
+        Err(Failure::Refused(Reason::new(
+            format!("status-{status}"),
+            "the client logs in again",
+        )))
     }
 
     /// Requests server-sent events. A failure is definite, because it closes the stream's connection.
@@ -123,21 +207,20 @@ impl HttpClient {
         {
             value["after"] = cursor.unwrap_or_default().into();
         }
-        let mut request = self
-            .build_request(call, &filled)
-            .map_err(Failure::not_sent)?;
+        let endpoint = Arc::clone(&self.sender.endpoint);
+        let template = endpoint.request_template(call, &filled, self.process);
+        let mut request = self.sender.build_request(template, None)?;
         events::add_headers(request.headers_mut(), cursor)?;
         let mut redirects = 0..REDIRECTS_MAX;
         let (connection, response) = loop {
-            let mut connection = connect(&self.api, self.address, &self.authority)
-                .await
-                .map_err(Failure::not_sent)?;
+            let mut connection = endpoint.connect().await.map_err(Failure::not_sent)?;
             let response = connection.begin_request(request.clone()).await?;
             if redirects.next().is_none() || !events::follow_redirect(&mut request, &response)? {
                 break (connection, response);
             }
         };
         let status = response.status().as_u16();
+        self.check_login(call, status)?;
         if status != 200 {
             let outcome = call.custom_outcome(operation, status, &[]);
             let reason = outcome.reason().cloned();
@@ -155,28 +238,6 @@ impl HttpClient {
         ));
         Ok(Outcome::Ok(Answer::Custom(Json::Null)))
     }
-
-    fn build_request(
-        &self,
-        call: &HttpOperation,
-        operation: &Operation,
-    ) -> Result<Request<Full<Bytes>>, String> {
-        let variables = OperationVariables {
-            operation,
-            process: self.process,
-        };
-        let body = call.body.as_deref().map(|body| variables.body(body));
-        let body = body.transpose()?;
-        let request = self.connection.request_builder().method(call.method.name());
-        let mut request = request.uri(variables.path(&call.path)?);
-        for (name, value) in &self.api.headers {
-            if let Some(value) = variables.header(value)? {
-                request = request.header(name, value);
-            }
-        }
-        let body = Full::new(Bytes::from(body.unwrap_or_default()));
-        request.body(body).map_err(|e| e.to_string())
-    }
 }
 
 impl Client for HttpClient {
@@ -185,7 +246,22 @@ impl Client for HttpClient {
     }
 
     fn is_usable(&mut self) -> bool {
-        self.events.is_some() || !self.connection.is_closed()
+        (self.events.is_some() || !self.sender.connection.is_closed()) && !self.sender.needs_login()
+    }
+
+    fn time_for(&self, operation: &Operation) -> Option<Duration> {
+        self.sender.endpoint.next_page_path(operation)?;
+        Some(self.timeout.saturating_mul(PAGES_TIMEOUT_FACTOR))
+    }
+
+    fn log_in(&mut self, login: SharedLogin) -> Pending<'_, Result<(), Reason>> {
+        self.sender.login = login;
+        Box::pin(async move {
+            match self.sender.needs_login() {
+                true => self.sender.perform_login(self.process).await,
+                false => Ok(()),
+            }
+        })
     }
 }
 
@@ -200,10 +276,7 @@ impl HttpOperation {
     ) -> Outcome {
         /// A timeout and throttling say nothing about the state of the object.
         const NOT_REFUSALS: [u16; 2] = [408, 429];
-        let document = || match String::from_utf8_lossy(body).trim() {
-            "" => Json::Null,
-            text => serde_json::from_str(text).unwrap_or_else(|_| text.into()),
-        };
+        let document = || parse_body(body);
         let is_listed = [&self.ok, &self.absent, &self.fail]
             .iter()
             .any(|it| it.contains(&status));

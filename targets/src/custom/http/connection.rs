@@ -29,6 +29,7 @@ pub(crate) struct HttpConnection {
 #[derive(Debug)]
 pub(crate) struct HttpResponse {
     pub(crate) status: u16,
+    pub(crate) headers: header::HeaderMap,
     pub(crate) body: Bytes,
 }
 
@@ -105,10 +106,9 @@ impl HttpConnection {
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<HttpResponse, Failure> {
-        let response = self.begin_request(request).await?;
-        let status = response.status().as_u16();
+        let (head, body) = self.begin_request(request).await?.into_parts();
         // The server has received the request by now, so every later error is indeterminate.
-        let body = Limited::new(response.into_body(), BODY_MAX).collect().await;
+        let body = Limited::new(body, BODY_MAX).collect().await;
         let body = body.map_err(|e| {
             if e.is::<LengthLimitError>() {
                 Failure::bad_answer(format!("the body is longer than {BODY_MAX} bytes"))
@@ -117,7 +117,11 @@ impl HttpConnection {
             }
         });
         let body = body?.to_bytes();
-        Ok(HttpResponse { status, body })
+        Ok(HttpResponse {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body,
+        })
     }
 
     /// Sends a GET, and waits for the complete response.
@@ -126,6 +130,11 @@ impl HttpConnection {
         Ok(self
             .send_request(request.map_err(io::Error::other)?)
             .await?)
+    }
+
+    /// Waits until the connection is ready for a request; false if it has been closed.
+    pub(super) async fn can_send(&mut self) -> bool {
+        self.sender.ready().await.is_ok()
     }
 
     pub(crate) fn is_closed(&self) -> bool {

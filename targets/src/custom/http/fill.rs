@@ -7,7 +7,8 @@ use tribunal_results::template::{self, TemplateError};
 
 /// The list of template variables that error messages show.
 const KNOWN: &str = "key, value, from and to (of a cas), value.FIELD (of a value with fields), \
-    args and args.NAME (of your own operations), process; prefix a name with json: to get its value as JSON";
+    args and args.NAME (of your own operations), process, login.FIELD and cookie.NAME (with `login`); \
+    prefix a name with json: to get its value as JSON";
 
 /// The values of the variables for an operation.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +25,7 @@ impl OperationVariables<'_> {
     /// # Errors
     /// A variable that the operation does not have.
     pub fn body(&self, text: &str) -> Result<String, String> {
-        render_template(text, |name| self.lookup_variable(name))
+        render_values(text, |name| self.find_value(name), str::to_owned)
     }
 
     /// Fills in the variables of a path. Values are percent-encoded, so that they cannot change its
@@ -33,24 +34,7 @@ impl OperationVariables<'_> {
     /// # Errors
     /// A variable that the operation does not have.
     pub fn path(&self, text: &str) -> Result<String, String> {
-        let value = |name: &str| {
-            self.lookup_variable(name)
-                .map(|value| percent_encode(&value))
-        };
-        render_template(text, value)
-    }
-
-    /// Fills in the variables of a header. Returns `None` if it uses an argument that the operation
-    /// does not have, or that is null: the header then does not apply to this operation.
-    pub(super) fn header(&self, text: &str) -> Result<Option<String>, String> {
-        let is_missing = |name: &str| {
-            let name = name.strip_prefix("json:").unwrap_or(name).trim();
-            name.starts_with("args.") && self.find_argument(name).is_none_or(Json::is_null)
-        };
-        match template::render(text, |name| (!is_missing(name)).then(String::new)) {
-            Err(TemplateError::UnknownVariable(_)) => Ok(None),
-            _ => self.body(text).map(Some),
-        }
+        render_values(text, |name| self.find_value(name), percent_encode)
     }
 
     /// The value of `args` or `args.NAME`.
@@ -64,13 +48,9 @@ impl OperationVariables<'_> {
         }
     }
 
-    fn lookup_variable(&self, name: &str) -> Option<String> {
-        let (is_json, name) = match name.strip_prefix("json:") {
-            Some(name) => (true, name.trim()),
-            None => (false, name),
-        };
+    pub(super) fn find_value(&self, name: &str) -> Option<Json> {
         let argument = self.operation.value();
-        let value = match name {
+        Some(match name {
             "key" => serde_json::to_value(self.operation.key()?).ok()?,
             "process" => self.process.into(),
             "value" => argument?,
@@ -81,10 +61,6 @@ impl OperationVariables<'_> {
             }
             _ if name.starts_with("args") => self.find_argument(name)?.clone(),
             _ => argument?.get(name.strip_prefix("value.")?)?.clone(),
-        };
-        Some(match value {
-            Json::String(text) if !is_json => text,
-            other => other.to_string(),
         })
     }
 }
@@ -94,15 +70,103 @@ impl OperationVariables<'_> {
 /// # Errors
 /// The first unknown variable, with a list of the valid ones.
 pub fn check(text: &str) -> Result<(), String> {
-    let known = |name: &str| {
-        let name = name.strip_prefix("json:").unwrap_or(name).trim();
-        let is_known = ["key", "value", "from", "to", "args", "process"].contains(&name);
-        (is_known || name.starts_with("value.") || name.starts_with("args.")).then(String::new)
-    };
-    render_template(text, known).map(drop)
+    TemplateScope::Operation.check_template(text)
 }
 
-fn render_template(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+/// Where a template stands, which determines its variables.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TemplateScope {
+    Login,
+    Operation,
+    NextPage,
+}
+
+impl TemplateScope {
+    pub(super) fn check_template(self, text: &str) -> Result<(), String> {
+        let is_always_known = |name: &str| plain_name(name) == "process" || is_from_login(name);
+        if self == Self::Login
+            && let Some(name) = template::variables(text).find(|name| !is_always_known(name))
+        {
+            return Err(format!(
+                "the variable `{{{{{name}}}}}` is not available in `login`; the variables are: process, login.FIELD, cookie.NAME"
+            ));
+        }
+        let known = |name: &str| {
+            let is_known = ["key", "value", "from", "to", "args"].contains(&name)
+                || name.starts_with("value.")
+                || name.starts_with("args.")
+                || is_always_known(name)
+                || (self == Self::NextPage && is_from_response(name));
+            is_known.then_some(Json::Null)
+        };
+        render_values(text, known, str::to_owned).map(drop)
+    }
+
+    pub(super) fn check_path(self, path: &str) -> Result<(), String> {
+        self.check_template(path)?;
+        // Of the variables, only a field can hold a URL.
+        match path.starts_with('/') || sole_variable(path).is_some_and(|name| name.contains('.')) {
+            true => Ok(()),
+            false => Err(
+                "the path must start with /, or be one variable with a URL, such as {{args.url}}"
+                    .into(),
+            ),
+        }
+    }
+}
+
+/// The name of a variable without `json:`.
+pub(super) fn plain_name(variable: &str) -> &str {
+    variable.strip_prefix("json:").unwrap_or(variable).trim()
+}
+
+#[doc(hidden)]
+pub fn is_from_login(variable: &str) -> bool {
+    matches!(
+        plain_name(variable).split_once('.'),
+        Some(("login" | "cookie", _))
+    )
+}
+
+#[doc(hidden)]
+pub fn is_from_response(variable: &str) -> bool {
+    let name = plain_name(variable);
+    name == "body" || matches!(name.split_once('.'), Some(("body" | "header", _)))
+}
+
+/// The name of the variable, if the text consists of nothing else.
+pub(super) fn sole_variable(text: &str) -> Option<&str> {
+    let name = text.strip_prefix("{{")?.strip_suffix("}}")?;
+    (!name.contains(['{', '}'])).then(|| name.trim())
+}
+
+pub(super) fn visit_strings(
+    value: &mut Json,
+    visit: &mut impl FnMut(&mut Json) -> Result<(), String>,
+) -> Result<(), String> {
+    match value {
+        Json::String(_) => visit(value),
+        Json::Array(items) => items
+            .iter_mut()
+            .try_for_each(|item| visit_strings(item, visit)),
+        Json::Object(fields) => fields
+            .values_mut()
+            .try_for_each(|field| visit_strings(field, visit)),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn render_values(
+    text: &str,
+    find: impl Fn(&str) -> Option<Json>,
+    encode: fn(&str) -> String,
+) -> Result<String, String> {
+    let lookup = |variable: &str| {
+        Some(match find(plain_name(variable))? {
+            Json::String(text) if !variable.starts_with("json:") => encode(&text),
+            other => encode(&other.to_string()),
+        })
+    };
     template::render(text, lookup).map_err(|error| match error {
         TemplateError::UnknownVariable(name) => {
             format!("the variable `{{{{{name}}}}}` is not available; the variables are: {KNOWN}")

@@ -6,7 +6,12 @@
 //! | `client` | the client that sends the suite's requests (feature `http`) |
 //! | `connection` | one HTTP/1.1 connection |
 //! | `events` | subscriptions to server-sent events |
+//! | `extensions` | the options for logins, pages, and the headers of one operation |
+//! | `login` | the requests before a client's first operation |
+//! | `pages` | follows the pages of a list |
+//! | `sender` | builds and sends requests, with cookies |
 //! | `tls` | HTTPS |
+//! | `variables` | the values of variables, including those of logins and responses |
 
 #[cfg(feature = "http")]
 pub(crate) mod client;
@@ -14,8 +19,21 @@ pub(crate) mod client;
 pub(crate) mod connection;
 #[cfg(feature = "http")]
 pub(crate) mod events;
+#[cfg_attr(
+    not(feature = "http"),
+    allow(dead_code, reason = "only the client reads some options")
+)]
+pub(crate) mod extensions;
 pub mod fill;
+#[cfg(feature = "http")]
+mod login;
+#[cfg(feature = "http")]
+mod pages;
+#[cfg(feature = "http")]
+pub(crate) mod sender;
 mod tls;
+#[cfg(feature = "http")]
+mod variables;
 
 use std::collections::BTreeMap;
 
@@ -91,7 +109,8 @@ pub struct HttpOperation {
     /// A JSON pointer to the value in the answer's body; `""` is the whole body.
     pub value: Option<String>,
     /// A fixed result to report when the operation succeeds, for results that the response body
-    /// does not contain, such as the lease duration of a lock.
+    /// does not contain, such as the lease duration of a lock. A string in it may be a variable of the
+    /// response, such as `{{header.Location}}`.
     pub answer: Option<Json>,
 }
 
@@ -151,22 +170,18 @@ impl HttpApi {
         for (kind, call) in &self.operations {
             let path_of = |field: &str| format!("operations.{kind}.{field}");
             let refuse = |field: &str, reason: String| OptionError::new(path_of(field), reason);
-            fill::check(&call.path).map_err(|reason| refuse("path", reason))?;
-            if !call.path.starts_with('/') {
-                return Err(refuse("path", "the path must start with /".into()));
-            }
+            fill::TemplateScope::Operation
+                .check_path(&call.path)
+                .map_err(|reason| refuse("path", reason))?;
             fill::check(call.body.as_deref().unwrap_or_default())
                 .map_err(|reason| refuse("body", reason))?;
             let pointer = call.value.as_deref().unwrap_or_default();
             check_json_pointer(pointer).map_err(|reason| refuse("value", reason))?;
-            let answer = call.answer.as_ref().map(Json::to_string);
-            for (field, text) in [("value", pointer), ("answer", &answer.unwrap_or_default())] {
-                if text.contains("{{") {
-                    return Err(refuse(
-                        field,
-                        "this option does not support variables".into(),
-                    ));
-                }
+            if pointer.contains("{{") {
+                return Err(refuse(
+                    "value",
+                    "this option does not support variables".into(),
+                ));
             }
             call.check_answer(kind)
                 .map_err(|reason| refuse("answer", reason))?;
@@ -189,6 +204,15 @@ impl HttpOperation {
         };
         if self.value.is_some() {
             return Err("give either `answer` or `value`, not both".into());
+        }
+        if answer.to_string().contains("{{") {
+            return fill::visit_strings(&mut answer.clone(), &mut |value| {
+                let text = value.as_str().unwrap_or_default();
+                match !text.contains("{{") || fill::sole_variable(text).is_some_and(fill::is_from_response) {
+                    true => Ok(()),
+                    false => Err("the variables here are header.NAME, body and body.FIELD, each as a whole string".into()),
+                }
+            });
         }
         // For some operations, the form of the answer depends on the argument.
         let operation = OperationKind::from_name(kind)

@@ -327,6 +327,7 @@ mod tests {
     fn parse_reply(status: u16, body: &str) -> Result<Json, Failure> {
         parse_response(&HttpResponse {
             status,
+            headers: hyper::HeaderMap::new(),
             body: Bytes::copy_from_slice(body.as_bytes()),
         })
     }

@@ -39,6 +39,7 @@ use super::options::{HttpQuery, Options, StopOption};
 use super::short_command;
 use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
+use crate::custom::http::extensions::HttpExtensions;
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
@@ -82,6 +83,7 @@ pub struct CommandSystem {
     running: OnceLock<Vec<SocketAddr>>,
     #[cfg(feature = "http")]
     api: Option<Arc<crate::custom::http::HttpApi>>,
+    http_extensions: Arc<HttpExtensions>,
 }
 
 fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result<Vec<String>> {
@@ -90,12 +92,13 @@ fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result
 }
 
 impl CommandSystem {
-    fn new(groups: Vec<NodeGroup>, common: Options) -> Self {
+    fn new(groups: Vec<NodeGroup>, common: Options, http_extensions: HttpExtensions) -> Self {
         let adapter = common.client.adapter.clone().unwrap_or_default();
         let env = common.client.env.clone().into_iter().collect();
         Self {
             #[cfg(feature = "http")]
             api: common.client.http.clone().map(Arc::new),
+            http_extensions: Arc::new(http_extensions),
             groups,
             common,
             nodes: Mutex::default(),
@@ -323,11 +326,13 @@ impl Configured for CommandSystem {
     };
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        let groups = NodeGroup::read_all(options)?;
+        let options = &mut options.clone();
+        let http_extensions = HttpExtensions::take_from(options)?;
+        let groups = NodeGroup::read_all(options).map_err(HttpExtensions::complete_error)?;
         let first = groups.first().map(|group| group.options.clone());
         let common =
             first.ok_or_else(|| OptionError::new("groups", "there must be at least one group"))?;
-        Ok(Self::new(groups, common))
+        Ok(Self::new(groups, common, http_extensions))
     }
 
     fn needs_own_address(&self) -> bool {
@@ -375,6 +380,9 @@ impl Configured for CommandSystem {
             .try_for_each(|group| group.check(nodes))?;
         self.check_client_group()?;
         self.check_test_template()?;
+        if let Some(api) = &self.common.client.http {
+            self.http_extensions.check(api)?;
+        }
         Ok(self.common.client.operations())
     }
 
@@ -523,13 +531,14 @@ impl Configured for CommandSystem {
         };
         #[cfg(feature = "http")]
         if let Some(api) = &self.api {
-            let authority = self.runs_at(&spec.node);
-            return crate::custom::http::client::open_with_authority(
-                Arc::clone(api),
-                spec,
-                authority,
-            )
-            .await;
+            let endpoint = crate::custom::http::sender::HttpEndpoint {
+                api: Arc::clone(api),
+                extensions: Arc::clone(&self.http_extensions),
+                address: spec.address,
+                authority: self.runs_at(&spec.node),
+                has_login: self.serves_clients(&spec.node),
+            };
+            return crate::custom::http::client::open_endpoint(endpoint, spec).await;
         }
         if let Some(directory) = &self.common.client.test_template {
             return Ok(Box::new(self.new_test_client(directory, spec)?));

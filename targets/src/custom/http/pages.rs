@@ -1,0 +1,113 @@
+//! Follows the pages of a list. A list that cannot be read to its end is no result.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value as Json;
+use tribunal_results::{Reason, template};
+
+use super::HttpOperation;
+use super::connection::HttpResponse;
+use super::fill::{is_from_response, plain_name};
+use super::sender::{RequestSender, RequestTemplate};
+use super::variables::ResponseVariables;
+use crate::target::Failure;
+
+const PAGES_MAX: usize = 10_000;
+const BYTES_MAX: usize = 8 << 20;
+
+impl RequestSender {
+    /// Returns the items of the first page, which is given with its path, and of all later ones.
+    pub(super) async fn read_pages(
+        &mut self,
+        call: &HttpOperation,
+        next: RequestTemplate<'_>,
+        (mut path, mut response): (String, HttpResponse),
+    ) -> Result<Json, Reason> {
+        let bad_answer = |text: String| Reason::new("bad-answer", text);
+        let pointer = call.value.as_deref().unwrap_or_default();
+        let (mut items, mut visited, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        for number in 1..=PAGES_MAX {
+            bytes += response.body.len();
+            if bytes > BYTES_MAX {
+                break;
+            } else if !call.ok.contains(&response.status) {
+                return Err(Reason::new(
+                    format!("status-{}", response.status),
+                    format!("at page {number}"),
+                ));
+            }
+            let page = ResponseVariables::new(&path, &response);
+            let is_empty = match page.body.pointer(pointer) {
+                Some(Json::Array(list)) => {
+                    items.extend_from_slice(list);
+                    list.is_empty()
+                }
+                // Go writes an empty list as null.
+                Some(Json::Null) => true,
+                _ => {
+                    return Err(bad_answer(format!(
+                        "page {number} has no list at `value: \"{pointer}\"`"
+                    )));
+                }
+            };
+            if !has_next_page(&page, next.path).map_err(bad_answer)? {
+                return Ok(items.into());
+            }
+            let request = self
+                .build_request(next, Some(&page))
+                .map_err(Failure::reason)?;
+            let next_path = request.uri().to_string();
+            // Some interfaces mark the end by returning the cursor that they were given.
+            if is_empty && next_path == path {
+                return Ok(items.into());
+            }
+            visited.insert(path);
+            if visited.contains(&next_path) {
+                return Err(bad_answer(format!(
+                    "page {number} leads back to an earlier page"
+                )));
+            }
+            (path, response) = self.send_request(request).await.map_err(Failure::reason)?;
+        }
+        Err(bad_answer(format!(
+            "the list has more than {PAGES_MAX} pages or {BYTES_MAX} bytes"
+        )))
+    }
+}
+
+fn has_next_page(page: &ResponseVariables<'_>, next: &str) -> Result<bool, String> {
+    let is_set = |value: &Json| !(value.is_null() || *value == "" || *value == false);
+    for name in template::variables(next)
+        .map(plain_name)
+        .filter(|name| is_from_response(name))
+    {
+        match page.find_value(name) {
+            Some(value) if is_set(&value) => {}
+            Some(_) => return Ok(false),
+            // The last page may omit the field. But a misspelled name must not truncate the list.
+            None => {
+                let top = page.body.as_object().into_iter().flatten();
+                let nested = top
+                    .clone()
+                    .filter_map(|(_, value)| value.as_object())
+                    .flatten();
+                let mut fields = top
+                    .chain(nested)
+                    .filter(|(_, value)| is_set(value) && !value.is_object());
+                let field = fields.find(|(key, _)| {
+                    ["next", "more"]
+                        .iter()
+                        .any(|word| key.to_lowercase().contains(word))
+                });
+                let link = page.find_value("header.Link").map(|_| "Link");
+                return match field.map(|(key, _)| key.as_str()).or(link) {
+                    Some(other) => Err(format!(
+                        "`next` uses {name}, which the page lacks, but it has `{other}`"
+                    )),
+                    None => Ok(false),
+                };
+            }
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,145 @@
+//! Builds and sends the requests of one client, with its cookies.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cookie_store::RawCookie;
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::{Request, header};
+use tribunal_results::Operation;
+
+use super::connection::{HttpConnection, HttpResponse};
+use super::extensions::{HeaderTemplates, HttpExtensions};
+use super::variables::{RequestVariables, ResponseVariables, resolve_url};
+use super::{HttpApi, HttpMethod};
+use crate::target::{Failure, SharedLogin, lock_mutex};
+
+/// RFC 6265 asks for at least 50 for each domain.
+const COOKIES_MAX: usize = 200;
+
+/// A node, and how to talk to it.
+pub(crate) struct HttpEndpoint {
+    pub(crate) api: Arc<HttpApi>,
+    pub(crate) extensions: Arc<HttpExtensions>,
+    pub(crate) address: SocketAddr,
+    /// `HOST:PORT`, if HTTPS must verify a name instead of the IP address.
+    pub(crate) authority: Option<String>,
+    /// False for a node outside the clients' group.
+    pub(crate) has_login: bool,
+}
+
+impl HttpEndpoint {
+    pub(super) async fn connect(&self) -> io::Result<HttpConnection> {
+        let Some(tls) = &self.api.tls else {
+            return HttpConnection::open(self.address).await;
+        };
+        let authority = self
+            .authority
+            .clone()
+            .unwrap_or_else(|| self.address.to_string());
+        HttpConnection::open_tls(self.address, &authority, tls).await
+    }
+}
+
+/// A request whose variables are not filled in yet.
+#[derive(Clone, Copy)]
+pub(super) struct RequestTemplate<'a> {
+    pub(super) method: HttpMethod,
+    pub(super) path: &'a str,
+    pub(super) body: Option<&'a str>,
+    /// They replace the common headers of the same name.
+    pub(super) headers: Option<&'a HeaderTemplates>,
+    /// `None` during the login.
+    pub(super) operation: Option<&'a Operation>,
+    pub(super) process: u64,
+}
+
+pub(super) struct RequestSender {
+    pub(super) endpoint: Arc<HttpEndpoint>,
+    pub(super) connection: HttpConnection,
+    pub(super) login: SharedLogin,
+}
+
+impl RequestSender {
+    pub(super) fn build_request(
+        &self,
+        template: RequestTemplate<'_>,
+        response: Option<&ResponseVariables<'_>>,
+    ) -> Result<Request<Full<Bytes>>, Failure> {
+        let login = &*lock_mutex(&self.login);
+        let variables = RequestVariables {
+            operation: template.operation,
+            process: template.process,
+            login,
+            response,
+        };
+        let path = variables
+            .fill_path(template.path)
+            .map_err(Failure::not_sent)?;
+        let mut request = self
+            .connection
+            .request_builder()
+            .method(template.method.name())
+            .uri(&path);
+        let own = || template.headers.into_iter().flatten();
+        let common = self.endpoint.api.headers.iter();
+        let common =
+            common.filter(|(name, _)| !own().any(|(other, _)| other.eq_ignore_ascii_case(name)));
+        let mut cookies = Vec::new();
+        for (name, text) in common.chain(own()) {
+            match variables.fill_header(text).map_err(Failure::not_sent)? {
+                Some(value) if header::COOKIE == name.as_str() => cookies.push(value),
+                Some(value) => request = request.header(name, value),
+                None => {}
+            }
+        }
+        if let Some(url) = self.cookie_url(&path) {
+            let mut stored = login.cookies.matches(&url);
+            stored.sort_by_key(|cookie| (std::cmp::Reverse(cookie.path.len()), cookie.name()));
+            cookies.extend(stored.iter().map(|cookie| cookie.stripped().to_string()));
+        }
+        if !cookies.is_empty() {
+            request = request.header(header::COOKIE, cookies.join("; "));
+        }
+        let body = variables.fill_body(template.body.unwrap_or_default());
+        request
+            .body(body.map_err(Failure::not_sent)?.into())
+            .map_err(Failure::not_sent)
+    }
+
+    /// `None` if the client keeps no cookies.
+    fn cookie_url(&self, path: &str) -> Option<url::Url> {
+        self.endpoint.extensions.login.as_ref()?;
+        resolve_url(path, "")
+    }
+
+    /// Returns the path of the request, and the response.
+    pub(super) async fn send_request(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<(String, HttpResponse), Failure> {
+        // Some servers close the connection after each response.
+        if !self.connection.can_send().await {
+            self.connection = self.endpoint.connect().await.map_err(Failure::not_sent)?;
+        }
+        let path = request.uri().to_string();
+        let response = self.connection.send_request(request).await?;
+        if let Some(url) = self.cookie_url(&path) {
+            let store = &mut lock_mutex(&self.login).cookies;
+            let values = response.headers.get_all(header::SET_COOKIE).iter();
+            for mut cookie in values.filter_map(|value| {
+                RawCookie::parse(String::from_utf8_lossy(value.as_bytes())).ok()
+            }) {
+                // Nodes do not run under the domain for which they are configured.
+                cookie.unset_domain();
+                let is_known = store.iter_any().any(|known| known.name() == cookie.name());
+                if is_known || store.iter_any().count() < COOKIES_MAX {
+                    let _ignored_if_expired = store.insert_raw(&cookie, &url);
+                }
+            }
+        }
+        Ok((path, response))
+    }
+}

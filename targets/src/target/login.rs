@@ -1,0 +1,50 @@
+//! What a worker keeps of its login, across connections and process numbers.
+#![cfg_attr(
+    not(feature = "http"),
+    allow(dead_code, reason = "only the HTTP client logs in")
+)]
+
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value as Json;
+use tribunal_results::Reason;
+
+const REJECTED: &str = "the login failed: ";
+
+#[doc(hidden)]
+pub type SharedLogin = Arc<Mutex<LoginState>>;
+
+#[doc(hidden)]
+#[derive(Default)]
+pub struct LoginState {
+    /// False until the login is complete, and after the system has rejected its credentials.
+    pub(crate) is_valid: bool,
+    /// The fields of the login's responses.
+    pub(crate) fields: Json,
+    #[cfg(feature = "http")]
+    pub(crate) cookies: cookie_store::CookieStore,
+    /// Credentials that the harness must still learn to mask.
+    pub(crate) new_credentials: Option<Json>,
+    first_process: Option<u64>,
+}
+
+impl LoginState {
+    /// Forgets the last login. Returns the process number of the first, which may name an account.
+    pub(crate) fn begin_login(&mut self, process: u64) -> u64 {
+        let first = self.first_process.unwrap_or(process);
+        *self = Self {
+            first_process: Some(first),
+            ..Self::default()
+        };
+        first
+    }
+
+    /// The reason for which an operation is not sent after the system has rejected the login.
+    pub(crate) fn rejection(text: &str) -> Reason {
+        Reason::new("not-sent", format!("{REJECTED}{text}"))
+    }
+
+    pub fn is_rejection(reason: &Reason) -> bool {
+        reason.text.starts_with(REJECTED)
+    }
+}

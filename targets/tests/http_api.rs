@@ -1,0 +1,253 @@
+//! Logins, cookies, headers and pages of `client.http`, against a server that plays a script.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value as Json, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc::{Receiver, channel};
+use tribunal_results::{Answer, Operation, Outcome};
+use tribunal_targets::custom::command::TARGET;
+use tribunal_targets::target::{ClientSpec, LoginState, Session, System, Target as _};
+
+fn options(http: &str) -> Json {
+    json!({ "command": ["sh"], "client": { "http": serde_yaml::from_str::<Json>(http).unwrap() } })
+}
+
+/// Each line of `script` is a response: `STATUS | HEADER | … | BODY`. The server closes the connection
+/// after each, and reports the requests as `PATH | HEADER | …`.
+async fn start(http: &str, script: &'static str) -> (Session, Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, (report, requests)) = (listener.local_addr().unwrap(), channel(100));
+    tokio::spawn(async move {
+        for response in script.trim().lines() {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let request = head
+                .split(' ')
+                .nth(1)
+                .into_iter()
+                .chain(head.trim().lines().skip(2));
+            let _ = report.send(Vec::from_iter(request).join(" | ")).await;
+            let (head, body) = response.trim().rsplit_once(" | ").unwrap();
+            let head = head.replace(" | ", "\r\n");
+            let text = format!(
+                "HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            stream.write_all(text.as_bytes()).await.unwrap();
+        }
+    });
+    TARGET.understands(&options(http), &["n1".into()]).unwrap();
+    let spec = ClientSpec {
+        process: 3,
+        node: "n1".into(),
+        address,
+        nodes: Arc::new([]),
+        timeout: Duration::from_secs(60),
+    };
+    (
+        Session::new(System::new(&TARGET, &options(http)).unwrap(), spec),
+        requests,
+    )
+}
+
+/// The result, or the kind of the outcome with its code.
+async fn call(session: &mut Session, name: &str, arguments: Json) -> String {
+    match session.perform(&Operation::custom(name, arguments)).await {
+        Outcome::Ok(Answer::Custom(result)) => result.to_string(),
+        Outcome::Ok(other) => panic!("{other:?}"),
+        Outcome::Fail(reason) => format!("fail {}", reason.code),
+        Outcome::Info(reason) => format!("info {}", reason.code),
+    }
+}
+
+fn received(mut requests: Receiver<String>) -> Vec<String> {
+    std::iter::from_fn(|| requests.try_recv().ok()).collect()
+}
+
+const WITH_LOGIN: &str = "
+headers: { Authorization: 'Bearer {{login.auth.access}}' }
+login: { method: GET, path: '/login/{{process}}' }
+operations: { buy: { method: GET, path: /buy } }";
+
+#[tokio::test]
+async fn a_login_outlives_processes_and_is_repeated_when_it_expires() {
+    let script = r#"
+        200 | Set-Cookie: a=1; Path=/; Domain=shop.example; Secure | Set-Cookie: b=2; Path=/other | {"auth": {"access": "t1"}}
+        500 | Set-Cookie: a=; Max-Age=0 | Set-Cookie: c="x y" | 0
+        401 | 0
+        302 | {"auth": {"access": "t2"}}
+        200 | 7"#;
+    let (mut session, requests) = start(WITH_LOGIN, script).await;
+    for (process, expected) in [(3, "info status-500"), (13, "fail status-401"), (13, "7")] {
+        session.renumber(process);
+        assert_eq!(call(&mut session, "buy", json!({})).await, expected);
+    }
+    assert_eq!(
+        received(requests),
+        [
+            "/login/3",
+            "/buy | authorization: Bearer t1 | cookie: a=1",
+            "/buy | authorization: Bearer t1 | cookie: c=\"x y\"",
+            "/login/3",
+            "/buy | authorization: Bearer t2",
+        ]
+    );
+    assert_eq!(
+        session.take_new_credentials().unwrap()[0],
+        json!({ "Authorization": "Bearer t2" })
+    );
+}
+
+#[tokio::test]
+async fn a_failed_login_names_its_cause() {
+    for (script, text, is_rejection) in [
+        (
+            r#"200 | {"token": "t"}"#,
+            "no login.auth.access, only [login.token]",
+            true,
+        ),
+        ("403 | locked", "status 403", true),
+        ("503 | later", "status 503", false),
+    ] {
+        let reason = start(WITH_LOGIN, script)
+            .await
+            .0
+            .try_connect()
+            .await
+            .unwrap_err();
+        assert!(reason.text.contains(text), "{reason}");
+        assert_eq!(LoginState::is_rejection(&reason), is_rejection);
+    }
+}
+
+#[tokio::test]
+async fn headers_are_results_and_a_url_is_a_path() {
+    let http = "
+headers: { Key: common }
+operations:
+  export: { method: GET, path: /v1/exports, headers: { key: '{{args.id}}' }, answer: ['{{header.Location}}', '{{body.n}}'] }
+  job: { method: GET, path: '{{args.url}}' }";
+    let script = r#"
+        201 | Location: jobs/1?a=b | Set-Cookie: ignored=1 | {"n": 2}
+        201 | {"n": 2}
+        401 | 0"#;
+    let (mut session, requests) = start(http, script).await;
+    for (name, arguments, expected) in [
+        ("export", json!({ "id": 5 }), r#"["/v1/jobs/1?a=b",2]"#),
+        ("export", json!({ "id": null }), "info bad-answer"),
+        (
+            "job",
+            json!({ "url": "http://shop.invalid/a%20b?c" }),
+            "fail refusal",
+        ),
+    ] {
+        assert_eq!(call(&mut session, name, arguments).await, expected);
+    }
+    assert_eq!(
+        received(requests),
+        [
+            "/v1/exports | key: 5",
+            "/v1/exports",
+            "/a%20b?c | key: common"
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_list_is_whole_or_no_result() {
+    for (next, script, result, paths) in [
+        (
+            "/l?p={{body.next}}",
+            "200 | {\"v\":[1],\"next\":\"a&\"}\n200 | {\"v\":[],\"next\":0}\n200 | {\"v\":[2]}",
+            "[1,2]",
+            "/l /l?p=a%26 /l?p=0",
+        ),
+        (
+            "{{header.Link}}",
+            "200 | Link: <?p=2>; rel=next | {\"v\":[1]}\n200 | Link: </l>; rel=prev | {\"v\":[1]}",
+            "[1,1]",
+            "/l /l?p=2",
+        ),
+        (
+            "{{body.next}}",
+            "200 | {\"v\":[1],\"next\":\"/2\"}\n404 | 0",
+            "info status-404",
+            "/l /2",
+        ),
+        (
+            "{{body.next}}",
+            "200 | {\"v\":[1],\"next\":\"/l\"}",
+            "info bad-answer",
+            "/l",
+        ),
+        (
+            "{{body.nxt}}",
+            "200 | {\"v\":[1],\"next\":\"/2\"}",
+            "info bad-answer",
+            "/l",
+        ),
+        (
+            "{{body.next}}",
+            "200 | {\"items\":[1]}",
+            "info bad-answer",
+            "/l",
+        ),
+        ("{{body.next}}", "404 | 0", "fail refusal", "/l"),
+    ] {
+        let http = format!(
+            "operations: {{ all: {{ method: GET, path: /l, value: /v, next: '{next}' }} }}"
+        );
+        let (mut session, requests) = start(&http, script).await;
+        assert_eq!(
+            call(&mut session, "all", json!({})).await,
+            result,
+            "{script}"
+        );
+        assert_eq!(received(requests).join(" "), paths);
+    }
+}
+
+#[test]
+fn mistakes_have_their_path() {
+    for (common, own, path, text) in [
+        ("", "next: /2", "operations.a.next", "part of the response"),
+        ("", "nxt: /2", "operations.a.nxt", "`next`"),
+        (
+            "",
+            "headers: { A: '{{login.t}}' }",
+            "operations.a.headers.A",
+            "`login`",
+        ),
+        (
+            "",
+            "headers: { A: '{{body}}' }",
+            "operations.a.headers.A",
+            "not available",
+        ),
+        (
+            "",
+            "answer: 'at {{header.A}}'",
+            "operations.a.answer",
+            "whole string",
+        ),
+        ("logon: []", "", "logon", "`login`"),
+        ("login: [{ path: / }]", "", "login[0]", "method"),
+        (
+            "login: [{ method: GET, path: '/{{key}}' }]",
+            "",
+            "login[0].path",
+            "not available",
+        ),
+    ] {
+        let http = format!("{common}\noperations: {{ a: {{ method: GET, path: /, {own} }} }}");
+        let error = TARGET
+            .understands(&options(&http), &["n1".into()])
+            .unwrap_err();
+        assert_eq!(error.path, format!("client.http.{path}"));
+        assert!(error.message.contains(text), "{error:?}");
+    }
+}
