@@ -201,7 +201,11 @@ fn wrong_options_are_refused_with_a_remedy() {
             "nemesis: [{ type: lose-reply, coverage: all }]",
             "`required`",
         ),
-        ("nodes: 2", "an embedded store has one node"),
+        ("nodes: 2, nemesis: [power-failure]", "share one directory"),
+        (
+            "nodes: 2, nemesis: [wipe], evidence: { faults_of_each: 0 }",
+            "share one directory",
+        ),
     ] {
         let suite = format!(
             "suite: s\nruns: [{{ workload: register, target: {{ type: embedded, options: {{ command: [cat] }} }}, {fields} }}]"
@@ -233,4 +237,21 @@ runs:
     let log = std::fs::read_to_string(run.latest("boots").join("nodes/n1/stderr")).unwrap();
     let ids = std::collections::BTreeSet::from_iter(log.lines().filter(|line| line.len() == 36));
     assert!(ids.len() > 1, "{log}{text}");
+}
+
+#[test]
+fn file_locks_stay_exclusive_and_available_when_holders_are_killed_or_paused() {
+    assert_passes("shared", "flock");
+}
+
+#[test]
+fn two_live_holders_of_a_file_lock_are_found() {
+    let text = find_bug(&Run::new(), "shared", "not-exclusive");
+    assert!(text.contains("both held lock"), "{text}");
+}
+
+#[test]
+#[ignore = "needs FUSE"]
+fn nodes_share_locks_and_mapped_files_while_they_crash_at_their_points() {
+    assert_passes("shared", "sqlite");
 }

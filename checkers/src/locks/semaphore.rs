@@ -325,7 +325,7 @@ impl SemaphoreFold {
             _ => None,
         };
         let end = |ms: u64| self.clocks.earliest_expiry(call.invoked.time, ms);
-        let until = grant.map_or(Nanos::MAX, |grant| end(grant.lease_ms));
+        let until = holds::cap_at_exit(history, call, grant.map(|grant| end(grant.lease_ms)));
         let now = explain::end_time(call);
         let grant = PermitGrant {
             call: index,

@@ -75,9 +75,8 @@ impl ClusterNode {
         let spawner = spawner.unwrap_or_else(|| self.location.spawner.clone());
         let result = spawner.spawn(command, clocks).await;
         #[cfg(target_os = "linux")]
-        if let Some(entry) = entry {
-            self.finish_container(&entry, &result).map_err(prepare)?;
-        }
+        self.finish_isolation(entry.as_deref(), &result)
+            .map_err(prepare)?;
         match result {
             Ok(started) => Ok((started, log_start, launch.stop)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -138,7 +137,9 @@ impl ClusterNode {
         if let Some(entry) = entry {
             entry.join_run_mounts(command);
         }
-        if let Ok(disk) = &self.disk {
+        if let Ok(disk) = &self.disk
+            && !self.context.shared_mount.join(command, disk)?
+        {
             // The node's previous process may still have files open on this disk.
             disk.idle(RELEASE_TIMEOUT).await;
             super::mount::mount_disk_layer(command, disk)?;
@@ -151,6 +152,23 @@ impl ClusterNode {
             *lock(&self.container) = Some(self.location.start_container_spawner()?);
         }
         Ok(())
+    }
+
+    /// Completes [`Self::isolate`], once the process has started or failed to.
+    #[cfg(target_os = "linux")]
+    fn finish_isolation(
+        &self,
+        entry: Option<&ContainerEntry>,
+        result: &io::Result<SpawnedProcess>,
+    ) -> io::Result<()> {
+        if self.context.shares_directory
+            && let (Ok(disk), Ok((child, _))) = (&self.disk, result)
+            && let Some(pid) = child.id()
+        {
+            disk.share_with(self.id(), pid);
+            self.context.shared_mount.keep(pid)?;
+        }
+        entry.map_or(Ok(()), |entry| self.finish_container(entry, result))
     }
 
     /// Lets commands find a container that has started, or returns why it could not be set up.

@@ -5,7 +5,7 @@
 //! unprivileged. It mounts the layer over its directory and sends the open `/dev/fuse` to the
 //! controller, which serves it from then on. Only the node and its children see the mount, and it
 //! disappears with them, so nothing is ever left to unmount. If the controller dies, every access
-//! to the directory fails.
+//! to the directory fails. Nodes that share a directory also share the mount ([`SharedMount`]).
 //!
 //! The kernel does not pass `sync` and `syncfs` to a FUSE file system. So these calls are
 //! [intercepted](crate::program::seccomp), and block until the controller has made the files
@@ -17,7 +17,7 @@ use std::io::{self, IoSliceMut, Write};
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use fuser::{Config, Session, SessionACL};
 use nix::cmsg_space;
@@ -26,7 +26,7 @@ use nix::fcntl::{OFlag, open};
 use nix::libc;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{
     AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, SockFlag, SockType, UnixAddr,
     recvmsg, sendmsg, socketpair,
@@ -88,6 +88,55 @@ pub(super) fn mount_disk_layer(command: &mut Command, disk: &Arc<Disk>) -> io::R
         command.pre_exec(move || Ok(child.mount_and_send_fds()?));
     }
     Ok(())
+}
+
+/// The user and mount namespaces of the first node on a shared directory, which keep its mount alive.
+/// All later processes join them, because the kernel keeps file locks and cached pages per mount.
+#[derive(Default)]
+pub(super) struct SharedMount(OnceLock<Arc<(File, File)>>);
+
+impl SharedMount {
+    /// Keeps the namespaces of a process, unless some are kept already.
+    pub(super) fn keep(&self, pid: u32) -> io::Result<()> {
+        if self.0.get().is_some() {
+            return Ok(());
+        }
+        let open = |kind: &str| File::open(format!("/proc/{pid}/ns/{kind}"));
+        match open("user").and_then(|users| Ok((users, open("mnt")?))) {
+            Ok(namespaces) => {
+                self.0.get_or_init(|| Arc::new(namespaces));
+                Ok(())
+            }
+            // The process has already exited, which fails the start with a better message.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes a command use the kept mount. Returns `false` if there is none.
+    #[expect(
+        unsafe_code,
+        reason = "`pre_exec` is needed: the child must change its own namespaces before exec"
+    )]
+    pub(super) fn join(&self, command: &mut Command, disk: &Disk) -> io::Result<bool> {
+        let Some(namespaces) = self.0.get().cloned() else {
+            return Ok(false);
+        };
+        let directory = CString::new(disk.root().as_os_str().as_bytes())?;
+        let enter = move || -> io::Result<()> {
+            let (users, mounts) = &*namespaces;
+            match setns(users, CloneFlags::CLONE_NEWUSER) {
+                // A privileged node has stayed in the controller's user namespace.
+                Err(Errno::EINVAL) => {}
+                entered => entered?,
+            }
+            setns(mounts, CloneFlags::CLONE_NEWNS)?;
+            Ok(nix::unistd::chdir(directory.as_c_str())?)
+        };
+        // SAFETY: only system calls on data built before the fork.
+        unsafe { command.pre_exec(enter) };
+        Ok(true)
+    }
 }
 
 impl MountSetup {

@@ -18,6 +18,7 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
+use tribunal_results::history::fault::HOLDS_CLIENT_LOCKS;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::node::service::lifecycle::Lifecycle;
 use tribunal_targets::{NodeSpec, System};
@@ -58,6 +59,10 @@ pub(super) struct ClusterContext {
     /// The address that reserves the run's address block.
     pub(super) block: std::net::SocketAddr,
     pub(super) guard: GuardProcess,
+    /// Whether all nodes use the data directory and the disk of the first.
+    pub(super) shares_directory: bool,
+    #[cfg(target_os = "linux")]
+    pub(super) shared_mount: super::mount::SharedMount,
     #[cfg(target_os = "linux")]
     pub(super) storage: super::container::RunStorage,
     pub(super) events: mpsc::UnboundedSender<NodeEvent>,
@@ -174,11 +179,16 @@ impl ClusterNode {
 
     /// Sends the node's state as an event. The event is dropped if recording has already finished.
     pub(super) fn report_state(&self, status: &ProcessStatus, pid: Option<u32>) {
+        let mut detail = status.describe_state();
+        if self.context.shares_directory && status.state == NodeState::Starting {
+            detail.extend((!detail.is_empty()).then_some('\n'));
+            detail.push_str(HOLDS_CLIENT_LOCKS);
+        }
         let _ = self.context.events.send(NodeEvent {
             node: self.id().clone(),
             state: status.state,
             pid,
-            detail: status.describe_state(),
+            detail,
             had: status
                 .time_allowed
                 .filter(|_| status.state == NodeState::Unresponsive),

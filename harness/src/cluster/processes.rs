@@ -19,6 +19,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::command::short_command;
 use tribunal_targets::custom::command::template::TemplateVariables;
+use tribunal_targets::custom::embedded::shares_directory;
 use tribunal_targets::{MemberChange, NodeSpec, Status, System};
 
 use super::addresses::AddressBlock;
@@ -105,6 +106,9 @@ impl Cluster {
         let context = Arc::new(ClusterContext {
             #[cfg(target_os = "linux")]
             storage,
+            shares_directory: shares_directory(setup.target.name(), setup.specs.len()),
+            #[cfg(target_os = "linux")]
+            shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
             target: setup.target,
             stamps: setup.stamps,
@@ -122,21 +126,21 @@ impl Cluster {
             true => can_break_disks(&context.program).await,
             false => Err("the node was started without support for disk faults".into()),
         };
-        let mut nodes = Vec::new();
+        let mut nodes: Vec<Arc<ClusterNode>> = Vec::new();
         for mut spec in setup.specs {
             spec.data = std::path::absolute(&spec.data).map_err(prepare)?;
             let dir = std::path::absolute(setup.dir.node(&spec.id)).map_err(prepare)?;
             std::fs::create_dir_all(&dir).map_err(prepare)?;
-            let disk = disks
-                .clone()
-                .map(|()| Arc::new(Disk::new(spec.data.clone())));
+            let mut disk = (disks.clone()).map(|()| Arc::new(Disk::new(spec.data.clone())));
+            if let Some(first) = nodes.first().filter(|_| context.shares_directory) {
+                (spec.data, disk) = (first.spec.data.clone(), first.disk.clone());
+            }
             let location = match setup.homes.get(&spec.id) {
                 Some(home) => NodeLocation::in_own_network(home).map_err(prepare)?,
                 None => NodeLocation::on_loopback(&spawner, spec.listen),
             };
             let logs = NodeLogFiles::in_directory(&dir);
-            let node = ClusterNode::new(spec, location, disk, logs, Arc::clone(&context));
-            nodes.push(Arc::new(node));
+            nodes.push(ClusterNode::new(spec, location, disk, logs, Arc::clone(&context)).into());
         }
         let cluster = Self {
             ids: nodes.iter().map(|node| node.id().clone()).collect(),

@@ -267,7 +267,7 @@ impl ClusterNode {
         forked.difference(&family).copied().for_each(kill_process);
         family.extend(forked);
         if let Ok(disk) = &self.disk {
-            disk.note_kill();
+            disk.note_kill_of(self.id());
         }
         family
     }

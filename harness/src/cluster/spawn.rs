@@ -182,7 +182,10 @@ pub(super) fn build_command(
         if path.is_symlink() {
             std::fs::remove_file(path)?;
         }
-        std::fs::write(path, content)?;
+        // Another node in the same directory may be reading the file.
+        if !path.is_file() || std::fs::read(path).ok().as_deref() != Some(content.as_bytes()) {
+            std::fs::write(path, content)?;
+        }
     }
     let (stdout, stderr, log_start) = logs.open_for_append()?;
     let with_path =

@@ -219,22 +219,20 @@ impl<'a> Resolver<'a> {
     }
 
     /// If the target defines groups of nodes, sets the plan's number of nodes to the total size of
-    /// those groups.
+    /// those groups. An embedded store has one node by default.
     fn set_node_count(&mut self, plan: &mut Plan) {
-        let count = node_names(plan).len();
         let is_given =
             self.draft.fields.contains_key("nodes") || plan.nodes != Plan::default().nodes;
+        if !is_given && plan.target.target == "embedded" {
+            plan.nodes = 1;
+        }
+        let count = node_names(plan).len();
         if count != plan.nodes && is_given {
-            let (title, help) = match plan.target.target.as_str() {
-                "embedded" => ("an embedded store has one node".into(), "leave `nodes` out"),
-                _ => (
-                    format!(
-                        "the groups of the target have {count} nodes, not {}",
-                        plan.nodes
-                    ),
-                    "leave `nodes` out, or change `count` in a group",
-                ),
-            };
+            let title = format!(
+                "the groups of the target have {count} nodes, not {}",
+                plan.nodes
+            );
+            let help = "leave `nodes` out, or change `count` in a group";
             self.report_problem(SuiteProblem::new(title).help(help).at(field_path("nodes")));
         }
         plan.nodes = count;
@@ -290,6 +288,7 @@ impl<'a> Resolver<'a> {
         self.check_fabric(plan, target);
         self.check_variables(plan);
         self.lower_default_evidence(plan, workload);
+        self.check_shared_faults(plan);
         self.check_faults_can_happen(plan, nodes, workload);
         self.expand_auto(plan, workload);
         if self.draft.fields.contains_key("expect") {

@@ -131,6 +131,11 @@ pub struct NodeEvent {
     pub had: Option<Nanos>,
 }
 
+/// The detail of a [`NodeState::Starting`] event ends with this if the node's process holds the locks
+/// of its clients, so that its exit may release them.
+#[doc(hidden)]
+pub const HOLDS_CLIENT_LOCKS: &str = "its clients' locks end with this process";
+
 /// An exit of a Compose service that its settings allow. It is recorded as [`NodeState::Stopped`]
 /// with a prefix in the detail, so that earlier releases can read the history.
 #[doc(hidden)]

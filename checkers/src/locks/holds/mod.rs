@@ -7,10 +7,12 @@
 //!
 //! [`HoldTracker`] processes the history event by event, so the verdict on a prefix is the same as
 //! if the record ended there. Later events never shorten a certain hold, but a late answer to a
-//! renewal can extend it.
+//! renewal can extend it. The exception is a lock that ends with its node's process (`exits`): only
+//! later events show how long that lived, so a check of a growing history may miss an overlap.
 
 mod clocks;
 mod ended_holds;
+mod exits;
 mod hold;
 mod tracker;
 
@@ -22,6 +24,7 @@ use tribunal_results::{Answer, Call, History, LockGrant, Nanos, Operation, Outco
 
 pub(crate) use clocks::LeaseClockDrift;
 pub(crate) use ended_holds::EndedHolds;
+pub(crate) use exits::cap_at_exit;
 pub(crate) use hold::LockHold;
 pub(crate) use tracker::{HoldChange, HoldTracker, LeaseLapse, LockHolds, ReleaseOutcome};
 

@@ -6,7 +6,8 @@ use tribunal_results::{
 };
 
 use super::{
-    HistoryPoint, LeaseClockDrift, LockHold, call_by_index, completion_point, invocation_point,
+    HistoryPoint, LeaseClockDrift, LockHold, call_by_index, cap_at_exit, completion_point,
+    invocation_point,
 };
 use crate::history::intern::TokenMap;
 use crate::history::stream::CallEvent;
@@ -144,6 +145,12 @@ impl HoldTracker {
             CallEvent::Called(_) => lock.on_invocation(call),
             CallEvent::Returned(_) => lock.on_completion(call, index, self.clocks),
         };
+        if let Some(HoldChange::Began(at) | HoldChange::Extended { hold: at, .. }) = change
+            && let Some(hold) = lock.holds.get_mut(at)
+            && let Some(grant) = call_by_index(history, hold.grant)
+        {
+            hold.leased_until = cap_at_exit(history, grant, Some(hold.leased_until));
+        }
         Some((id, change))
     }
 

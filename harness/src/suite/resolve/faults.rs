@@ -5,6 +5,7 @@ use tribunal_nemesis::Requirement;
 use tribunal_nemesis::schedule::{self, CUES, Conditions, FaultPlan, StepAction, StepStart};
 use tribunal_results::NodeId;
 use tribunal_results::options::DurationRange;
+use tribunal_targets::custom::embedded::shares_directory;
 
 use super::{Resolver, fault_path, field_path, step_path};
 use crate::suite::catalogue::WorkloadEntry;
@@ -39,7 +40,48 @@ pub(super) fn run_until_covered(plan: &mut Plan) {
     }
 }
 
+/// The faults for nodes on one directory. A disk fault would change files under the other nodes, and a
+/// network fault would separate a client from the process that it is part of.
+const SHARED_DIRECTORY_FAULTS: [&str; 13] = [
+    "kill",
+    "kill-starting",
+    "terminate",
+    "restart",
+    "crash-point",
+    "pause",
+    "slow-cpu",
+    "hold",
+    "upgrade",
+    "clock-jump",
+    "clock-drift",
+    "clock-strobe",
+    "command",
+];
+
+/// Fails if the plan's nodes share a directory, and this built-in fault does not support that.
+pub(super) fn check_sharing(plan: &Plan, name: &str) -> Result<(), &'static str> {
+    if shares_directory(&plan.target.target, plan.nodes)
+        && !SHARED_DIRECTORY_FAULTS.contains(&name)
+        && tribunal_nemesis::ALL
+            .iter()
+            .any(|fault| fault.name() == name)
+    {
+        return Err("the nodes share one directory, and have no disk or network of their own");
+    }
+    Ok(())
+}
+
 impl Resolver<'_> {
+    pub(super) fn check_shared_faults(&mut self, plan: &Plan) {
+        for name in plan.faults_including_forks().kinds() {
+            if let Err(reason) = check_sharing(plan, name) {
+                let problem = SuiteProblem::new(format!("`{name}` cannot happen: {reason}"));
+                let help = "move this fault to a run with `nodes: 1`";
+                self.report_problem(problem.help(help).at(field_path("nemesis")));
+            }
+        }
+    }
+
     pub(super) fn quicken_aimed_faults(&self, plan: &mut Plan) {
         let nemesis = &mut plan.nemesis;
         let is_aimed = |it: &FaultPlan| {

@@ -37,6 +37,7 @@ impl PassThrough {
             CallPart {
                 is_first: true,
                 is_last: true,
+                is_visible: false,
             },
             perform,
         )
@@ -64,9 +65,13 @@ impl PassThrough {
                 },
                 is_synchronous,
             });
+        // The kernel changes its cached pages before it sends the request, but the length only afterwards.
+        let is_visible = self.disk.is_shared()
+            && bytes.start < self.file_for_handle(handle)?.file.metadata()?.len();
         let part = CallPart {
             is_first: call.written.is_empty(),
             is_last: bytes.end >= call.end,
+            is_visible,
         };
         let result = self.perform_part(thread, (FileCall::Write, &[(inode, None)]), part, write);
         call.written.end += result.as_ref().map_or(0, |count| *count as u64);

@@ -139,7 +139,7 @@ pub(crate) struct PowerLosses {
     pub(crate) undone: Vec<String>,
 }
 
-/// The disk of one node. It outlives the node's processes.
+/// The disk of one node, or of all that share a directory. It outlives their processes.
 #[derive(Debug)]
 pub struct Disk {
     root: PathBuf,
@@ -311,6 +311,27 @@ impl Disk {
     pub fn note_kill(&self) {
         self.observer.release_killed();
         self.is_killed.send_replace(true);
+    }
+
+    /// As [`Self::note_kill`], for the processes of one node.
+    #[doc(hidden)]
+    pub fn note_kill_of(&self, node: &NodeId) {
+        if self.is_shared() {
+            self.observer.release_call_of(node);
+        } else {
+            self.note_kill();
+        }
+    }
+
+    /// Notes that `node` is one of several on this disk, and now runs as this process group.
+    #[doc(hidden)]
+    pub fn share_with(&self, node: &NodeId, group: u32) {
+        self.observer.share_with(node, group);
+    }
+
+    /// Whether several nodes use the disk, through one mount that lasts for the whole run.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.observer.is_shared()
     }
 
     #[cfg(target_os = "linux")]

@@ -8,6 +8,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use serde::{Deserialize, Serialize};
 use tribunal_results::NodeId;
 use tribunal_results::history::request::RequestKind;
@@ -21,6 +23,8 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 const REPETITIONS_MAX: u32 = 3;
 /// The number of processes whose previous call is remembered.
 const PROCESSES_MAX: usize = 4096;
+/// How many ancestors of a process are searched for its node.
+const ANCESTORS_MAX: usize = 32;
 
 /// The file points of all nodes in a run.
 pub(crate) type FilePoints = PointTable<HeldCall>;
@@ -54,6 +58,8 @@ impl FileCall {
 pub(super) struct CallPart {
     pub(super) is_first: bool,
     pub(super) is_last: bool,
+    /// Whether other nodes can already read its data, so that a crash must not prevent it.
+    pub(super) is_visible: bool,
 }
 
 /// A call that waits for its process to be killed. If this is dropped first, the call continues.
@@ -86,7 +92,9 @@ struct PreviousCall {
 pub(super) struct CallObserver {
     table: OnceLock<(Weak<FilePoints>, Site)>,
     previous: Mutex<HashMap<u32, PreviousCall>>,
-    held: Mutex<Option<SyncSender<Release>>>,
+    held: Mutex<Option<(NodeId, SyncSender<Release>)>>,
+    /// The process group of each node, if several share the disk.
+    groups: Mutex<HashMap<NodeId, u32>>,
 }
 
 /// The process of a held call was killed.
@@ -102,10 +110,47 @@ impl CallObserver {
         self.table.get().is_some()
     }
 
+    pub(super) fn share_with(&self, node: &NodeId, group: u32) {
+        lock_mutex(&self.groups).insert(node.clone(), group);
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        !lock_mutex(&self.groups).is_empty()
+    }
+
+    /// The site of a process's calls. On a shared disk, it is that of the node whose process group has
+    /// the process or an ancestor. The environment also names the node, but reading it can block until
+    /// this layer has answered.
+    fn site_of(&self, mut process: u32, sole_site: &Site) -> Option<Site> {
+        if !self.is_shared() {
+            return Some(sole_site.clone());
+        }
+        for _ in 0..ANCESTORS_MAX {
+            let stat = Stat::from_file(format!("/proc/{process}/stat")).ok()?;
+            let groups = lock_mutex(&self.groups);
+            if let Some((node, _)) = groups
+                .iter()
+                .find(|(_, group)| **group == stat.pgrp.cast_unsigned())
+            {
+                return Some(Site::disk(node));
+            }
+            process = stat.ppid.cast_unsigned();
+        }
+        None
+    }
+
+    /// Ends the call that is held, if it is one of this killed node.
+    pub(super) fn release_call_of(&self, node: &NodeId) {
+        if let Some((_, held)) = lock_mutex(&self.held).take_if(|(caller, _)| *caller == *node) {
+            // This fails if the call was already released.
+            let _ = held.try_send(Release::Killed);
+        }
+    }
+
     /// Notes that the node's processes were killed, and ends the call that is held, if any.
     pub(super) fn release_killed(&self) {
         lock_mutex(&self.previous).clear();
-        if let Some(held) = lock_mutex(&self.held).take() {
+        if let Some((_, held)) = lock_mutex(&self.held).take() {
             // This fails if the call was already released.
             let _ = held.try_send(Release::Killed);
         }
@@ -121,7 +166,8 @@ impl CallObserver {
         perform: impl FnOnce() -> T,
     ) -> Result<T, Killed> {
         let attached = self.table.get();
-        let Some((table, site)) = attached.and_then(|(table, site)| Some((table.upgrade()?, site)))
+        let Some((table, site)) = attached
+            .and_then(|(table, site)| Some((table.upgrade()?, self.site_of(process, site)?)))
         else {
             return Ok(perform());
         };
@@ -138,16 +184,20 @@ impl CallObserver {
             (name.unwrap_or(pattern), String::new())
         };
         let mut occurrence = Occurrence {
-            site: site.clone(),
+            site,
             name,
-            text: before,
+            text: if part.is_visible {
+                format!("during {text}")
+            } else {
+                before
+            },
             actions: vec![call],
             paths,
             moment: Moment::Before,
             kind: RequestKind::Write,
         };
-        if part.is_first {
-            self.offer(&table, &occurrence)?;
+        if part.is_first && self.offer(&table, &occurrence).is_err() {
+            return part.is_visible.then(perform).ok_or(Killed);
         }
         let result = perform();
         if !part.is_last {
@@ -155,7 +205,11 @@ impl CallObserver {
         }
         occurrence.name.insert_str(0, "the end of ");
         (occurrence.text, occurrence.moment) = (format!("at the end of {text}"), Moment::After);
-        self.offer(&table, &occurrence).map(|()| result)
+        match self.offer(&table, &occurrence) {
+            Err(killed) if !self.is_shared() => Err(killed),
+            // A shared mount outlives the node, so the kernel's caches must learn the true result.
+            _ => Ok(result),
+        }
     }
 
     /// Returns the name of a call's point, and a description of the moment before the call.
@@ -202,7 +256,7 @@ impl CallObserver {
         table.offer(occurrence, || {
             let (sender, receiver) = sync_channel(1);
             waiting = Some(receiver);
-            *lock_mutex(&self.held) = Some(sender.clone());
+            *lock_mutex(&self.held) = Some((occurrence.site.node.clone(), sender.clone()));
             HeldCall(sender)
         });
         match waiting.map(|receiver| receiver.recv_timeout(HOLD_TIMEOUT)) {

@@ -588,6 +588,9 @@ impl CrashSequence {
 async fn kill_node(processes: Arc<dyn Processes>, node: NodeId) -> Result<(), String> {
     let disk = processes.disk(&node)?;
     processes.kill(&node).await?;
+    if disk.is_shared() {
+        return Ok(());
+    }
     // Until the old mount is gone, it may still write back pages of memory-mapped files.
     disk.released().await
 }

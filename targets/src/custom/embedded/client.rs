@@ -1,8 +1,8 @@
 //! A client of an embedded store.
 
 use std::io;
-use std::net::SocketAddr;
 
+use serde_json::{Value as Json, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -10,7 +10,7 @@ use tribunal_results::{Operation, Outcome, Reason};
 
 use crate::custom::adapter::message::{AdapterRequest, AdapterResponse};
 use crate::node::wire::{LineReader, NextLine};
-use crate::target::{Client, Pending, unknown};
+use crate::target::{Client, ClientSpec, Pending, unknown};
 
 #[derive(Debug)]
 pub(super) struct ScriptClient {
@@ -19,11 +19,16 @@ pub(super) struct ScriptClient {
     last_id: u64,
     /// Whether a response is outstanding, or the connection has failed.
     is_broken: bool,
+    process: u64,
+    /// Whether several nodes share the directory. Locks then belong to the script's process.
+    is_shared: bool,
+    /// Whether the script at the other end has ever granted this client a lock.
+    has_acquired: bool,
 }
 
 impl ScriptClient {
-    pub(super) async fn connect(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
+    pub(super) async fn connect(spec: &ClientSpec) -> io::Result<Self> {
+        let stream = TcpStream::connect(spec.address).await?;
         stream.set_nodelay(true)?;
         let (reader, writer) = stream.into_split();
         let mut lines = LineReader::new(reader);
@@ -35,6 +40,9 @@ impl ScriptClient {
                 writer,
                 last_id: 0,
                 is_broken: false,
+                process: spec.process,
+                is_shared: spec.nodes.len() > 1,
+                has_acquired: false,
             }),
             _ => Err(io::ErrorKind::ConnectionRefused.into()),
         }
@@ -44,9 +52,18 @@ impl ScriptClient {
         let lost = |e: io::Error| Reason::new("connection-lost", e.to_string());
         let protocol = |text: String| Reason::new("adapter-protocol", text);
         self.last_id += 1;
-        let line = AdapterRequest::invoke(operation).line(self.last_id);
+        let mut request = json!({ "id": self.last_id });
+        if let (Some(request), Json::Object(fields)) = (
+            request.as_object_mut(),
+            json!(AdapterRequest::invoke(operation)),
+        ) {
+            request.extend(fields);
+        }
+        if self.is_shared {
+            request["process"] = self.process.into();
+        }
         self.writer
-            .write_all(&line.map_err(|e| protocol(e.to_string()))?)
+            .write_all(format!("{request}\n").as_bytes())
             .await
             .map_err(lost)?;
         let response = match self.lines.next().await.map_err(lost)? {
@@ -66,14 +83,49 @@ impl ScriptClient {
     }
 }
 
+const fn takes_lock(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Acquire { .. } | Operation::TryAcquire { .. } | Operation::AcquirePermits { .. }
+    )
+}
+
+const fn needs_lock(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Release { .. }
+            | Operation::ReleasePermits { .. }
+            | Operation::Renew { .. }
+            | Operation::Acquire { ticket: None, .. }
+    )
+}
+
+impl Drop for ScriptClient {
+    /// Tells the host that the last answer was never read, so that it releases a lock granted by it.
+    fn drop(&mut self) {
+        if self.is_shared && self.is_broken {
+            let notice = json!({ "id": self.last_id, "type": "abandon" });
+            // This fails if the node has exited, and has then no locks.
+            let _ = self.writer.try_write(format!("{notice}\n").as_bytes());
+        }
+    }
+}
+
 impl Client for ScriptClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
         Box::pin(async move {
+            // A restarted script could mistake the request for one of the lock's next holder.
+            if self.is_shared && !self.has_acquired && needs_lock(operation) {
+                let text = "the node's current process has granted this client no lock";
+                return Outcome::Fail(Reason::new("precondition-failed", text));
+            }
             self.is_broken = true;
             match self.call(operation).await {
                 Ok(response) => {
                     self.is_broken = false;
-                    response.outcome(operation)
+                    let outcome = response.outcome(operation);
+                    self.has_acquired |= matches!(outcome, Outcome::Ok(_)) && takes_lock(operation);
+                    outcome
                 }
                 Err(reason) => unknown(operation, reason),
             }

@@ -114,10 +114,67 @@ async fn serve_client(stream: TcpStream, script: Arc<Mutex<Script>>) -> io::Resu
     let (reader, mut writer) = stream.into_split();
     writer.write_all(b"{}\n").await?;
     let mut lines = LineReader::new(reader);
+    let mut release: Option<Json> = None;
     while let NextLine::Whole(line) = lines.next().await? {
-        let request = serde_json::from_slice(line)?;
-        let response = script.lock().await.call(request).await?;
-        writer.write_all(format!("{response}\n").as_bytes()).await?;
+        let request: Json = serde_json::from_slice(line)?;
+        if request["type"] == "abandon" {
+            if let Some(release) = release.filter(|release| release["id"] == request["id"]) {
+                script.lock().await.call(release).await?;
+            }
+            break;
+        }
+        let response = script.lock().await.call(request.clone()).await?;
+        release = release_for(request, &response);
+        // If the client has gone, its `abandon` must still be read.
+        let _ = writer.write_all(format!("{response}\n").as_bytes()).await;
     }
     Ok(())
+}
+
+/// The request that releases what `response` has granted, if anything.
+fn release_for(mut request: Json, response: &Json) -> Option<Json> {
+    match request["f"].as_str().filter(|_| response["type"] == "ok")? {
+        "acquire" | "try-acquire" => {
+            request["f"] = "release".into();
+            request["value"] = Json::Null;
+        }
+        "acquire-permits" => request["f"] = "release-permits".into(),
+        _ => return None,
+    }
+    if let Some(token) = response["value"]["token"].as_u64() {
+        request["value"]["token"] = token.into();
+    }
+    Some(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_grant_is_released() {
+        let request = |f: &str, value: Json| json!({ "f": f, "key": "a", "value": value });
+        let acquire = request("try-acquire", Json::Null);
+        assert_eq!(
+            release_for(acquire.clone(), &json!({ "type": "fail" })),
+            None
+        );
+        let ok = json!({ "type": "ok" });
+        assert_eq!(release_for(request("read", Json::Null), &ok), None);
+        assert_eq!(
+            release_for(acquire, &ok),
+            Some(request("release", Json::Null))
+        );
+        let granted = json!({ "type": "ok", "value": { "token": 7 } });
+        assert_eq!(
+            release_for(
+                request("acquire-permits", json!({ "permits": 2 })),
+                &granted
+            ),
+            Some(request(
+                "release-permits",
+                json!({ "permits": 2, "token": 7 })
+            ))
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! `embedded`: a store without a server. One script opens the store in its data directory, and
-//! answers the requests of the [adapter protocol](super::adapter).
+//! answers the requests of the [adapter protocol](super::adapter). Several nodes run one script
+//! each, in the same directory.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -19,3 +20,9 @@ use crate::target::Typed;
 
 /// The target `embedded`.
 pub static TARGET: Typed<EmbeddedStore> = Typed::unconfigured();
+
+/// Whether this many nodes of a target have one data directory in common.
+#[doc(hidden)]
+pub fn shares_directory(target: &str, nodes: usize) -> bool {
+    target == "embedded" && nodes > 1
+}

@@ -73,8 +73,8 @@ impl Configured for EmbeddedStore {
         self.0.understands(nodes)
     }
 
-    fn node_names(&self, _: usize) -> Vec<String> {
-        self.0.node_names(1)
+    fn node_names(&self, count: usize) -> Vec<String> {
+        self.0.node_names(count)
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -109,7 +109,7 @@ impl Configured for EmbeddedStore {
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        let client = ScriptClient::connect(spec.address).await;
+        let client = ScriptClient::connect(spec).await;
         let client =
             client.map_err(|e| Reason::new("no-connection", format!("{}: {e}", spec.node)))?;
         Ok(Box::new(client))

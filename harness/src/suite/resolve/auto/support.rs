@@ -15,6 +15,7 @@ use crate::suite::catalogue::WorkloadEntry;
 use crate::suite::liveness::Liveness;
 use crate::suite::overrides::LoadSettings;
 use crate::suite::plan::{Plan, node_names, nodes_of_group};
+use crate::suite::resolve::faults::check_sharing;
 
 /// The faults for nodes that were written for Maelstrom. Those may keep all state in memory, and
 /// have no connections.
@@ -73,6 +74,10 @@ impl<'a> FaultSupport<'a> {
         self.check_tolerance(candidate)?;
         if self.conditions.nodes.len() == 1 && !self.can_affect_single_node(candidate) {
             return Err("it cannot matter for this single node".into());
+        }
+        check_sharing(plan, name)?;
+        if candidate.is_crash_at_requests && plan.target.target == "embedded" {
+            return Err("the nodes send no requests".into());
         }
         if !fault.works_on(plan.fabric) {
             return Err(format!("`fabric: {}` does not support it", plan.fabric));
