@@ -32,6 +32,7 @@ mod interleavings;
 mod isolation;
 mod jepsen;
 mod jepsen_oracle;
+mod jobs;
 mod judging;
 mod lattice;
 mod levels;

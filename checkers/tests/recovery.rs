@@ -213,6 +213,39 @@ fn a_standstill_of_background_work_is_a_violation_if_it_outlasts_the_limit() {
 }
 
 #[test]
+fn a_standstill_of_jobs_delays_the_next_fault_and_a_single_lost_job_does_not() {
+    for (resumes, is_stuck, validity) in [
+        (2_500, false, Validity::Valid),
+        (4_000, true, Validity::Valid),
+        (6_000, true, Validity::Invalid),
+    ] {
+        let events = simulate(0, |ms, is_write, _| {
+            let (key, value) = (Scalar::Int(1), Scalar::Int(ms as i64 / 20));
+            if is_write {
+                return (Operation::Add { key, value }, Outcome::Ok(Answer::Done));
+            }
+            let done = if (2_000..resumes).contains(&ms) {
+                2_000
+            } else {
+                ms
+            };
+            // Job 0 never runs.
+            let ran = (1..=done as i64 / 20).map(Scalar::Int).collect();
+            (Operation::Members { key }, Outcome::Ok(Answer::Values(ran)))
+        });
+        let mut tracker = ProgressTracker::new(policy());
+        for event in events.iter().filter(|event| event.time <= 3_500 * MS) {
+            tracker.observe(event);
+        }
+        assert_eq!(
+            tracker.is_recovering(Waiter::NextFault, 2_500 * MS, 3_500 * MS),
+            is_stuck
+        );
+        assert_eq!(judge(events, &policy()).validity, validity);
+    }
+}
+
+#[test]
 fn the_violation_names_the_operation_and_the_error_but_no_fault() {
     let verdict = judge(writes_fail_between_faults(0, "read-only"), &policy());
     assert_eq!(

@@ -8,10 +8,11 @@ use tribunal_workloads::{CHOICES, Choice};
 use crate::common::{Run, text_of, tribunal};
 
 /// What `systems/server.py` calls the system of each workload, and how many nodes it has.
-const SYSTEMS: [(&str, &str, u32); 12] = [
+const SYSTEMS: [(&str, &str, u32); 13] = [
     ("register", "store", 1),
     ("{ type: convergence, may_lose_ms: 1000 }", "replicas", 3),
     ("cache", "cache", 1),
+    ("{ type: set, eventual: true }", "jobs", 1),
     ("{ type: counter, eventual: true }", "jobs", 1),
     ("counter", "store", 1),
     ("bank", "store", 1),
@@ -60,7 +61,13 @@ runs:
 #[test]
 #[ignore = "long: runs real nodes for a while"]
 fn each_workload_accepts_right_systems_of_its_kind_and_no_wrong_ones() {
-    for choice in CHOICES {
+    let eventual_counter = Choice {
+        system: "a counter that workers increment",
+        workload: "{ type: counter, eventual: true }",
+        operations: &["increment", "count"],
+        means: "",
+    };
+    for choice in CHOICES.iter().chain([&eventual_counter]) {
         let (code, text) = try_out(choice, "");
         assert_eq!(code, Some(0), "{}: {text}", choice.system);
         let (code, text) = try_out(choice, ", --wrong");

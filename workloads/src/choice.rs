@@ -49,11 +49,11 @@ pub static CHOICES: &[Choice] = &[
         means: "the `custom` operations are `put`, `subscribe` and `receive`; see docs/watches.md",
     },
     Choice {
-        system: "workers whose jobs must take effect exactly once",
-        workload: "{ type: counter, eventual: true }",
-        operations: &["increment", "count"],
-        means: "`increment` enqueues a job that adds a number, which may be negative; `count` reads \
-                the sum. The run waits `catch_up_ms` (default 30 s) for a crashed worker's jobs. That must \
+        system: "a job queue or background workers",
+        workload: "{ type: set, eventual: true }",
+        operations: &["add", "members"],
+        means: "`add` submits the job `value`; `members` lists the jobs of `key` that ran, once for each \
+                execution. `delivery: exactly-once` forbids duplicates. `catch_up_ms` (default 30 s) must \
                 be longer than the lease of a job",
     },
     Choice {

@@ -13,6 +13,7 @@ mod convergence;
 mod custom;
 mod documented;
 mod generators;
+mod jobs;
 mod lock;
 mod overtime;
 mod plain_lock;

@@ -37,6 +37,8 @@ pub static ALL: &[&dyn Checker] = &[
     &collections::total_queue::TotalQueueChecker,
     &collections::at_least_once::AtLeastOnceChecker,
     &collections::exactly_once::ExactlyOnceChecker,
+    &collections::jobs::JobsChecker,
+    &collections::jobs_once::JobsOnceChecker,
     &collections::unique_ids::UniqueIdsChecker,
     &collections::counter::CounterChecker,
     &collections::cache::CacheChecker,

@@ -1,10 +1,12 @@
-//! Checkers for sets, queues, counters, logs, caches and ID generators.
+//! Checkers for sets, queues, jobs, counters, logs, caches and ID generators.
 
 pub mod at_least_once;
 pub mod cache;
 pub mod counter;
 mod disturbances;
 pub mod exactly_once;
+pub mod jobs;
+pub mod jobs_once;
 pub mod log;
 mod queue_evidence;
 pub mod set;

@@ -17,7 +17,7 @@
 //! | `periods` | quiet periods, and stalls of the machine |
 //! | `attempt`, `streak`, `operations` | one call; a series of calls; one kind of operation at all nodes |
 //! | `parts` | single keys and clients |
-//! | `background` | eventual counters, queues, logs and feeds |
+//! | `background` | eventual counters, jobs, queues, logs and feeds |
 //! | `replica_progress` | a checker of its own: replicas catch up |
 //! | `policy`, `outage` | what is demanded, and what was found |
 

@@ -144,10 +144,10 @@ def perform(f, key, value, client):
 
 # Jobs that are accepted now and done later, once each: what they do is done together with noting it.
 def accept(f, key, value, client):
-    if f == "count":
-        return objects.get(key) or 0
+    if f in ("count", "members"):
+        return step(f, objects.get(key), value, client)[0]
     with lock:
-        keep(**{f"job {time.time_ns()}": [key, value]})
+        keep(**{f"job {time.time_ns()}": [f, key, value]})
 
 
 def work():
@@ -155,9 +155,13 @@ def work():
         time.sleep(0.01)
         for job in [name for name, content in list(objects.items()) if name.startswith("job ") and content]:
             with lock:
-                key, value = objects[job]
+                f, key, value = objects[job]
                 is_noted = not wrong or random.random() > 0.05
-                keep(**{key: (objects.get(key) or 0) + value}, **({job: None} if is_noted else {}))
+                # The wrong worker loses some elements, and repeats some increments.
+                if f == "add" and not is_noted:
+                    keep(**{job: None})
+                    continue
+                keep(**{key: step(f, objects.get(key), value, None)[1]}, **({job: None} if is_noted else {}))
 
 
 # Replicas that answer at once and tell each other later: the newest write of a key wins. A node that is

@@ -37,7 +37,7 @@ impl TypedWorkload for CounterWorkload {
     }
 
     fn catch_up_time(options: &Options, _: Nanos) -> Option<Nanos> {
-        Some(options.catch_up_nanos()).filter(|_| !options.may_lose_updates())
+        options.standstill_limit()
     }
 
     fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {

@@ -1,8 +1,8 @@
 //! Sets, counters, logs, caches and identifiers.
 
 pub mod cache;
+mod catch_up;
 pub mod counter;
-mod counter_sums;
 pub mod log;
 pub(crate) mod objects;
 pub(crate) mod queue;

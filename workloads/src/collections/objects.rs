@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, Nanos, Operation, OperationKind, Scalar};
 
-use super::counter_sums::{CounterSums, RereadLagging, UntilSummedUp, WithSums};
+use super::catch_up::{RereadLagging, UntilCaughtUp, UpdateLedger, WithLedger};
 use crate::generator::{
     Any, EachThread, FromFn, Generator, Reserve, Seed, Sequence, Stagger, StartDelay, TimeLimit,
 };
@@ -36,10 +36,19 @@ pub(crate) enum ObjectLoadKind {
     Set {
         removes: bool,
     },
+    /// A set whose elements may appear late.
+    Jobs,
     /// A counter. If `falls` is true, clients also decrement some of the counters.
     Counter {
         falls: bool,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum JobDelivery {
+    AtLeastOnce,
+    ExactlyOnce,
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,11 +64,13 @@ pub(crate) struct Options {
     skew: KeySkew,
     /// Whether counters are also decremented. By default, every second counter is decremented.
     falls: Option<bool>,
-    /// Whether counters are only eventually consistent, so that updates may become visible late.
+    /// Whether updates may become visible late.
     eventual: bool,
-    /// How long the final reads of eventually consistent counters wait for all updates to become
+    /// How long the final reads of eventual objects wait for all updates to become
     /// visible, in milliseconds.
     catch_up_ms: u64,
+    /// How often a job of an eventual set may run.
+    delivery: Option<JobDelivery>,
     /// A fault may lose updates that were acknowledged at most this many milliseconds before it.
     may_lose_ms: Option<u64>,
     /// Whether reads at one node must be monotonic, never returning older state than before.
@@ -77,6 +88,7 @@ impl Default for Options {
             falls: None,
             eventual: false,
             catch_up_ms: 30_000,
+            delivery: None,
             may_lose_ms: None,
             monotone: None,
         }
@@ -85,14 +97,7 @@ impl Default for Options {
 
 impl WorkloadOptions for Options {
     fn check(&self, _: &WorkloadContext) -> Result<(), OptionError> {
-        check_in_range("operations_per_key", self.operations_per_key, 1..=100_000)?;
-        if self.settle_ms > 60_000 {
-            return Err(OptionError::new("settle_ms", "must be at most 60000"));
-        }
-        if self.catch_up_ms > 600_000 {
-            return Err(OptionError::new("catch_up_ms", "must be at most 600000"));
-        }
-        check_in_range("objects", self.objects.unwrap_or(1), 1..=OBJECTS_MAX)
+        self.check_values(false)
     }
 
     /// Passes `settle_ms`, `may_lose_ms` and `monotone` on to the checkers.
@@ -104,12 +109,38 @@ impl WorkloadOptions for Options {
 }
 
 impl Options {
+    pub(super) fn check_values(&self, has_jobs: bool) -> Result<(), OptionError> {
+        if self.delivery.is_some() && !has_jobs {
+            return Err(OptionError::new(
+                "delivery",
+                "needs the workload `set` with `eventual: true`",
+            ));
+        }
+        check_in_range("operations_per_key", self.operations_per_key, 1..=100_000)?;
+        if self.settle_ms > 60_000 {
+            return Err(OptionError::new("settle_ms", "must be at most 60000"));
+        }
+        if self.catch_up_ms > 600_000 {
+            return Err(OptionError::new("catch_up_ms", "must be at most 600000"));
+        }
+        check_in_range("objects", self.objects.unwrap_or(1), 1..=OBJECTS_MAX)
+    }
+
+    pub(super) const fn is_exactly_once(&self) -> bool {
+        matches!(self.delivery, Some(JobDelivery::ExactlyOnce))
+    }
+
+    pub(super) const fn settle_nanos(&self) -> Nanos {
+        self.settle_ms.saturating_mul(1_000_000)
+    }
+
     pub(crate) const fn is_eventual(&self) -> bool {
         self.eventual
     }
 
-    pub(crate) const fn may_lose_updates(&self) -> bool {
-        self.may_lose_ms.is_some()
+    /// How long background work may stand still. There is no limit if updates may be lost.
+    pub(super) fn standstill_limit(&self) -> Option<Nanos> {
+        self.may_lose_ms.is_none().then_some(self.catch_up_nanos())
     }
 
     /// How long the final reads may wait for late updates.
@@ -160,10 +191,14 @@ impl ObjectLoad {
         let reads = objects
             .clone()
             .into_read_generator(seed.named("reads"), turns_of(share));
-        let sums = CounterSums::default();
-        let reads: Box<dyn Generator> = match options.catch_up_nanos() {
-            0 => Box::new(reads),
-            _ => Box::new(RereadLagging::new(reads, sums.clone())),
+        let has_jobs = objects.families.contains(&ObjectLoadKind::Jobs);
+        let ledger = UpdateLedger::new(has_jobs);
+        let updates = WithLedger::new(updates, ledger.clone());
+        let reads = WithLedger::new(reads, ledger.clone());
+        let reads: Box<dyn Generator> = if options.catch_up_nanos() > 0 || has_jobs {
+            Box::new(RereadLagging::new(reads, ledger.clone()))
+        } else {
+            Box::new(reads)
         };
         let main = Reserve::new(
             seed.named("reserve"),
@@ -172,12 +207,7 @@ impl ObjectLoad {
         );
         let main = Stagger::new(seed.named("rate"), context.rate, main);
         let main = context.limit_main_phase(main);
-        let main = WithSums {
-            child: main,
-            sums: sums.clone(),
-        };
-        let settle = options.settle_ms.saturating_mul(1_000_000);
-        let finale = objects.into_final_reads(context, settle, (options.catch_up_nanos(), &sums));
+        let finale = objects.into_final_reads(context, options, &ledger);
         WorkloadGenerators {
             main: Box::new(main),
             finale: Box::new(Stagger::new(seed.named("finale"), context.rate, finale)),
@@ -196,7 +226,7 @@ impl ObjectLoad {
     fn object_key(&self, object: u64) -> Scalar {
         let letter = match self.object_kind(object) {
             ObjectLoadKind::Register => 'r',
-            ObjectLoadKind::Set { .. } => 's',
+            ObjectLoadKind::Set { .. } | ObjectLoadKind::Jobs => 's',
             ObjectLoadKind::Counter { .. } => 'c',
         };
         self.names.name(format_args!("{letter}{object}"))
@@ -231,7 +261,7 @@ impl ObjectLoad {
         let key = self.object_key(object);
         match self.object_kind(object) {
             ObjectLoadKind::Register => Operation::Read { key },
-            ObjectLoadKind::Set { .. } => Operation::Members { key },
+            ObjectLoadKind::Set { .. } | ObjectLoadKind::Jobs => Operation::Members { key },
             ObjectLoadKind::Counter { .. } => Operation::Count { key },
         }
     }
@@ -276,7 +306,7 @@ impl ObjectLoad {
                 let value = unique_value(self.find_recent_addition(object, turn, total_turns));
                 Operation::Remove { key, value }
             }
-            ObjectLoadKind::Set { .. } => Operation::Add { key, value },
+            ObjectLoadKind::Set { .. } | ObjectLoadKind::Jobs => Operation::Add { key, value },
             ObjectLoadKind::Counter { falls } => {
                 let by = (turn % 5) as i64 + 1;
                 let by = if falls && !adds { -by } else { by };
@@ -298,15 +328,21 @@ impl ObjectLoad {
         added.nth(skipped).unwrap_or(turn)
     }
 
-    /// Builds the final reads. After the `settle` pause, every object is read at every node until
-    /// the read succeeds. If `catch_up` is positive, each counter is then reread until it shows all
-    /// acknowledged increments.
+    /// Builds the final reads. After the pause `settle_ms`, every object is read at every node until
+    /// the read succeeds. Each eventual object is then reread until it shows all acknowledged updates.
     fn into_final_reads(
         self,
         context: &LoadContext<'_>,
-        settle: Nanos,
-        (catch_up, sums): (Nanos, &CounterSums),
+        options: &Options,
+        ledger: &UpdateLedger,
     ) -> impl Generator + use<> {
+        let (settle, catch_up) = (options.settle_nanos(), options.catch_up_nanos());
+        // A lease may expire, and its job run again, long after every job has run once.
+        let wait_min = if options.is_exactly_once() {
+            catch_up
+        } else {
+            0
+        };
         let (clients, nodes) = (context.clients, context.nodes.max(1));
         let reads = EachThread::new(clients, |thread| {
             // The threads that are bound to one node divide the objects among themselves.
@@ -319,15 +355,17 @@ impl ObjectLoad {
                 .clone()
                 .map(|object| retry_until_ok(self.read_operation(object)));
             let is_late = |object: &u64| {
-                let is_counter =
-                    matches!(self.object_kind(*object), ObjectLoadKind::Counter { .. });
-                is_counter && catch_up > 0
+                let can_lag = matches!(
+                    self.object_kind(*object),
+                    ObjectLoadKind::Counter { .. } | ObjectLoadKind::Jobs
+                );
+                can_lag && catch_up > 0
             };
             let late = own_objects.filter(is_late).map(|object| {
                 let read = FromFn::repeat(self.read_operation(object));
-                Box::new(UntilSummedUp::new(read, sums.clone())) as _
+                Box::new(UntilCaughtUp::new(read, ledger.clone(), wait_min)) as _
             });
-            // Interleave the repeated reads of all counters, so that a counter that never catches
+            // Interleave the repeated reads of all objects, so that an object that never catches
             // up does not block the reads of the others.
             let late = Any::new(self.seed.named("late"), late.collect());
             Box::new(Sequence::new(reads.chain([Box::new(late) as _]).collect()))

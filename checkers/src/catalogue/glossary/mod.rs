@@ -6,7 +6,7 @@
 //! | module | anomalies of |
 //! |---|---|
 //! | `values` | registers, sessions and causal order |
-//! | `objects` | queues, sets, lists, counters, identifiers, caches |
+//! | `objects` | queues, jobs, sets, lists, counters, identifiers, caches |
 //! | `feeds` | watches and change feeds |
 //! | `transactions` | isolation levels |
 //! | `exclusion` | locks, leases, fencing tokens, semaphores |

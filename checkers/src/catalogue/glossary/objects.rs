@@ -1,4 +1,4 @@
-//! Anomalies of queues, sets, lists, counters, identifiers, tables and caches.
+//! Anomalies of queues, jobs, sets, lists, counters, identifiers, tables and caches.
 
 use super::{AnomalyEntry, example, left_before};
 
@@ -234,5 +234,39 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         what: "A cache evicted an entry that had been used more recently than one that it kept.",
         cause: "Reads that do not update an entry's last-used time; eviction in the order of insertion.",
         example: example!("cache", "not-least-recently-used-was-given-up"),
+    },
+    AnomalyEntry {
+        name: "lost-job",
+        what: "A job was accepted and never ran, although jobs that were submitted later did.",
+        cause: "A worker that removes or acknowledges a job before it has run; a broker that does \
+                not persist jobs. It is no bug if the job's lease outlasts the wait: raise `catch_up_ms`.",
+        example: example!("jobs", "lost-job"),
+    },
+    AnomalyEntry {
+        name: "stalled-jobs",
+        what: "A job was accepted, and neither it nor any later job ran.",
+        cause: "A worker that hangs, has exited or does not reconnect; a lock that a crashed worker \
+                still holds; the loss of the newest jobs.",
+        example: example!("jobs", "stalled-jobs"),
+    },
+    AnomalyEntry {
+        name: "vanished-job",
+        what: "A read showed that a job had run, but a final read does not list it.",
+        cause: "A result that is not durable or has expired; a replica that never catches up.",
+        example: example!("jobs", "vanished-job"),
+    },
+    AnomalyEntry {
+        name: "unexpected-job",
+        what: "A job ran, although its submission had failed or never happened.",
+        cause: "A job that is enqueued before its transaction commits; an adapter that reports a \
+                timeout as `fail`; jobs left by an earlier run.",
+        example: example!("jobs", "unexpected-job"),
+    },
+    AnomalyEntry {
+        name: "duplicate-job",
+        what: "A job that was submitted once ran more than once.",
+        cause: "A redelivery after a crash or an expired lease, if the job's effect and its \
+                acknowledgement are not atomic; a client library that retries a submission.",
+        example: example!("jobs-once", "duplicate-job"),
     },
 ];

@@ -22,6 +22,7 @@ mod cycles;
 mod differ;
 mod facts;
 mod index;
+mod jobs;
 mod locks;
 mod logs;
 mod objects;
@@ -292,6 +293,9 @@ impl<'a> AnomalyClaim<'a> {
                 are_final,
                 "a read was invoked before the replicas had settled",
             )?;
+        }
+        if jobs::ANOMALIES.contains(&self.name()) {
+            jobs::check_missing_job(self)?;
         }
         let mut check = check;
         check.check_proof(proof)

@@ -1,5 +1,5 @@
 //! Follows the work that a system does after it has answered: applying the increments of an eventual
-//! counter, and delivering the elements of a queue, a log or a feed.
+//! counter, running jobs, and delivering the elements of a queue, a log or a feed.
 //!
 //! A standstill is reported here only if the work was done in the end, for example after the next
 //! fault. Work that is never done is a loss, which the workload's own checker reports.
@@ -26,6 +26,7 @@ const ACCEPTED_MIN: u64 = 10;
 enum Output {
     Counter(Scalar, NodeId),
     Queue(Scalar),
+    Jobs,
     Log,
     Feed,
 }
@@ -38,6 +39,15 @@ struct Counter {
     first_used: Nanos,
     /// The last value that each node returned, and when.
     reads: BTreeMap<NodeId, (i64, Nanos)>,
+}
+
+/// The jobs under one key.
+#[derive(Debug, Default)]
+struct JobSet {
+    /// Whether each job that was accepted or seen has run.
+    has_run: BTreeMap<Scalar, bool>,
+    /// The invocation of the last read, or else of the first submission.
+    last_known: Option<Nanos>,
 }
 
 /// Work that was accepted, while no work was done.
@@ -53,6 +63,7 @@ struct Backlog {
 pub(super) struct BackgroundWork {
     limit: Nanos,
     counters: BTreeMap<Scalar, Counter>,
+    jobs: BTreeMap<Scalar, JobSet>,
     /// The backlogs of the current quiet period.
     backlogs: BTreeMap<Output, Backlog>,
     /// Standstills of earlier periods whose work is still undone.
@@ -99,13 +110,22 @@ impl BackgroundWork {
             return None;
         };
         if period.is_some()
-            && ["increment", "enqueue", "send", "put"].contains(&kind_name(operation))
+            && ["increment", "add", "enqueue", "send", "put"].contains(&kind_name(operation))
         {
             (self.accepted, self.last_accepted) = (self.accepted + 1, span.1);
         }
         let (output, is_delivery) = match (operation, answer) {
             (Operation::Count { key }, Answer::Value(Some(Scalar::Int(value)))) => {
                 return self.observe_count(key, node, *value, span, period);
+            }
+            (Operation::Members { key }, Answer::Values(listed)) => {
+                return self.observe_jobs(key, listed, span, period);
+            }
+            (Operation::Add { key, value }, _) => {
+                let set = self.jobs.entry(key.clone()).or_default();
+                set.last_known.get_or_insert(span.0);
+                set.has_run.entry(value.clone()).or_insert(false);
+                (Output::Jobs, None)
             }
             (Operation::Enqueue { key, .. }, _) => (Output::Queue(key.clone()), None),
             (Operation::Dequeue { key }, Answer::Value(element)) => {
@@ -128,6 +148,17 @@ impl BackgroundWork {
             },
             _ => return None,
         };
+        self.observe_output(output, is_delivery, span, period)
+    }
+
+    /// Records a submission if `is_delivery` is `None`, and otherwise a read.
+    fn observe_output(
+        &mut self,
+        output: Output,
+        is_delivery: Option<bool>,
+        span: (Nanos, Nanos),
+        period: Option<&QuietPeriod>,
+    ) -> Option<Outage> {
         match is_delivery {
             Some(true) => {
                 self.delivering.extend(period.map(|_| output.clone()));
@@ -142,6 +173,35 @@ impl BackgroundWork {
             None => {}
         }
         None
+    }
+
+    /// All keys share one output: a worker that is busy with the jobs of another key has not stopped.
+    fn observe_jobs(
+        &mut self,
+        key: &Scalar,
+        listed: &[Scalar],
+        span: (Nanos, Nanos),
+        period: Option<&QuietPeriod>,
+    ) -> Option<Outage> {
+        let set = self.jobs.get_mut(key)?;
+        let previous_time = set.last_known.replace(span.0);
+        let mut has_new_job = false;
+        for job in listed {
+            has_new_job |= set.has_run.insert(job.clone(), true) != Some(true);
+        }
+        if has_new_job {
+            // The job may have run before the fault, unless a read has missed it since.
+            let is_recent = period.is_some_and(|period| previous_time >= Some(period.start));
+            self.record_work(is_recent.then_some(span.1));
+            return self.end_backlog(&Output::Jobs, period);
+        }
+        if set.has_run.values().all(|has_run| *has_run) {
+            return None;
+        }
+        if period.is_some() {
+            self.waiting_since.get_or_insert(span.1);
+        }
+        self.observe_output(Output::Jobs, Some(false), span, period)
     }
 
     fn add_increment(&mut self, key: &Scalar, by: i64, outcome: &Outcome, invoked: Nanos) {
@@ -250,6 +310,7 @@ impl BackgroundWork {
                 format!("counter {key} at {node} lacked acknowledged increments and did not change")
             }
             Output::Queue(key) => format!("queue {key} accepted elements but delivered none"),
+            Output::Jobs => "jobs were accepted but none ran".to_owned(),
             Output::Log => "the logs accepted messages but delivered none".to_owned(),
             // The checker `watch` judges each subscriber.
             Output::Feed => return None,
