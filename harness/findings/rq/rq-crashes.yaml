@@ -13,7 +13,7 @@ runs:
           redis:
             command: [redis-server, --bind, "{{node.host}}", --port, "{{node.port}}", --save, "", --protected-mode, "no"]
           worker:
-            command: [python3, "{{suite.dir}}/worker.py", "{{redis.addr}}"]
+            command: [python3, "{{suite.dir}}/worker.py", "redis://{{redis.addr}}"]
             ready: { log: Listening on }
             needs: [redis]
         client: { group: redis, adapter: [python3, "{{suite.dir}}/jobs.py"], operations: [enqueue, dequeue] }
