@@ -1,94 +1,63 @@
-// An adapter: talks to the server of docs/tutorial. Reads and writes one JSON object per line.
+// An adapter: talks to the server of docs/tutorial.
+// Run it together with the helper: go run client.go tribunal.go
+
+//go:build ignore
+
 package main
 
 import (
-	"bufio"
-	"encoding/json"
-	"fmt"
+	"errors"
 	"io"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 )
 
-type request struct {
-	ID        uint64          `json:"id"`
-	Type      string          `json:"type"`
-	Addr      string          `json:"addr"`
-	TimeoutMS int64           `json:"timeout_ms"`
-	F         string          `json:"f"`
-	Key       string          `json:"key"`
-	Value     json.RawMessage `json:"value"`
+var methods = map[string]string{"read": "GET", "write": "PUT", "cas": "POST"}
+
+type client struct {
+	*http.Client
+	addr string
 }
 
-type answer map[string]interface{}
+func (c client) Close() { c.CloseIdleConnections() }
 
-var methods = map[string]string{"read": "GET", "write": "PUT", "cas": "POST"}
-var client *http.Client
-var addr string
+func connect(node AdapterNode) (client, error) {
+	timeout := time.Duration(node.TimeoutMS) * time.Millisecond
+	return client{&http.Client{Transport: &http.Transport{}, Timeout: timeout}, node.Addr}, nil
+}
 
-func perform(r request) answer {
-	switch r.Type {
-	case "open":
-		addr = r.Addr
-		client = &http.Client{
-			Transport: &http.Transport{},
-			Timeout:   time.Duration(r.TimeoutMS) * time.Millisecond,
-		}
-		return answer{"type": "ok"}
-	case "close":
-		client.CloseIdleConnections()
-		return answer{"type": "ok"}
-	}
-	method, known := methods[r.F]
+// invoke returns the result. After any error but AdapterFailed, the outcome is unknown.
+func invoke(c client, op AdapterOperation) (any, error) {
+	method, known := methods[op.Name]
 	if !known {
-		return answer{"type": "fail", "error": "not-supported"}
+		return nil, AdapterFailed("not-supported")
 	}
-	body := strings.Trim(strings.ReplaceAll(string(r.Value), ",", " "), "[]")
-	call, err := http.NewRequest(method, "http://"+addr+"/"+r.Key, strings.NewReader(body))
+	body := strings.Trim(strings.ReplaceAll(string(op.Value), ",", " "), "[]")
+	call, err := http.NewRequest(method, "http://"+c.addr+"/"+op.Key, strings.NewReader(body))
 	if err != nil {
-		return answer{"type": "fail", "error": err.Error()} // Nothing was sent.
+		return nil, AdapterFailed(err.Error()) // Nothing was sent.
 	}
 	// Go may resend some methods by itself. Then an operation would happen twice.
 	call.GetBody = nil
-	reply, err := client.Do(call)
+	reply, err := c.Do(call)
 	if err != nil {
-		return answer{"type": "info", "error": err.Error()} // The request may have arrived.
+		return nil, err
 	}
 	defer reply.Body.Close()
 	text, err := io.ReadAll(reply.Body)
 	switch {
 	case err != nil:
-		return answer{"type": "info", "error": err.Error()}
-	case r.F == "read" && reply.StatusCode == 200:
-		value, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
-		if err != nil {
-			return answer{"type": "info", "error": err.Error()} // Not a valid value.
-		}
-		return answer{"type": "ok", "value": value}
-	case r.F == "read" && reply.StatusCode == 404:
-		return answer{"type": "ok", "value": nil}
-	case reply.StatusCode == 200:
-		return answer{"type": "ok"}
+		return nil, err
+	case op.Name == "read" && reply.StatusCode == 200:
+		return strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+	case op.Name == "read" && reply.StatusCode == 404, reply.StatusCode == 200:
+		return nil, nil
 	case reply.StatusCode == 409:
-		return answer{"type": "fail", "error": "precondition-failed"}
+		return nil, AdapterFailed("precondition-failed")
 	}
-	return answer{"type": "info", "error": reply.Status}
+	return nil, errors.New(reply.Status)
 }
 
-func main() {
-	lines := bufio.NewScanner(os.Stdin)
-	for lines.Scan() {
-		var r request
-		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		a := perform(r)
-		a["id"] = r.ID
-		line, _ := json.Marshal(a)
-		fmt.Println(string(line))
-	}
-}
+func main() { ServeAdapter(invoke, connect) }

@@ -1,57 +1,42 @@
 #!/usr/bin/env node
-// An adapter: talks to the server of docs/tutorial. Reads and writes one JSON object per line.
+// An adapter: talks to the server of docs/tutorial.
 
 const METHODS = { read: "GET", write: "PUT", cas: "POST" };
-let http = null, server = null, agent = null;
-
-function perform(request, answer) {
-  if (request.type === "open") {
-    server = request;
-    agent = new http.Agent({ keepAlive: true, maxSockets: 1 });
-    return answer({ type: "ok" });
-  }
-  if (request.type === "close") {
-    agent.destroy();
-    return answer({ type: "ok" });
-  }
-  const { f, key, value } = request;
-  if (!METHODS[f]) return answer({ type: "fail", error: "not-supported" });
-  const body = f === "cas" ? value.join(" ") : f === "write" ? String(value) : "";
-  // After this line, the request may have arrived: the outcome of any error is unknown.
-  const lost = (error) => answer({ type: "info", error: String(error) });
-  const call = http.request({
-    host: server.host, port: server.port, agent, path: "/" + key, method: METHODS[f],
-    headers: { "Content-Length": Buffer.byteLength(body) },
-  }, (reply) => {
-    let text = "";
-    reply.on("data", (chunk) => { text += chunk; });
-    reply.on("error", lost);
-    reply.on("end", () => {
-      const status = reply.statusCode;
-      // Number("") is 0, and JSON writes NaN as null: both would be wrong answers.
-      const value = /^-?\d+\s*$/.test(text) ? Number(text) : NaN;
-      if (status === 200 && f !== "read") answer({ type: "ok" });
-      else if (status === 200 && Number.isSafeInteger(value)) answer({ type: "ok", value });
-      else if (status === 200) answer({ type: "info", error: { code: "bad-answer", text: text.slice(0, 200) } });
-      else if (status === 404 && f === "read") answer({ type: "ok", value: null });
-      else answer({ type: status === 409 ? "fail" : "info", error: "status " + status });
-    });
-  });
-  call.setTimeout(server.timeout_ms, () => call.destroy(new Error("timeout")));
-  call.on("error", lost);
-  call.end(body);
-}
 
 async function main() {
   // Unlike `require`, this also works where package.json says "type": "module".
-  http = (await import("http")).default;
-  const readline = await import("readline");
-  for await (const line of readline.createInterface({ input: process.stdin })) {
-    const request = JSON.parse(line);
-    // A promise settles once: only the first answer counts.
-    const answer = await new Promise((resolve) => perform(request, resolve));
-    console.log(JSON.stringify({ id: request.id, ...answer }));
+  const { Failed, serveAdapter } = await import("./tribunal.mjs");
+  const http = await import("node:http");
+
+  function connect({ host, port, timeout_ms }) {
+    const agent = new http.Agent({ keepAlive: true, maxSockets: 1 });
+    const send = (method, path, body) => new Promise((resolve, reject) => {
+      const headers = { "Content-Length": Buffer.byteLength(body) };
+      const call = http.request({ host, port, agent, method, path, headers }, resolve);
+      call.setTimeout(timeout_ms, () => call.destroy(new Error("timeout")));
+      call.on("error", reject).end(body);
+    });
+    return { send, close: () => agent.destroy() };
   }
-  process.exit(0);
+
+  // Returns the result. After any exception but `Failed`, the outcome is unknown.
+  async function invoke(client, { name, key, value }) {
+    if (!METHODS[name]) throw new Failed("not-supported");
+    const body = name === "cas" ? value.join(" ") : name === "write" ? String(value) : "";
+    const reply = await client.send(METHODS[name], "/" + key, body);
+    let text = "";
+    for await (const chunk of reply) text += chunk;
+    const status = reply.statusCode;
+    if (status === 404 && name === "read") return null;
+    // The value did not match, so the request certainly had no effect.
+    if (status === 409) throw new Failed("status 409");
+    if (status !== 200) throw new Error("status " + status);
+    if (name !== "read") return null;
+    // Number("") is 0, which would be a wrong answer.
+    if (/^-?\d+\s*$/.test(text)) return Number(text);
+    throw Object.assign(new Error(text.slice(0, 200)), { code: "bad-answer" });
+  }
+
+  await serveAdapter(invoke, connect);
 }
 main();

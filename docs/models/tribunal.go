@@ -1,5 +1,5 @@
-// Connects a model or rules to Tribunal, which asks questions in JSON lines (docs/models.md).
-// Run it together with the model: go run model.go tribunal.go
+// Connects a model or rules (docs/models.md), or an adapter (docs/adapters/README.md), to Tribunal.
+// Run it together with your file: go run model.go tribunal.go
 
 //go:build ignore
 
@@ -8,10 +8,12 @@ package main
 import (
 	"bufio"
 	"encoding/json"
+	adapterErrors "errors"
 	"fmt"
 	"os"
 	"reflect"
 	"runtime/debug"
+	adapterSyscall "syscall"
 )
 
 // Any matches any value in an expected result, such as a timestamp.
@@ -126,11 +128,11 @@ func serve(rules []Rule, model func(question) any) {
 		if err != nil {
 			return
 		}
-		fmt.Fprintf(output, "%s\n", answer(line, rules, model))
+		fmt.Fprintf(output, "%s\n", answerModelQuestion(line, rules, model))
 	}
 }
 
-func answer(line []byte, rules []Rule, model func(question) any) (text json.RawMessage) {
+func answerModelQuestion(line []byte, rules []Rule, model func(question) any) (text json.RawMessage) {
 	defer func() {
 		switch failure := recover().(type) {
 		case nil:
@@ -184,5 +186,142 @@ func checkExported(t reflect.Type, seen map[reflect.Type]bool) {
 			}
 			checkExported(field.Type, seen)
 		}
+	}
+}
+
+// This file shares its package with your code, so all names for adapters, even those of imports,
+// contain "adapter".
+
+// AdapterNode is what an adapter connects to. A script of `embedded` gets only Node and DataDir.
+type AdapterNode struct {
+	Node, Addr, Host string
+	Port             int
+	Process          uint64
+	TimeoutMS        int64  `json:"timeout_ms"`
+	DataDir          string `json:"data_dir"`
+}
+
+// AdapterOperation is the operation that an adapter must perform.
+type AdapterOperation struct {
+	Name    string
+	Key     string // an integer key is in decimal
+	Value   json.RawMessage
+	Process uint64 // the number of the client
+}
+
+// Args decodes Value, which holds the arguments, into the value that target points to.
+func (op AdapterOperation) Args(target any) { decode(op.Value, target) }
+
+type adapterAnswer map[string]any
+
+func (a adapterAnswer) Error() string { return fmt.Sprint(map[string]any(a)) }
+
+// AdapterFailed says that the operation certainly had no effect, and never will.
+func AdapterFailed(code string) error { return &adapterAnswer{"type": "fail", "error": code} }
+
+// AdapterRefused says that the application declined the operation, with this answer.
+func AdapterRefused(value any) error { return &adapterAnswer{"type": "refused", "value": value} }
+
+type adapterRequest struct {
+	AdapterNode
+	ID         uint64
+	Type, F    string
+	Key, Value json.RawMessage
+}
+
+func (r adapterRequest) operation() AdapterOperation {
+	op := AdapterOperation{Name: r.F, Value: r.Value, Process: r.Process}
+	if json.Unmarshal(r.Key, &op.Key) != nil {
+		op.Key = string(r.Key)
+	}
+	if r.F == "custom" {
+		op.Value = nil
+		decode(r.Value, &op)
+	}
+	return op
+}
+
+// ServeAdapter performs Tribunal's operations until it has no more.
+//
+// connect returns a client, whose Close is called if it has one. If connect is nil, the client is the
+// AdapterNode. invoke returns the result. After a panic, or any error but AdapterFailed and
+// AdapterRefused, the outcome is unknown.
+func ServeAdapter[Client any](invoke func(Client, AdapterOperation) (any, error), connect func(AdapterNode) (Client, error)) {
+	if connect == nil {
+		connect = func(node AdapterNode) (Client, error) { return any(node).(Client), nil }
+	}
+	var client *Client
+	serveAdapterRequests(func(request adapterRequest) (any, error) {
+		if request.Type == "invoke" {
+			if client == nil {
+				return nil, adapterErrors.New("not connected")
+			}
+			return invoke(*client, request.operation())
+		}
+		if previous := client; previous != nil {
+			client = nil
+			switch closer := any(*previous).(type) {
+			case interface{ Close() }:
+				closer.Close()
+			case interface{ Close() error }:
+				if err := closer.Close(); err != nil {
+					return nil, err
+				}
+			}
+		}
+		if request.Type == "open" {
+			opened, err := connect(request.AdapterNode)
+			if err != nil {
+				return nil, err
+			}
+			client = &opened
+		}
+		return nil, nil
+	})
+}
+
+func serveAdapterRequests(perform func(adapterRequest) (any, error)) {
+	// The answers move to a private descriptor, out of reach of loggers, C libraries and child processes.
+	descriptor, err := adapterSyscall.Dup(1)
+	if err != nil || adapterSyscall.Dup3(2, 1, 0) != nil {
+		panic("cannot redirect standard output")
+	}
+	adapterSyscall.CloseOnExec(descriptor)
+	input, output := bufio.NewReader(os.Stdin), os.NewFile(uintptr(descriptor), "answers")
+	hasPanicked := false
+	attempt := func(request adapterRequest) (value any, err error) {
+		defer func() {
+			if failure := recover(); failure != nil {
+				err = fmt.Errorf("panic: %v", failure)
+				if !hasPanicked {
+					fmt.Fprintf(os.Stderr, "%v\n%s", err, debug.Stack())
+				}
+				hasPanicked = true
+			}
+		}()
+		err = adapterErrors.New("panic: nil") // before Go 1.21, recover does not show panic(nil)
+		return perform(request)
+	}
+	var request adapterRequest
+	for {
+		line, err := input.ReadBytes('\n')
+		if err != nil {
+			return
+		}
+		// An operation that names no process has that of `open`.
+		request = adapterRequest{AdapterNode: AdapterNode{Process: request.Process}}
+		decode(line, &request)
+		value, err := attempt(request)
+		response := &adapterAnswer{"type": "ok", "value": value}
+		if err != nil && !adapterErrors.As(err, &response) {
+			response = &adapterAnswer{"type": "info", "error": err.Error()}
+		}
+		(*response)["id"] = request.ID
+		text, err := json.Marshal(response)
+		if err != nil {
+			reason := map[string]any{"code": "bad-answer", "text": "the result is not JSON: " + err.Error()}
+			text = encode(adapterAnswer{"id": request.ID, "type": "info", "error": reason})
+		}
+		fmt.Fprintf(output, "%s\n", text)
 	}
 }

@@ -1,4 +1,4 @@
-// Connects a model or rules to Tribunal, which asks questions in JSON lines (docs/models.md).
+// Connects a model or rules (docs/models.md), or an adapter (docs/adapters/README.md), to Tribunal.
 // The types are in JSDoc, so TypeScript can import this file with `allowJs`.
 import { Console } from "node:console";
 import process from "node:process";
@@ -161,4 +161,96 @@ export function serve(program) {
     }
     process.stdout.write(`${text}\n`);
   });
+}
+
+/** `throw new Failed(code)` in an adapter: the operation certainly had no effect, and never will. */
+export class Failed extends Error {}
+
+/** `throw new Refused(value)` in an adapter: the application declined the operation, with this answer. */
+export class Refused extends Error {
+  /** @param {unknown} [value] */
+  constructor(value = null) {
+    super("refused");
+    this.value = value;
+  }
+}
+
+/**
+ * What an adapter connects to. A script of `embedded` gets only `node` and `data_dir`.
+ * @typedef {{ node: string, addr: string, host: string, port: number, process: number, timeout_ms: number,
+ *   data_dir: string }} Node
+ */
+
+/**
+ * The operation that an adapter must perform. `args` are the arguments of a custom operation, and `process` is the
+ * number of the client.
+ * @typedef {{ name: string, key: any, value: any, args: any, process: number | undefined }} Invocation
+ */
+
+/**
+ * The answer for an exception. For a likely mistake in the code, adds its place, and prints its stack once.
+ * @param {any} error
+ * @param {Set<string>} shown
+ * @returns {object}
+ */
+function answerError(error, shown) {
+  if (error instanceof Failed) return { type: "fail", error: error.message };
+  if (error instanceof Refused) return { type: "refused", value: error.value };
+  let text = `${String(error)}${error?.cause ? `: ${error.cause}` : ""}`.slice(0, 1000);
+  // `fetch` reports network errors as a TypeError with a cause.
+  if (error instanceof ReferenceError || (error instanceof TypeError && !error.cause)) {
+    const place = error.stack?.match(/^ +at .*?([^/ (]+:\d+):\d+\)?$/m)?.[1] ?? "an unknown place";
+    if (!shown.has(place)) console.error(error.stack);
+    shown.add(place);
+    text += `, at ${place}`;
+  }
+  return { type: "info", error: { code: error?.code === "bad-answer" ? error.code : "unknown", text } };
+}
+
+/**
+ * Performs Tribunal's operations until it has no more, and exits. Both functions may be async.
+ * @template [Client=Node]
+ * @param {(client: Client, op: Invocation) => unknown} invoke Returns the result. After any exception but `Failed` and
+ *   `Refused`, the outcome is unknown.
+ * @param {(node: Node) => Client | Promise<Client>} [connect] Returns a client, whose `close()` or else `end()` is called
+ *   if it has one. The default client is `node`.
+ */
+export async function serveAdapter(invoke, connect) {
+  const write = process.stdout.write.bind(process.stdout);
+  // The console and libraries may already hold the stream. Loggers that bypass it ask for its descriptor.
+  Object.assign(process.stdout, { write: process.stderr.write.bind(process.stderr), fd: 2 });
+  /** @type {{ client: any, process: number } | undefined} */
+  let session;
+  const shown = new Set();
+
+  /** @param {any} request */
+  async function perform(request) {
+    if (request.type === "invoke") {
+      if (!session) throw new Error("not connected");
+      const isCustom = request.f === "custom";
+      const { name, value } = isCustom ? request.value : { name: request.f, value: request.value };
+      const op = { name, key: request.key, value, args: isCustom ? value : {}, process: request.process ?? session.process };
+      return { type: "ok", value: (await invoke(session.client, op)) ?? null };
+    }
+    const client = session?.client;
+    session = undefined;
+    await (client?.close ?? client?.end)?.call(client);
+    if (request.type === "open") session = { client: connect ? await connect(request) : request, process: request.process };
+    return { type: "ok" };
+  }
+
+  for await (const line of createInterface({ input: process.stdin })) {
+    const request = JSON.parse(line);
+    const response = await perform(request).catch((error) => answerError(error, shown));
+    let text;
+    try {
+      // JSON would drop a function, and a read without a value means that the key is absent.
+      if ("value" in response && toJson(response.value) === undefined) throw new TypeError("the result is not JSON");
+      text = toJson({ id: request.id, ...response });
+    } catch (error) {
+      text = JSON.stringify({ id: request.id, type: "info", error: { code: "bad-answer", text: String(error) } });
+    }
+    await new Promise((resolve) => write(`${text}\n`, resolve));
+  }
+  process.exit(0);
 }

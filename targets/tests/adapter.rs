@@ -333,7 +333,11 @@ async fn each_mistake_of_an_adapter_is_found() {
 #[tokio::test]
 async fn one_that_makes_a_value_of_nonsense_is_found() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/adapters/client.py");
-    let sample = std::fs::read_to_string(sample).unwrap();
+    let folder = json!(sample.parent().unwrap());
+    let import = format!("import sys; sys.path.insert(0, {folder})\nfrom tribunal ");
+    let sample = std::fs::read_to_string(sample)
+        .unwrap()
+        .replace("from tribunal ", &import);
     let value = "int(text) if answer.status == 200 else None";
     let mut examined = JoinSet::new();
     for (made, of_what) in [

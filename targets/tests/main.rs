@@ -10,6 +10,7 @@
 )]
 
 mod adapter;
+mod adapter_helpers;
 mod conformance;
 #[cfg(feature = "etcd")]
 mod etcd;

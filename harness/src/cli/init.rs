@@ -190,10 +190,7 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
     if let Some(build) = &node.build {
         say!("  {build}");
     }
-    let adapter = [
-        language.starter().join(" "),
-        format!("{FOLDER}/{}", language.file()),
-    ];
+    let adapter = language.adapter_command(FOLDER);
     say!("  tribunal adapter test -- {}", adapter.join(" "));
     say!("  tribunal run {FOLDER}/suite.yaml");
     if args.model {

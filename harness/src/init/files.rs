@@ -64,8 +64,19 @@ pub(crate) fn files_with_clients(
             executable: false,
         },
     ];
+    generated.extend(helper_file(language));
     generated.extend(ci_files(options));
     generated
+}
+
+pub(super) fn helper_file(language: Language) -> Option<GeneratedFile> {
+    let (name, text) = language.helper()?;
+    Some(GeneratedFile {
+        path: Path::new(FOLDER).join(name),
+        about: "connects your code to Tribunal",
+        text: text.to_owned(),
+        executable: false,
+    })
 }
 
 fn ci_files(options: &InitOptions<'_>) -> Vec<GeneratedFile> {
@@ -120,14 +131,8 @@ profiles:
 ";
 
 fn render_suite(options: &InitOptions<'_>, client_candidates: &[String]) -> String {
-    let language = options.language;
-    let starter = language.starter().iter().map(|word| quote_for_yaml(word));
-    let adapter: Vec<String> = starter
-        .chain([quote_for_yaml(&format!(
-            "{{{{suite.dir}}}}/{}",
-            language.file()
-        ))])
-        .collect();
+    let adapter = options.language.adapter_command("{{suite.dir}}");
+    let adapter: Vec<String> = adapter.iter().map(|word| quote_for_yaml(word)).collect();
     let environment = options.program.python_path.as_ref().map(|path| {
         let path = suite_relative_path(&path.display().to_string());
         format!("\n      env: {{ PYTHONPATH: {} }}", quote_for_yaml(&path))

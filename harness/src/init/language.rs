@@ -47,6 +47,35 @@ impl Language {
         }
     }
 
+    /// The name and the text of the file that adapters and models import.
+    pub(super) const fn helper(self) -> Option<(&'static str, &'static str)> {
+        Some(match self {
+            Self::Python => (
+                "tribunal.py",
+                include_str!("../../templates/models/tribunal.py"),
+            ),
+            Self::Go => (
+                "tribunal.go",
+                include_str!("../../templates/models/tribunal.go"),
+            ),
+            Self::Node => (
+                "tribunal.mjs",
+                include_str!("../../templates/models/tribunal.mjs"),
+            ),
+            Self::Java | Self::Shell => return None,
+        })
+    }
+
+    /// The command that runs the adapter in `folder`.
+    pub(crate) fn adapter_command(self, folder: &str) -> Vec<String> {
+        let mut words: Vec<String> = self.starter().iter().map(ToString::to_string).collect();
+        words.push(format!("{folder}/{}", self.file()));
+        if let (Self::Go, Some((helper, _))) = (self, self.helper()) {
+            words.push(format!("{folder}/{helper}"));
+        }
+        words
+    }
+
     const fn sample_adapter(self) -> &'static str {
         match self {
             Self::Python => include_str!("../../templates/adapters/client.py"),

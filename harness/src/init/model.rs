@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::files::helper_file;
 use super::{FOLDER, GeneratedFile, Language};
 
 pub(crate) struct ModelFiles {
@@ -11,10 +12,9 @@ pub(crate) struct ModelFiles {
     pub(crate) own_code: Vec<PathBuf>,
 }
 
-/// The files of a model in one language, each with its name, and the command that runs them.
+/// The name and the text of a model in one language, and the command that runs it.
 struct ModelSources {
     model: (&'static str, &'static str),
-    helper: (&'static str, &'static str),
     command: &'static str,
 }
 
@@ -25,20 +25,12 @@ const fn sources_for(language: Language) -> ModelSources {
                 "model.go",
                 include_str!("../../templates/models/register.go"),
             ),
-            helper: (
-                "tribunal.go",
-                include_str!("../../templates/models/tribunal.go"),
-            ),
             command: r#"go, run, "{{suite.dir}}/model.go", "{{suite.dir}}/tribunal.go""#,
         },
         Language::Node => ModelSources {
             model: (
                 "model.mjs",
                 include_str!("../../templates/models/register.mjs"),
-            ),
-            helper: (
-                "tribunal.mjs",
-                include_str!("../../templates/models/tribunal.mjs"),
             ),
             command: r#"node, "{{suite.dir}}/model.mjs""#,
         },
@@ -47,10 +39,6 @@ const fn sources_for(language: Language) -> ModelSources {
                 "model.py",
                 include_str!("../../templates/models/register.py"),
             ),
-            helper: (
-                "tribunal.py",
-                include_str!("../../templates/models/tribunal.py"),
-            ),
             command: r#"python3, "{{suite.dir}}/model.py""#,
         },
     }
@@ -58,11 +46,7 @@ const fn sources_for(language: Language) -> ModelSources {
 
 /// Generates the files. The suite starts the nodes in the same way as the one among `others`.
 pub(crate) fn model_files(language: Language, others: &[GeneratedFile]) -> ModelFiles {
-    let ModelSources {
-        model,
-        helper,
-        command,
-    } = sources_for(language);
+    let ModelSources { model, command } = sources_for(language);
     let file = |name: &str, about, text: &str| GeneratedFile {
         path: Path::new(FOLDER).join(name),
         about,
@@ -80,7 +64,10 @@ pub(crate) fn model_files(language: Language, others: &[GeneratedFile]) -> Model
         file(model.0, "the model: what each operation must do", model.1),
     ];
     let own_code = files.iter().map(|file| file.path.clone()).collect();
-    files.push(file(helper.0, "connects the model to Tribunal", helper.1));
+    // Otherwise the model shares the helper of the adapter.
+    if language.helper().is_none() {
+        files.extend(helper_file(Language::Python));
+    }
     ModelFiles { files, own_code }
 }
 
