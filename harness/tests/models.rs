@@ -331,3 +331,26 @@ fn a_dry_run_starts_the_model_and_the_rules() {
         );
     }
 }
+
+#[test]
+fn a_client_may_name_the_custom_operations_of_a_built_in_workload() {
+    let run = Run::new();
+    let suite = run.folder().join("suite.yaml");
+    for (workload, operations, code) in [
+        ("echo", "echo", 0),
+        ("cache", "read, write, delete", 0),
+        (
+            "log",
+            "send, poll, commit-offsets, list-committed-offsets",
+            0,
+        ),
+        ("echo", "poll", 64),
+    ] {
+        let client = format!("{{adapter: [cat], operations: [{operations}]}}");
+        let target = format!("{{type: command, options: {{command: [cat], client: {client}}}}}");
+        let text = format!("runs: [{{target: {target}, workload: {workload}}}]");
+        std::fs::write(&suite, text).unwrap();
+        let output = tribunal(&["run", suite.to_str().unwrap(), "--dry-run"]);
+        assert_eq!(output.status.code(), Some(code), "{}", text_of(&output));
+    }
+}

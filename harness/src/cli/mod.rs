@@ -182,7 +182,7 @@ fn parse_command() -> Result<Option<Command>, clap::Error> {
     {
         return Ok(Some(Command::Node(node)));
     }
-    Cli::try_parse().map(|cli| cli.command)
+    Cli::try_parse_from(run_args::attach_round_limit(std::env::args_os())).map(|cli| cli.command)
 }
 
 /// Runs the command line, and returns the documented [exit code](exit).

@@ -66,8 +66,8 @@ pub(super) struct ReplayArgs {
     /// Number of trials [default: 10; a deterministic run is replayed once]
     #[arg(long, visible_alias = "repeat", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     times: Option<u64>,
-    /// Replay until it fails again, at most N times
-    #[arg(long, value_name = "N", conflicts_with = "times",
+    /// Replay until it fails again, at most N times (20 without N)
+    #[arg(long, value_name = "N", conflicts_with = "times", num_args = 0..=1, default_missing_value = "20",
           value_parser = clap::value_parser!(u64).range(1..=10_000))]
     until_fail: Option<u64>,
     /// Replay a deterministic run until TIME (such as 4.36s, or `contradiction` for its first

@@ -12,7 +12,7 @@ use tribunal_results::{ResultClass, RunVerdict};
 use super::campaign::{self, SuiteOutcome};
 use super::known;
 use super::output::{self, Failures};
-use super::run_args::{RunArgs, RunOutputFormat};
+use super::run_args::{RunArgs, RunOutputFormat, attach_round_limit};
 use super::{CliError, CliResult, exit, github, profile, select, stop};
 use crate::campaign::corpus::Corpus;
 use crate::campaign::shard::ShardManifest;
@@ -25,7 +25,8 @@ use crate::suite::plan::Plan;
 
 pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     if let Some(name) = args.profile.take() {
-        args = profile::apply_profile(&name, std::env::args_os().skip(2).collect())?;
+        let words = attach_round_limit(std::env::args_os());
+        args = profile::apply_profile(&name, words.into_iter().skip(2).collect())?;
         args.of_profile = Some(name);
     }
     for file in args.junit.iter().chain(&args.summary) {

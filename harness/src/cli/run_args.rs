@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::num::{NonZeroU64, NonZeroUsize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tribunal_results::options::HumanDuration;
@@ -197,7 +197,7 @@ impl RunArgs {
         self.campaign.to_options(plans, arguments, self)
     }
 
-    pub(super) fn out_dir(&self) -> &std::path::Path {
+    pub(super) fn out_dir(&self) -> &Path {
         &self.out.out
     }
 
@@ -218,14 +218,15 @@ const CAMPAIGN_OPTIONS: [&str; 6] = ["repeat", "for", "until_fail", "claim", "jo
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct CampaignArgs {
     /// Repeat all runs N times, each time with new seeds (with --seed: always the same one)
-    #[arg(long, value_name = "N")]
+    #[arg(long, alias = "times", value_name = "N")]
     repeat: Option<NonZeroU64>,
     /// Repeat all runs, and start no new run after this time, such as 20m
     #[arg(long = "for", id = "for", value_name = "TIME", value_parser = HumanDuration::parse)]
     lasts: Option<HumanDuration>,
-    /// Repeat all runs until one fails, and cancel the others. Known issues do not end the search
-    #[arg(long)]
-    until_fail: bool,
+    /// Repeat all runs until one fails, at most N times, and cancel the others. Known issues do not
+    /// end the search
+    #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true)]
+    until_fail: Option<Option<NonZeroU64>>,
     /// Repeat all runs until the failure rate is shown to be below SHARE, at 95 % confidence, or
     /// until one fails. For example, 1% takes 299 passing runs. Runs that show only known issues
     /// are not counted
@@ -240,6 +241,25 @@ pub(super) struct CampaignArgs {
     /// Run only part I of N, such as 2/4; `tribunal report merge` combines the results
     #[arg(long, value_name = "I/N", default_value_t = Shard::WHOLE)]
     pub(super) shard: Shard,
+}
+
+/// Rewrites `run --until-fail 3` as `run --until-fail=3`. The parser cannot tell by itself whether the
+/// word after that option is its value or the suite.
+pub(super) fn attach_round_limit(command_line: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut words: Vec<OsString> = Vec::new();
+    for word in command_line {
+        let is_limit = words.get(1).is_some_and(|command| command == "run")
+            && word.to_string_lossy().parse::<u64>().is_ok()
+            && !Path::new(&word).is_file();
+        match words.last_mut() {
+            Some(option) if is_limit && option.as_os_str() == "--until-fail" => {
+                option.push("=");
+                option.push(word);
+            }
+            _ => words.push(word),
+        }
+    }
+    words
 }
 
 /// Parses a percentage such as `1%`, or a fraction such as `0.01`, and returns it as a fraction.
@@ -260,8 +280,7 @@ impl CampaignArgs {
     /// Arguments that repeat all runs for this number of rounds, or until one fails.
     pub(super) fn repeat_until_fail(rounds: NonZeroU64) -> Self {
         Self {
-            repeat: Some(rounds),
-            until_fail: true,
+            until_fail: Some(Some(rounds)),
             ..Self::default()
         }
     }
@@ -269,7 +288,7 @@ impl CampaignArgs {
     pub(super) const fn needs_child_processes(&self) -> bool {
         self.repeat.is_some()
             || self.lasts.is_some()
-            || self.until_fail
+            || self.until_fail.is_some()
             || self.claim.is_some()
             || self.jobs.is_some()
             || self.retries.is_some()
@@ -282,13 +301,14 @@ impl CampaignArgs {
         run: &RunArgs,
     ) -> CampaignOptions {
         // Without --repeat, the campaign runs until another condition ends it, or else for one round.
-        let endless = self.lasts.is_some() || self.until_fail || self.claim.is_some();
-        let rounds = self.repeat.map(NonZeroU64::get);
+        let endless = self.lasts.is_some() || self.until_fail.is_some() || self.claim.is_some();
+        let limits = self.repeat.into_iter().chain(self.until_fail.flatten());
+        let rounds = limits.min().map(NonZeroU64::get);
         CampaignOptions {
             plans,
             rounds: rounds.or((!endless).then_some(1)),
             lasts: self.lasts.map(|time| time.0),
-            until_fail: self.until_fail,
+            until_fail: self.until_fail.is_some(),
             claim: self.claim,
             jobs: self.jobs.map_or(1, NonZeroUsize::get),
             retries: self.retries.unwrap_or(0),
@@ -303,7 +323,9 @@ impl CampaignArgs {
 
 #[cfg(test)]
 mod tests {
-    use super::parse_share;
+    use clap::FromArgMatches as _;
+
+    use super::*;
 
     #[test]
     fn a_share_is_written_in_percent_or_as_a_number() {
@@ -312,6 +334,26 @@ mod tests {
         assert_eq!(parse_share("0.02"), Ok(0.02));
         for wrong in ["0", "100%", "1", "-1%", "x", "%"] {
             assert!(parse_share(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn until_fail_may_be_followed_by_a_limit_or_the_suite() {
+        for (line, rounds) in [
+            ("--until-fail lock", None),
+            ("lock --until-fail", None),
+            ("--until-fail 3 lock", Some(3)),
+            ("lock --until-fail 3", Some(3)),
+            ("lock --until-fail=3 --times 2", Some(2)),
+        ] {
+            let line = format!("tribunal run {line}");
+            let words = attach_round_limit(line.split(' ').map(OsString::from));
+            let command = RunArgs::augment_args(clap::Command::new("run"));
+            let matches = command.try_get_matches_from(&words[1..]).unwrap();
+            let args = RunArgs::from_arg_matches(&matches).unwrap();
+            let options = args.campaign_options(Vec::new());
+            assert!(options.until_fail && args.suite == "lock", "{line}");
+            assert_eq!(options.rounds, rounds, "{line}");
         }
     }
 }

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use nix::sys::resource::{Resource, getrlimit};
 use tribunal_results::report::text::listed;
 use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::text::{byte_prefix, is_name_character};
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::Target;
 
@@ -86,9 +87,8 @@ fn directory_name(plan: &Plan, time: &str) -> String {
 }
 
 fn sanitize_name(text: &str) -> String {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
-    let name = text.chars().map(|c| if is_allowed(c) { c } else { '_' });
-    let name: String = name.take(NAME_MAX).collect();
+    let name = text.replace(|c: char| !is_name_character(c), "_");
+    let name = byte_prefix(&name, NAME_MAX).to_owned();
     match name.starts_with('.') {
         true => format!("_{name}"),
         false => name,

@@ -270,13 +270,17 @@ struct OperationProgress {
     rate: u64,
 }
 
-/// Formats the elapsed time before the workload (`3 s`), or its remaining time (`5 s left`).
+/// Formats the elapsed time before the workload (`3 s`), its remaining time (`5 s left`), or the time
+/// since its planned end (`+2 s`). How long settling takes is not known in advance.
 fn format_time(now: Nanos, workload_start: Option<Nanos>, goals: &RunGoals) -> String {
     let Some(workload_start) = workload_start else {
         return format!("{} s", now / 1_000_000_000);
     };
-    let left = (workload_start + goals.time).saturating_sub(now);
-    format!("{} s left", left.div_ceil(1_000_000_000))
+    let end = workload_start + goals.time;
+    match now.checked_sub(end) {
+        Some(overtime) => format!("+{} s", overtime / 1_000_000_000),
+        None => format!("{} s left", (end - now).div_ceil(1_000_000_000)),
+    }
 }
 
 /// Formats the operation counts: `1,204 ok · 3 fail · 1 info · 412/s · 1,190 checked`. The last
@@ -416,6 +420,6 @@ mod tests {
             format_time(2_500_000_000, Some(1_000_000_000), &goals),
             "5 s left"
         );
-        assert_eq!(format_time(99_000_000_000, Some(0), &goals), "0 s left");
+        assert_eq!(format_time(99_000_000_000, Some(0), &goals), "+93 s");
     }
 }

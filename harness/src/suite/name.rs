@@ -28,3 +28,27 @@ impl ValueFormat for NameFormat {
         schema
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_use_any_script_but_must_fit_in_a_file_name() {
+        for name in ["商店_1", "café", "cafe\u{301}", "परीक्षण", "ร้าน"] {
+            assert_eq!(NameFormat::read(&json!(name)).unwrap(), name);
+        }
+        let long = "店".repeat(34);
+        for name in [
+            "",
+            "..",
+            "店/a",
+            "a\u{3000}b",
+            "a\u{202e}b",
+            "\u{301}a",
+            long.as_str(),
+        ] {
+            assert!(NameFormat::read(&json!(name)).is_err(), "{name:?}");
+        }
+    }
+}

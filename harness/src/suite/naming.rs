@@ -3,12 +3,13 @@
 use std::collections::{HashMap, HashSet};
 
 use const_fnv1a_hash::fnv1a_hash_str_64;
+use tribunal_results::text::byte_prefix;
 use wildmatch::WildMatch;
 
 use super::expand::PlanDraft;
 use super::plan::Plan;
 
-/// Maximum length of a generated name, in characters. It leaves room for a numeric suffix.
+/// Maximum length of a generated name, in bytes. It leaves room for a numeric suffix.
 const GENERATED_NAME_MAX: usize = 90;
 
 /// Gives plans unique names. A name starts with the one from the suite, or else with
@@ -68,7 +69,7 @@ impl PlanNamer {
 }
 
 fn truncate_name(name: &str) -> String {
-    name.chars().take(GENERATED_NAME_MAX).collect()
+    byte_prefix(name, GENERATED_NAME_MAX).to_owned()
 }
 
 /// What a field adds to the name of a plan.
@@ -199,5 +200,11 @@ mod tests {
         assert_eq!(default_seed("demo", "a"), 1_243_395_816);
         assert_ne!(default_seed("demo", "a"), default_seed("demo", "b"));
         assert_ne!(default_seed("demo", "a"), default_seed("lock", "a"));
+    }
+
+    #[test]
+    fn a_name_is_truncated_by_bytes_between_characters() {
+        let name = |length: usize| format!("a{}", "店".repeat(length));
+        assert_eq!(truncate_name(&name(33)), name(29));
     }
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
 
 use super::{DurationRange, HumanDuration};
+use crate::text::is_name_character;
 
 earlier_names!(options::forms);
 
@@ -228,11 +229,16 @@ impl ValueFormat for FileNameFormat {
     type Value = String;
 
     fn read(value: &Json) -> Result<String, String> {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_+.".contains(c);
+        if let Some(name) = value.as_str()
+            && name.len() > NAME_MAX
+        {
+            return Err(format!(
+                "must fit in a file name: up to {NAME_MAX} bytes, not {}",
+                name.len()
+            ));
+        }
         let name = value.as_str().filter(|name| {
-            name.len() <= NAME_MAX
-                && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-                && name.chars().all(is_allowed)
+            name.starts_with(char::is_alphanumeric) && name.chars().all(is_name_character)
         });
         name.map(str::to_owned).ok_or_else(|| {
             let actual = describe(value);
@@ -244,6 +250,8 @@ impl ValueFormat for FileNameFormat {
     }
 
     fn schema() -> Schema {
-        json_schema!({ "type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9_.+-]{0,99}$" })
+        // Not all validators know Unicode's classes, so the pattern restricts only ASCII.
+        let pattern = r"^([A-Za-z0-9]|[^\x00-\x7f])([A-Za-z0-9_.+-]|[^\x00-\x7f]){0,99}$";
+        json_schema!({ "type": "string", "pattern": pattern })
     }
 }

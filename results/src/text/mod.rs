@@ -15,6 +15,20 @@ pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
     }
 }
 
+/// The longest prefix of a text that has at most `max` bytes.
+#[doc(hidden)]
+pub fn byte_prefix(text: &str, max: usize) -> &str {
+    let mut ends = (0..=max.min(text.len())).rev();
+    ends.find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+/// Whether the name of a suite or run may contain this character. Unicode's identifiers have the
+/// letters, digits and combining marks of all scripts, but no spaces, slashes or direction overrides.
+#[doc(hidden)]
+pub fn is_name_character(c: char) -> bool {
+    unicode_ident::is_xid_continue(c) || "-+.".contains(c)
+}
+
 /// Formats a JSON value, without quotes if it is a string.
 #[doc(hidden)]
 pub fn unquoted(value: &Json) -> String {

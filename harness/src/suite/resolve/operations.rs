@@ -40,9 +40,18 @@ fn listed_operations(plan: &Plan) -> Vec<(&str, ValuePath)> {
     listed.chain(requests).collect()
 }
 
+/// The operations of the kind `custom` that a built-in workload invokes.
+fn custom_operation_names(workload: &str) -> &'static [&'static str] {
+    match workload {
+        "cache" => &["delete", "inspect"],
+        "echo" => &["echo"],
+        "log" => &["send", "poll", "commit-offsets", "list-committed-offsets"],
+        _ => &[],
+    }
+}
+
 impl Resolver<'_> {
-    /// Checks the names of operations, and returns whether the client has those of the workload
-    /// `custom`.
+    /// Checks the names of operations, and returns whether the client has custom ones for the workload.
     pub(super) fn check_operation_names(&mut self, plan: &Plan) -> bool {
         let listed = listed_operations(plan);
         if plan.workload.workload == tribunal_workloads::custom::NAME {
@@ -56,19 +65,23 @@ impl Resolver<'_> {
             self.check_watch_operations(plan, &listed);
             return true;
         }
+        self.check_built_in_operations(plan, &listed)
+    }
+
+    /// Returns whether the client names a custom operation of the workload.
+    fn check_built_in_operations(&mut self, plan: &Plan, listed: &[(&str, ValuePath)]) -> bool {
+        let has = |name: &str| listed.iter().any(|(listed, _)| *listed == name);
+        let named = custom_operation_names(&plan.workload.workload);
+        let mut known = named.to_vec();
+        known.extend(OperationKind::ALL.map(OperationKind::name));
         for (name, path) in listed {
-            if OperationKind::from_name(name).is_none() {
-                let known = OperationKind::ALL.map(OperationKind::name);
+            if !named.contains(name) && OperationKind::from_name(name).is_none() {
                 let problem = SuiteProblem::unknown_name("operation", name, &known);
-                let help = format!(
-                    "your own operations need the workload `custom` (docs/models.md); the built-in \
-                     ones are: {}",
-                    known.join(", ")
-                );
-                self.report_problem(problem.help(help).at(path).marking(EntryPart::Key));
+                let help = "your own operations need the workload `custom` (docs/models.md)";
+                self.report_problem(problem.help(help).at(path.clone()).marking(EntryPart::Key));
             }
         }
-        false
+        named.iter().copied().any(has)
     }
 
     fn check_watch_operations(&mut self, plan: &Plan, listed: &[(&str, ValuePath)]) {
