@@ -530,3 +530,26 @@ fn many_indeterminate_calls_that_store_numeric_ids_are_decided() {
     let verdict = judge(orders, &json!({}), &ops, &CustomSpec::default());
     assert_eq!(verdict.validity, Validity::Valid, "{verdict:?}");
 }
+
+#[test]
+fn operations_without_the_key_are_left_out_and_named() {
+    let mut spec = CustomSpec::default();
+    spec.key = Some("sku".into());
+    spec.keyless.insert("export".into());
+    let step: Step = |state, name, _, _| {
+        assert_eq!(name, "price");
+        Some(returns(state, state))
+    };
+    let [right, wrong] = [1, 2].map(|price| {
+        let calls = sequential(vec![
+            (custom("export", json!({})), unknown()),
+            (custom("export", json!({})), answer(json!("/jobs/1"))),
+            (custom("price", json!({ "sku": "a" })), answer(json!(price))),
+        ]);
+        judge(step, &json!(1), &calls, &spec)
+    });
+    let text = "the model did not judge export (no argument sku)";
+    assert_eq!(right.validity, Validity::Valid);
+    assert_eq!(right.figures["caveat"], text);
+    assert!(wrong.anomalies[0].facts[0].contains(text));
+}

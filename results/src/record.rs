@@ -21,6 +21,10 @@ impl RunVerdict {
 /// passes, its summary sentence (`claim`) repeats the warning.
 pub const CAVEAT: &str = "caveat";
 
+/// The figure of the checker `stats` that counts the refusals among the failed operations.
+#[doc(hidden)]
+pub const REFUSALS: &str = "refusals";
+
 /// A placeholder in a [`NodeLog`] for lines that were omitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogGap {

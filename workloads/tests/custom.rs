@@ -213,3 +213,37 @@ fn a_replaced_object_is_read_after_its_last_write_if_replies_are_lost() {
         assert!(keys.len() > 30);
     }
 }
+
+#[test]
+fn only_operations_that_concern_no_object_may_lack_the_key() {
+    let is_valid = |key: &str, arguments: Json| {
+        let options = json!({
+            "model": ["true"], "rules": ["true"], "key": key,
+            "operations": {
+                "hold": { "args": { "seat": "1..3" } },
+                "export": { "weight": 0.2 },
+                "job": { "args": { "url": { "from": "export", "value": "" } }, "final": true },
+                "other": { "args": arguments },
+            },
+        });
+        find("custom")
+            .unwrap()
+            .program(&options, &context(1))
+            .is_ok()
+    };
+    assert!(is_valid("seat", json!({ "page": "1..2" })));
+    assert!(is_valid(
+        "seat",
+        json!({ "a": { "from": "export" }, "b": { "from": "hold" } })
+    ));
+    assert!(!is_valid("saet", json!({})));
+    assert!(!is_valid("seat", json!({ "saet": "$key" })));
+    assert!(!is_valid(
+        "seat",
+        json!({ "a": [null, { "from": "hold" }] })
+    ));
+    assert!(!is_valid(
+        "seat",
+        json!({ "a": { "from": ["export", "hold"] } })
+    ));
+}

@@ -17,6 +17,9 @@ pub struct CustomSpec {
     /// For each operation that creates an object: a JSON pointer to the key in its result. The
     /// default is the field that has the name of [`key`](Self::key).
     pub key_pointers: BTreeMap<String, String>,
+    /// The operations that concern no object, although there is a [`key`](Self::key). The model does
+    /// not judge them.
+    pub keyless: BTreeSet<String>,
     /// The operations that must have succeeded at least once, besides those that were invoked.
     pub declared: BTreeSet<String>,
     /// The operations that never change the state.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::record::CAVEAT;
+use tribunal_results::record::{CAVEAT, REFUSALS};
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, RunRecord, Verdict};
@@ -102,6 +102,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if let Some(example) = errors.format_example(BAD_ANSWER) {
         verdict = verdict.figure("bad-answers", example);
     }
+    let verdict = add_refusals(verdict, &record.history);
     let unparsable = errors.count(BAD_ANSWER) + errors.count(ADAPTER_PROTOCOL);
     let verdict = add_client_problems(verdict, &record.history, unparsable as usize);
     add_outcome_figures(verdict, counts).figure("operations", total)
@@ -131,6 +132,14 @@ fn add_client_problems(mut verdict: Verdict, history: &History, unparsable: usiz
         verdict
     } else {
         verdict.figure(CAVEAT, problems.join("; "))
+    }
+}
+
+fn add_refusals(verdict: Verdict, history: &History) -> Verdict {
+    let calls = history.calls().iter();
+    match calls.filter(|call| call.outcome.is_refusal()).count() {
+        0 => verdict,
+        count => verdict.figure(REFUSALS, count),
     }
 }
 
@@ -237,8 +246,12 @@ mod tests {
     use super::*;
     use crate::checker::Checker;
 
-    /// The summary for a history of writes that failed with these error codes.
     fn summary_for(errors: &[&str]) -> String {
+        verdict_for(errors).summary
+    }
+
+    /// The verdict for a history of writes that failed with these error codes.
+    fn verdict_for(errors: &[&str]) -> Verdict {
         let mut text = String::from(r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}"#);
         for (i, code) in errors.iter().enumerate() {
             let event = |index: usize, kind: &str, error: &str| {
@@ -257,7 +270,7 @@ mod tests {
                 .unwrap()
                 .history,
         );
-        StatsChecker.check(&record, Budget::default()).summary
+        StatsChecker.check(&record, Budget::default())
     }
 
     #[test]
@@ -281,5 +294,12 @@ mod tests {
             ),
             "{summary}"
         );
+    }
+
+    #[test]
+    fn refusals_are_counted_apart_and_as_failures() {
+        let figures = verdict_for(&[Reason::REFUSAL, "refused"]).figures;
+        assert_eq!(figures[REFUSALS], 1);
+        assert_eq!(figures["write-fail"], 2);
     }
 }

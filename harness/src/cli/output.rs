@@ -168,7 +168,7 @@ pub(super) fn print_verdict(
     let (safety, liveness) = (word(verdict.safety()), word(verdict.liveness()));
     print_field("safety", format!("{safety} · liveness {liveness}"));
     if detail == OutputDetail::Full {
-        print_field("evidence", report::text::evidence_line(&verdict.evidence));
+        print_field("evidence", report::text::run_evidence_line(verdict));
     }
     let has_compared = |verdict: &&Verdict| verdict.figures.contains_key("positions-compared");
     if let Some(hashes) = verdict.verdicts.iter().find(has_compared) {

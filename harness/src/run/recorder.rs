@@ -61,6 +61,7 @@ struct SharedRecorderState {
     /// no lock.
     lost: AtomicBool,
     totals: OperationTotals,
+    refusals: AtomicU64,
     cluster: Mutex<ClusterState>,
     /// Steps of the nemesis that wait for successful operations.
     triggers: OnceLock<Arc<StepTriggers>>,
@@ -91,6 +92,7 @@ impl Recorder {
             closing: AtomicBool::new(false),
             lost: AtomicBool::new(false),
             totals: OperationTotals::default(),
+            refusals: AtomicU64::new(0),
             cluster: Mutex::default(),
             triggers: OnceLock::new(),
         });
@@ -138,6 +140,11 @@ impl Recorder {
 
     pub fn totals(&self) -> &OperationTotals {
         &self.shared.totals
+    }
+
+    /// How many of the failed operations were refusals.
+    pub(super) fn refusal_count(&self) -> u64 {
+        self.shared.refusals.load(Ordering::Relaxed)
     }
 
     pub fn cluster_state(&self) -> MutexGuard<'_, ClusterState> {
@@ -224,6 +231,9 @@ impl Recorder {
             (body, self.shared.triggers.get())
         {
             triggers.observe(&TriggerEvent::Ok(operation.kind()));
+        }
+        if matches!(body, EventBody::Complete(_, outcome) if outcome.is_refusal()) {
+            self.shared.refusals.fetch_add(1, Ordering::Relaxed);
         }
         let totals = &self.shared.totals;
         let counter = match body {

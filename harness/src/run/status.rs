@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use tribunal_results::report::text::{count, duration, some_of};
+use tribunal_results::report::text::{count, describe_failures, duration, some_of};
 use tribunal_results::{Nanos, NodeState};
 
 use super::recorder::Recorder;
@@ -229,6 +229,7 @@ fn measure_progress(
     OperationProgress {
         ok,
         fail,
+        refusals: recorder.refusal_count(),
         info,
         rate: u64::try_from(rate).unwrap_or(u64::MAX),
     }
@@ -265,6 +266,8 @@ impl RunGoals {
 struct OperationProgress {
     ok: u64,
     fail: u64,
+    /// These are also counted in `fail`.
+    refusals: u64,
     info: u64,
     /// Completions per second, measured over the last updates.
     rate: u64,
@@ -288,9 +291,9 @@ fn format_time(now: Nanos, workload_start: Option<Nanos>, goals: &RunGoals) -> S
 fn format_operations(progress: OperationProgress, checked: Option<u64>) -> String {
     let checked = checked.map(|n| format!(" · {} checked", count(n)));
     format!(
-        "{} ok · {} fail · {} info · {}/s{}",
+        "{} ok · {} · {} info · {}/s{}",
         count(progress.ok),
-        count(progress.fail),
+        describe_failures(progress.fail, progress.refusals),
         count(progress.info),
         count(progress.rate),
         checked.unwrap_or_default()
@@ -378,6 +381,7 @@ mod tests {
         let progress = OperationProgress {
             ok: 1_204,
             fail: 3,
+            refusals: 0,
             info: 1,
             rate: 412,
         };

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::Value as Json;
-use tribunal_results::report::text::{clip, count, duration, evidence_line, percent};
+use tribunal_results::report::text::{clip, count, duration, percent, run_evidence_line};
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::Evidence;
 use tribunal_results::{Anomaly, RunVerdict};
@@ -164,7 +164,13 @@ fn metric_rows(site: &SharedServerState, sides: &[ComparedRun; 2]) -> Vec<Compar
         field_row("saw another client's write", |e| e.cross_observations),
         text("overlapped a fault", |e| percent(e.overlap)),
         field_row("final reads", |e| e.final_reads),
-        text("evidence", evidence_line),
+        text_row(
+            "evidence",
+            sides.each_ref().map(|side| {
+                let verdict = side.verdict.as_ref();
+                verdict.map_or_else(|| "–".to_owned(), run_evidence_line)
+            }),
+        ),
     ]
 }
 

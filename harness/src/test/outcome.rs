@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use tribunal_results::report::text::evidence_line;
+use tribunal_results::report::text::run_evidence_line;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Anomaly, Evidence, ResultClass, RunVerdict};
 
@@ -96,7 +96,7 @@ impl fmt::Display for TestOutcome {
         for fact in headline.flat_map(|anomaly| anomaly.abridged_facts(FACTS_SHOWN_MAX)) {
             writeln!(f, "  · {fact}")?;
         }
-        let evidence = evidence_line(self.evidence());
+        let evidence = run_evidence_line(&self.verdict);
         writeln!(f, "  evidence   {evidence}")?;
         writeln!(f, "  report     {}", self.report().display())?;
         write!(f, "  reproduce  {}", self.reproduce())

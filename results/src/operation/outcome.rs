@@ -150,6 +150,11 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// Whether the application declined the operation: a failure that is a [refusal](Reason::REFUSAL).
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Fail(reason) if reason.code == Reason::REFUSAL)
+    }
+
     /// Why the operation failed or is indeterminate.
     pub const fn reason(&self) -> Option<&Reason> {
         match self {

@@ -14,7 +14,7 @@ use super::message_diagram::{self, MessageDiagram};
 use super::nodes::{self, NodeView};
 use super::performance::{self, KindLatency};
 use super::requests::{RequestDiagram, draw_diagrams};
-use super::text::{clip, count, duration, evidence_line, instant, listed, percent};
+use super::text::{clip, count, duration, instant, listed, percent, run_evidence_line};
 use super::{ReportError, RunReport, claim, columns, common, contradiction, text};
 use crate::history::request::RequestLog;
 use crate::verdict::once::DeduplicatedVerdict;
@@ -77,7 +77,7 @@ pub fn render_with_requests(
         claim: claim::describe_run(report.verdict),
         run: run_summary_fields(report),
         tiles: evidence_tiles(report),
-        evidence: clip(&evidence_line(&report.verdict.evidence), 2_000).into_owned(),
+        evidence: clip(&run_evidence_line(report.verdict), 2_000).into_owned(),
         phases: phase_bars(report),
         overhead: format_milliseconds(report.info.overhead_ms),
         open: contradiction::distinct_name_prefix_len(&deduplicated).max(EXPANDED_MIN),
@@ -222,7 +222,8 @@ fn evidence_tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)>
     if report.info.faults.is_empty() && faults.is_empty() {
         faults.push("no faults planned".into());
     }
-    let other_outcomes = format!("{} fail · {} info", count(total.fail), count(total.info));
+    let failures = text::describe_failures(total.fail, text::count_refusals(report.verdict));
+    let other_outcomes = format!("{failures} · {} info", count(total.info));
     vec![
         tile("Operations ok", count(total.ok), other_outcomes),
         tile(

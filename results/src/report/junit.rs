@@ -6,7 +6,7 @@ use std::time::Duration;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::ReportError;
-use super::text::{evidence_line, listed};
+use super::text::{listed, run_evidence_line};
 use crate::run::RunInfo;
 use crate::{ResultClass, RunVerdict};
 
@@ -75,7 +75,7 @@ fn run_properties(info: &RunInfo, verdict: &RunVerdict) -> [(&'static str, Strin
     [
         ("seed", info.seed.to_string()),
         ("bundle", info.directory.clone()),
-        ("evidence", evidence_line(evidence)),
+        ("evidence", run_evidence_line(verdict)),
         ("suite", info.suite.clone()),
         ("target", info.target.clone()),
         ("faults", listed(&info.faults, "+")),
@@ -115,7 +115,7 @@ fn test_status(info: &RunInfo, verdict: &RunVerdict) -> TestCaseStatus {
         lines.extend(anomaly.abridged_facts(20).cloned());
     }
     lines.extend(info.error.clone());
-    lines.push(format!("evidence: {}", evidence_line(&verdict.evidence)));
+    lines.push(format!("evidence: {}", run_evidence_line(verdict)));
     lines.extend(info.replay().map(|replay| format!("replay: {replay}")));
     lines.push(format!("reproduce: {}", info.reproduce));
     status

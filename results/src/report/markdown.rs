@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use super::text::{clip, counted, evidence_line, listed};
+use super::text::{clip, counted, listed, run_evidence_line};
 use crate::run::RunInfo;
 use crate::{ResultClass, RunVerdict};
 
@@ -173,7 +173,7 @@ impl fmt::Display for FailedRunSection<'_> {
         if info.target.is_empty() && verdict.verdicts.is_empty() {
             return Ok(());
         }
-        writeln!(f, "- evidence: {}", cell(&evidence_line(&verdict.evidence)))?;
+        writeln!(f, "- evidence: {}", cell(&run_evidence_line(verdict)))?;
         for gate in &verdict.gates {
             writeln!(f, "- gate: {} {}", gate.sign(), cell(&gate.words()))?;
         }

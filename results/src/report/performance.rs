@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::ReportError;
-use super::text::{count, duration};
+use super::text::{count, describe_failures, duration};
 use crate::statistics::percentile;
 use crate::verdict::OutcomeCounts;
 use crate::{Call, History, Nanos, Outcome};
@@ -54,17 +54,23 @@ pub(super) fn latencies_by_kind(history: &History) -> Result<Vec<KindLatency>, R
     for (kind, calls) in kinds {
         let mut histogram = Histogram::<u64>::new_with_bounds(1, LATENCY_MAX, 3)?;
         let mut counts = OutcomeCounts::default();
+        let mut refusals = 0;
         for call in calls {
             count_outcome(&mut counts, call);
+            refusals += u64::from(call.outcome.is_refusal());
             if let Some(latency) = ok_latency(call) {
                 histogram.saturating_record(latency);
             }
         }
         let at = |q| histogram.value_at_quantile(q);
         let quantiles = [at(0.5), at(0.9), at(0.99), histogram.max()].map(duration);
+        let failures = match refusals {
+            0 => count(counts.fail),
+            _ => describe_failures(counts.fail, refusals),
+        };
         rows.push(KindLatency {
             kind,
-            counts: [counts.ok, counts.fail, counts.info].map(count),
+            counts: [count(counts.ok), failures, count(counts.info)],
             quantiles: match histogram.is_empty() {
                 true => Vec::new(),
                 false => quantiles.into(),

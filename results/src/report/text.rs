@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use crate::record::REFUSALS;
 use crate::verdict::{AnswerCounts, Evidence};
-use crate::{Nanos, ResultClass};
+use crate::{Nanos, ResultClass, RunVerdict};
 
 pub use crate::text::clip;
 
@@ -206,10 +207,37 @@ const CPU_WAIT_MIN: Nanos = 1_000_000_000;
 /// Summarizes in one line how thoroughly a run exercised the system: its operations, faults,
 /// concurrency and recovery times.
 pub fn evidence_line(evidence: &Evidence) -> String {
+    describe_evidence(evidence, 0)
+}
+
+/// Like [`evidence_line`], with refusals apart from other failures.
+#[doc(hidden)]
+pub fn run_evidence_line(verdict: &RunVerdict) -> String {
+    describe_evidence(&verdict.evidence, count_refusals(verdict))
+}
+
+pub(super) fn count_refusals(verdict: &RunVerdict) -> u64 {
+    let stats = verdict.verdicts.iter().find(|part| part.checker == "stats");
+    stats
+        .and_then(|stats| stats.figures.get(REFUSALS)?.as_u64())
+        .unwrap_or(0)
+}
+
+/// Formats a number of failures that includes `refusals`: `3 fail`, or `2 refused · 1 fail`.
+#[doc(hidden)]
+pub fn describe_failures(failures: u64, refusals: u64) -> String {
+    let others = count(failures.saturating_sub(refusals));
+    match refusals {
+        0 => format!("{others} fail"),
+        _ => format!("{} refused · {others} fail", count(refusals)),
+    }
+}
+
+fn describe_evidence(evidence: &Evidence, refusals: u64) -> String {
     let total = evidence.total;
     let mut parts = vec![
         format!("{} ok", count(total.ok)),
-        format!("{} fail", count(total.fail)),
+        describe_failures(total.fail, refusals),
         format!("{} info", count(total.info)),
     ];
     parts.extend(describe_fault_counts(&evidence.faults_bitten, ""));
@@ -374,6 +402,9 @@ mod tests {
             waited_for_processor: 3_500_000_000,
             ..Evidence::default()
         };
+        assert!(
+            describe_evidence(&evidence, 2).starts_with("12,406 ok · 2 refused · 1 fail · 1 info")
+        );
         assert_eq!(
             evidence_line(&evidence),
             "12,406 ok · 3 fail · 1 info · 9 × kill · 2 × disk skipped · 1 × pause skipped: no \

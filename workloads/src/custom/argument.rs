@@ -1,5 +1,7 @@
 //! The ways in which a suite generates an argument of its own operations.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
@@ -32,6 +34,12 @@ pub(super) struct Reference {
     /// The operations whose calls qualify.
     pub(super) from: Vec<String>,
     pub(super) part: CallPart,
+}
+
+impl Reference {
+    pub(super) fn is_only_from(&self, operations: &BTreeSet<String>) -> bool {
+        self.from.iter().all(|name| operations.contains(name))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

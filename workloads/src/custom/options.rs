@@ -1,6 +1,6 @@
 //! The options of the workload `custom`, and their validation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -131,6 +131,7 @@ impl CustomOptions {
         let mut spec = CustomSpec::default();
         spec.key.clone_from(&self.key);
         spec.key_pointers = self.key_pointers();
+        spec.keyless = self.keyless_operations();
         spec.declared = names(|spec| spec.weight > 0.0);
         spec.read_only = names(OperationSpec::is_read_only);
         spec.finals = names(|spec| spec.is_final);
@@ -197,18 +198,47 @@ impl CustomOptions {
         pointers
     }
 
+    /// The operations that concern no object: they neither have nor return the key, and take no value
+    /// from an operation that concerns one.
+    fn keyless_operations(&self) -> BTreeSet<String> {
+        let Some(key) = &self.key else {
+            return BTreeSet::new();
+        };
+        let pointers = self.key_pointers();
+        let mut keyless: BTreeSet<String> = self.operations.keys().cloned().collect();
+        loop {
+            let count = keyless.len();
+            for (name, spec) in &self.operations {
+                let has_keyed_source = spec
+                    .args
+                    .values()
+                    .flat_map(Argument::alternatives)
+                    .filter_map(Argument::as_reference)
+                    .any(|reference| !reference.is_only_from(&keyless));
+                if has_keyed_source || spec.args.contains_key(key) || pointers.contains_key(name) {
+                    keyless.remove(name);
+                }
+            }
+            if keyless.len() == count {
+                return keyless;
+            }
+        }
+    }
+
     /// The operations. Each that lacks the key gets that of the earlier call to which it refers.
     pub(super) fn complete_operations(&self) -> BTreeMap<String, OperationSpec> {
         let (mut operations, pointers) = (self.operations.clone(), self.key_pointers());
         let Some(key) = &self.key else {
             return operations;
         };
+        let keyless = self.keyless_operations();
         for (_, spec) in operations
             .iter_mut()
             .filter(|(name, _)| !pointers.contains_key(*name))
         {
             let mut references = spec.args.values().filter_map(Argument::as_reference);
-            let Some(from) = references.next().map(|reference| reference.from.clone()) else {
+            let keyed = references.find(|reference| !reference.is_only_from(&keyless));
+            let Some(from) = keyed.map(|reference| reference.from.clone()) else {
                 continue;
             };
             let part = match from.first().and_then(|name| pointers.get(name)) {
@@ -252,9 +282,22 @@ impl CustomOptions {
         if spec.args.contains_key(key) || is_for_rules || self.key_pointers().contains_key(name) {
             return Ok(());
         }
+        let keyless = self.keyless_operations();
+        // If no operation has the key, it is misspelled, and the model would judge nothing.
+        let is_keyless = keyless.contains(name) && keyless.len() < self.operations.len();
+        // Without rules, nothing judges it. That suits only a trigger, such as a compaction.
+        let is_trigger = spec.args.is_empty() && !spec.is_final && !spec.is_read_only();
+        if is_keyless && (self.rules.is_some() || is_trigger) {
+            return Ok(());
+        }
+        let alternative = if is_keyless {
+            "set `rules` to judge an operation that concerns no object, "
+        } else {
+            ""
+        };
         Err(format!(
-            "the model judges each {key} alone, but this operation has no argument {key}; add it, or \
-             remove the option key"
+            "the model judges each {key} alone, but this operation has no argument {key}; add it, \
+             {alternative}or remove the option key"
         ))
     }
 }

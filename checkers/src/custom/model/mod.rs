@@ -29,6 +29,8 @@ mod search;
 mod transitions;
 mod wildcard;
 
+use tribunal_results::record::CAVEAT;
+use tribunal_results::text::join;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::{Anomaly, History, Verdict};
 
@@ -94,11 +96,26 @@ pub fn check_model(
     let insufficiency = describe_insufficiency(history, spec);
     let verdict = tally.into_verdict(insufficiency, operations, objects.len());
     let left_out = history.calls().len().saturating_sub(operations);
-    Ok(verdict
+    Ok(mention_keyless(verdict, spec)
         .figure("keys", objects.len())
         .figure("operations", operations)
         .figure("operations-left-out", left_out)
         .figure("questions", oracle.question_count()))
+}
+
+/// Names the operations that the model did not see. If one lacks the key by mistake, that can hide a
+/// violation, or cause one.
+fn mention_keyless(mut verdict: Verdict, spec: &CustomSpec) -> Verdict {
+    let names = join(spec.keyless.difference(&spec.finals), ", ");
+    let Some(key) = spec.key.as_ref().filter(|_| !names.is_empty()) else {
+        return verdict;
+    };
+    let text = format!("the model did not judge {names} (no argument {key})");
+    for anomaly in &mut verdict.anomalies {
+        let fact = format!("This assumes that no call of {names} changes an object: {text}.");
+        anomaly.facts.insert(0, fact);
+    }
+    verdict.figure(CAVEAT, text)
 }
 
 /// Asks a model for its initial state, to see whether it starts.

@@ -60,8 +60,8 @@ pub(super) fn partition<'h>(
             continue;
         }
         match Ending::of(call) {
-            // A final read across all keys is for the rules.
-            _ if spec.finals.contains(name) => {}
+            // A final read across all keys is for the rules, as is an operation on no object.
+            _ if spec.finals.contains(name) || spec.keyless.contains(name) => {}
             Ending::Ok(result) => {
                 let value = match spec.key_pointers.get(name) {
                     Some(pointer) => result.pointer(pointer),
