@@ -1,6 +1,7 @@
 // Connects a model or rules (docs/models.md), or an adapter (docs/adapters/README.md), to Tribunal.
 // The types are in JSDoc, so TypeScript can import this file with `allowJs`.
 import { Console } from "node:console";
+import { Socket } from "node:net";
 import process from "node:process";
 import { createInterface } from "node:readline";
 
@@ -217,8 +218,10 @@ function answerError(error, shown) {
  */
 export async function serveAdapter(invoke, connect) {
   const write = process.stdout.write.bind(process.stdout);
-  // The console and libraries may already hold the stream. Loggers that bypass it ask for its descriptor.
-  Object.assign(process.stdout, { write: process.stderr.write.bind(process.stderr), fd: 2 });
+  // The console and libraries may already hold the stream.
+  process.stdout.write = process.stderr.write.bind(process.stderr);
+  // Loggers that bypass the stream ask for its descriptor. The stream of a file needs that itself.
+  if (process.stdout instanceof Socket) Object.assign(process.stdout, { fd: 2 });
   /** @type {{ client: any, process: number } | undefined} */
   let session;
   const shown = new Set();
