@@ -264,9 +264,7 @@ func ServeAdapter[Client any](invoke func(Client, AdapterOperation) (any, error)
 			case interface{ Close() }:
 				closer.Close()
 			case interface{ Close() error }:
-				if err := closer.Close(); err != nil {
-					return nil, err
-				}
+				_ = closer.Close() // The connection may be broken already.
 			}
 		}
 		if request.Type == "open" {

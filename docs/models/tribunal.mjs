@@ -237,7 +237,11 @@ export async function serveAdapter(invoke, connect) {
     }
     const client = session?.client;
     session = undefined;
-    await (client?.close ?? client?.end)?.call(client);
+    try {
+      await (client?.close ?? client?.end)?.call(client);
+    } catch {
+      // The connection may be broken already.
+    }
     if (request.type === "open") session = { client: connect ? await connect(request) : request, process: request.process };
     return { type: "ok" };
   }

@@ -27,7 +27,7 @@ from tribunal import Failed, Refused, serve_adapter
 class Client:
     def __init__(self, node):
         if node.node == "down": raise OSError("down")
-    def close(self): print("closed")
+    def close(self): print("closed"); raise OSError("broken")
 def invoke(client, op):
     os.write(1, b"noise")
     if op.name == "fail": raise Failed("busy")
@@ -47,7 +47,7 @@ serveAdapter(async (client, op) => {
   return op.name === "nan" ? NaN : [op.name, op.value, op.process];
 }, async (node) => {
   if (node.node === "down") throw new Error("down");
-  return { close: () => console.log("closed") };
+  return { async close() { console.log("closed"); throw new Error("broken"); } };
 });
 "#;
 
@@ -56,7 +56,7 @@ package main
 import ("fmt"; "math")
 var errors, Failed, Refused, Node int // The helper leaves these names free.
 type client struct{}
-func (client) Close() { fmt.Println("closed") }
+func (client) Close() error { fmt.Println("closed"); return fmt.Errorf("broken") }
 func main() {
     ServeAdapter(func(_ client, op AdapterOperation) (any, error) {
         fmt.Print("noise")
@@ -125,7 +125,7 @@ fn the_javascript_helper_answers_every_request() {
 }
 
 #[test]
-#[ignore = "needs Go"]
+#[ignore = "needs go"]
 fn the_go_helper_answers_every_request() {
     check_helper(
         "go",
