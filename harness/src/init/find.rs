@@ -83,11 +83,22 @@ impl NodeProgram {
         Ok(Self::from_file(file, found_by).with_local_interpreter(&project))
     }
 
-    /// The programs of a project's Procfile, if there are several.
+    /// The programs of a project's Procfile and the servers that they need. A single program
+    /// counts only if [`Self::find`] finds none.
     pub fn several(project: &Path) -> Option<Self> {
         let processes = procfile::read_entries(project);
+        if processes.len() == 1 && Self::find(project).is_some() {
+            return None;
+        }
         let names: Vec<&str> = processes.iter().map(|it| it.name.as_str()).collect();
-        let program = Self::from_file("Procfile".into(), names.join(", "));
+        let file = ["Procfile", "package.json"]
+            .into_iter()
+            .find(|name| project.join(name).is_file())?;
+        let mut program = Self::from_file(file.into(), names.join(", "));
+        if file == "package.json" {
+            program.language = Language::Node;
+            program.build = find_node_script(project).and_then(|script| script.build);
+        }
         (!processes.is_empty()).then_some(Self {
             processes,
             ..program
@@ -178,6 +189,54 @@ impl NodeProgram {
             ..Self::from_file(file, found_by)
         }
     }
+}
+
+/// Says why a project of a known kind has no program for [`NodeProgram::find`], and what to do.
+pub(crate) fn explain_missing_program(project: &Path) -> Option<String> {
+    const PROCFILE: &str = "list the programs in a Procfile, such as `web: COMMAND --port $PORT`";
+    const NO_JAR: &str = "has no .jar in target/ or build/libs/ yet";
+    const NO_SERVER: &str = "does not say how the server starts";
+    if !procfile::read_entries(project).is_empty() {
+        return Some("the project has its own start command: omit the arguments after `--`".into());
+    }
+    let hints = [
+        (
+            "Procfile",
+            "has no long-running process",
+            "add `web: COMMAND`",
+        ),
+        ("manage.py", NO_SERVER, PROCFILE),
+        (
+            "package.json",
+            "has no start script",
+            "add `scripts.start`, or list the programs in a Procfile",
+        ),
+        (
+            "Cargo.toml",
+            "has no binary of its own",
+            "run `tribunal init` in the server's package",
+        ),
+        (
+            "go.mod",
+            "has no package `main` beside it or in cmd/",
+            PROCFILE,
+        ),
+        ("pom.xml", NO_JAR, "run `mvn package`"),
+        ("build.gradle", NO_JAR, "run `gradle build`"),
+        ("build.gradle.kts", NO_JAR, "run `gradle build`"),
+        ("pyproject.toml", NO_SERVER, PROCFILE),
+        ("requirements.txt", NO_SERVER, PROCFILE),
+    ];
+    let (name, problem, remedy) = hints
+        .into_iter()
+        .find(|(name, ..)| project.join(name).is_file())?;
+    let path = project.join(name);
+    if name == "package.json"
+        && let Err(error) = serde_json::from_slice::<serde_json::Value>(&fs::read(&path).ok()?)
+    {
+        return Some(format!("{} is not valid JSON: {error}", path.display()));
+    }
+    Some(format!("{} {problem}: {remedy}", path.display()))
 }
 
 /// Finds the first binary of a Rust package. Prefers the release build, and uses the debug build
@@ -533,6 +592,21 @@ mod tests {
         assert_eq!(program.file, Path::new("kv"));
         let program = find_in(&[python, ("server.py", "")]).unwrap();
         assert_eq!(program.interpreter, [".venv/bin/python"]);
+    }
+
+    #[test]
+    fn a_package_needs_a_start_script_of_any_kind() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |text: &str| fs::write(dir.path().join("package.json"), text).unwrap();
+        for (text, expected) in [("{}", "has no start script"), ("{", "not valid JSON")] {
+            write(text);
+            let message = explain_missing_program(dir.path()).unwrap();
+            assert!(message.contains(expected), "{message}");
+        }
+        write(r#"{"scripts":{"start":"next start"}}"#);
+        assert!(NodeProgram::several(dir.path()).is_some());
+        fs::write(dir.path().join("server.js"), "").unwrap();
+        assert_eq!(NodeProgram::several(dir.path()), None);
     }
 
     #[test]

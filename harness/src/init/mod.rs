@@ -11,6 +11,7 @@ mod find;
 mod language;
 mod model;
 mod procfile;
+mod servers;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,6 +21,7 @@ use std::process::Command;
 
 pub(crate) use files::files_with_clients;
 pub use files::{CiProvider, InitOptions, files};
+pub(crate) use find::explain_missing_program;
 pub use find::{LOOKED_FOR, NodeProgram};
 pub use language::Language;
 pub(crate) use model::model_files;

@@ -1,97 +1,239 @@
 //! Several programs of one project, as a `Procfile` lists them: `web: ./server --port $PORT`.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
 use super::quote_for_yaml;
+use super::servers::{NeededServer, find_servers};
 
-/// Procfile entries that run once and exit, so they are not nodes.
+/// Procfile entries that run once before the others, in this order.
 const ONE_OFF_PROCESSES: [&str; 2] = ["release", "postdeploy"];
+/// Usual folders of the programs that are installed for a project.
+const PROGRAM_FOLDERS: [&str; 4] = [".venv/bin", "venv/bin", "env/bin", "node_modules/.bin"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcfileEntry {
     pub name: String,
     /// A shell command.
     pub command: String,
+    /// The ready-made server that runs instead of a command.
+    server: Option<&'static NeededServer>,
 }
 
 impl ProcfileEntry {
+    fn from_command(project: &Path, name: &str, command: &str) -> Self {
+        let name = name.trim().to_ascii_lowercase();
+        let mut script = String::from("cd \"{{suite.dir}}/..\" && ");
+        for folder in PROGRAM_FOLDERS {
+            if project.join(folder).is_dir() {
+                script += &format!("PATH=\"$PWD/{folder}:$PATH\" && ");
+            }
+        }
+        // All nodes have the same port, so none may listen on all addresses.
+        let command = command
+            .trim()
+            .replace("0.0.0.0", "$HOST")
+            .replace(" :$PORT", " $HOST:$PORT");
+        script += &with_exec(&command);
+        Self {
+            name,
+            command: script,
+            server: None,
+        }
+    }
+
+    fn is_one_off(&self) -> bool {
+        ONE_OFF_PROCESSES.contains(&self.name.as_str())
+    }
+
     /// Whether the process listens on `$PORT`, as `web` always does.
     fn is_listening(&self) -> bool {
-        self.name == "web" || self.command.contains("PORT")
+        self.name == "web" || self.command.contains("$PORT") || self.command.contains("${PORT")
     }
 }
 
-/// Reads the long-running processes of a project's Procfile; empty unless there are several.
+/// Lets the last program of a command replace the shell, so that its exit is the node's. A command
+/// that only a shell can parse stays as it is.
+fn with_exec(command: &str) -> String {
+    let (before, last) = command.split_at(command.rfind("&& ").map_or(0, |at| at + 3));
+    if before.contains(['"', '\'']) || command.contains([';', '|', '(']) || last.contains("& ") {
+        return command.to_owned();
+    }
+    match last.split_whitespace().next().unwrap_or_default() {
+        "exec" => command.to_owned(),
+        word if word.contains('=') => format!("{before}exec env {last}"),
+        _ => format!("{before}exec {last}"),
+    }
+}
+
+/// Reads the servers that a project needs and its processes, in the order in which they start; empty
+/// without a long-running process.
 pub(super) fn read_entries(project: &Path) -> Vec<ProcfileEntry> {
-    let text = fs::read_to_string(project.join("Procfile")).unwrap_or_default();
-    let lines = text
+    let text = fs::read_to_string(project.join("Procfile")).ok();
+    let text = text
+        .or_else(|| default_procfile(project))
+        .unwrap_or_default();
+    let mut processes: Vec<ProcfileEntry> = text
         .lines()
-        .filter(|line| !line.trim_start().starts_with('#'));
-    let entries = lines.filter_map(|line| {
-        let (name, command) = line.split_once(':')?;
-        let entry = ProcfileEntry {
-            name: name.trim().to_ascii_lowercase(),
-            command: command.trim().to_owned(),
-        };
-        let is_long_running =
-            !ONE_OFF_PROCESSES.contains(&entry.name.as_str()) && !entry.command.is_empty();
-        is_long_running.then_some(entry)
-    });
-    let entries: Vec<ProcfileEntry> = entries.collect();
-    match entries.len() {
-        ..2 => Vec::new(),
-        _ => entries,
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .filter_map(|line| line.split_once(':'))
+        .filter(|(_, command)| !command.trim().is_empty())
+        .map(|(name, command)| ProcfileEntry::from_command(project, name, command))
+        .collect();
+    processes.sort_by_key(|entry| ONE_OFF_PROCESSES.map(|name| entry.name != name));
+    // A Procfile for development may start a server itself.
+    let is_listed = |name: &str| processes.iter().any(|entry| entry.name == name);
+    let mut entries: Vec<ProcfileEntry> = find_servers(project)
+        .into_iter()
+        .filter(|server| !is_listed(server.group) && !is_listed(server.system))
+        .map(|server| ProcfileEntry {
+            name: server.group.to_owned(),
+            command: String::new(),
+            server: Some(server),
+        })
+        .collect();
+    entries.extend(processes);
+    if client_process(&entries).is_none() {
+        return Vec::new();
     }
+    entries
 }
 
-/// Chooses the process that clients connect to: `web`, or else the first that listens, or else the
-/// first.
+/// Without a Procfile, the start script of a Node package is its process `web`.
+fn default_procfile(project: &Path) -> Option<String> {
+    let text = fs::read_to_string(project.join("package.json")).ok()?;
+    let package: serde_json::Value = serde_json::from_str(&text).ok()?;
+    Some(format!("web: {}", package["scripts"]["start"].as_str()?))
+}
+
+/// Chooses the long-running process that clients connect to: `web`, or else the first that listens,
+/// or else the first.
 pub(super) fn client_process(entries: &[ProcfileEntry]) -> Option<&str> {
-    let web = entries.iter().find(|entry| entry.name == "web");
-    let web = web.or_else(|| entries.iter().find(|entry| entry.is_listening()));
-    Some(web.or(entries.first())?.name.as_str())
+    let programs = entries
+        .iter()
+        .filter(|entry| entry.server.is_none() && !entry.is_one_off());
+    let chosen = programs.min_by_key(|entry| (entry.name != "web", !entry.is_listening()))?;
+    Some(chosen.name.as_str())
 }
 
-/// Renders the processes as the `groups` of a suite.
+/// Renders the entries as the `env` and `groups` of a suite.
 pub(super) fn render_groups(entries: &[ProcfileEntry]) -> String {
-    let mut text = String::from("groups:");
-    for entry in entries {
-        // `exec` replaces the shell, so that signals reach the program itself.
-        let command = format!("cd \"{{{{suite.dir}}}}/..\" && exec {}", entry.command);
-        let settings = match entry.is_listening() {
-            true => r#"env: { HOST: "{{node.host}}", PORT: "{{node.port}}" }"#,
-            false => r#"ready: { command: ["true"] }     # it does not listen"#,
-        };
-        // Writing to a string cannot fail.
-        let _infallible = write!(
-            text,
-            "\n        {}:\n          command: [sh, -c, {}]\n          {settings}",
-            entry.name,
-            quote_for_yaml(&command)
-        );
+    let mut lines = vec!["env:".to_owned()];
+    for (name, value) in shared_environment(entries) {
+        lines.push(format!("  {name}: {}", quote_for_yaml(&value)));
     }
-    text
+    lines.push("groups:".into());
+    let mut needs: Vec<&str> = Vec::new();
+    for entry in entries {
+        if let Some(server) = entry.server {
+            lines.push(format!("  {}: {{ system: {} }}", entry.name, server.system));
+            needs.push(&entry.name);
+            continue;
+        }
+        lines.push(format!("  {}:", entry.name));
+        lines.push(format!(
+            "    command: [sh, -c, {}]",
+            quote_for_yaml(&entry.command)
+        ));
+        if !needs.is_empty() {
+            lines.push(format!("    needs: [{}]", needs.join(", ")));
+        }
+        if entry.is_one_off() {
+            lines.push("    once: true".into());
+            needs.push(&entry.name);
+        } else if !entry.is_listening() {
+            lines.push("    ready: started     # it does not listen".into());
+        }
+    }
+    lines.join("\n      ")
+}
+
+fn shared_environment(entries: &[ProcfileEntry]) -> Vec<(&'static str, String)> {
+    let is_used = |program: &str| entries.iter().any(|entry| entry.command.contains(program));
+    let mut env = vec![
+        ("HOST", "{{node.host}}".to_owned()),
+        ("PORT", "{{node.port}}".to_owned()),
+    ];
+    // These servers ignore `HOST`.
+    for (program, name, value) in [
+        ("gunicorn", "GUNICORN_CMD_ARGS", "--bind={{node.addr}}"),
+        ("uvicorn", "UVICORN_HOST", "{{node.host}}"),
+        ("uvicorn", "UVICORN_PORT", "{{node.port}}"),
+    ] {
+        if is_used(program) {
+            env.push((name, value.to_owned()));
+        }
+    }
+    for server in entries.iter().filter_map(|entry| entry.server) {
+        let url = format!("{{{{{}.url}}}}", server.group);
+        if server.system == "redis" && is_used("celery") {
+            env.push(("CELERY_BROKER_URL", url.clone()));
+        }
+        env.push((server.variable, url));
+    }
+    env
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value as Json, json};
+
     use super::*;
+
+    fn read(files: &[(&str, &str)]) -> Vec<ProcfileEntry> {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            fs::write(dir.path().join(name), text).unwrap();
+        }
+        read_entries(dir.path())
+    }
+
+    fn render(entries: &[ProcfileEntry]) -> Json {
+        serde_yaml::from_str(&format!("      {}", render_groups(entries))).unwrap()
+    }
 
     #[test]
     fn long_running_processes_are_read_and_the_client_process_is_found() {
-        let dir = tempfile::tempdir().unwrap();
-        let read = |text: &str| {
-            fs::write(dir.path().join("Procfile"), text).unwrap();
-            read_entries(dir.path())
-        };
-        assert!(read("web: ./server\nrelease: ./migrate\n").is_empty());
-        let all = read("# two\nworker: ./worker\nAPI: ./api --port $PORT\nclock:\n");
+        assert!(read(&[("Procfile", "release: ./migrate\n")]).is_empty());
+        let all = read(&[(
+            "Procfile",
+            "# two\nworker: ./worker\nAPI: ./api --port $PORT\nclock:\n",
+        )]);
         assert_eq!(client_process(&all), Some("api"));
-        let yaml: serde_json::Value = serde_yaml::from_str(&render_groups(&all)).unwrap();
+        let yaml = render(&all);
         let command = &yaml["groups"]["worker"]["command"][2];
         assert_eq!(*command, "cd \"{{suite.dir}}/..\" && exec ./worker");
-        assert_eq!(yaml["groups"]["api"]["env"]["PORT"], "{{node.port}}");
+        assert_eq!(yaml["env"]["PORT"], "{{node.port}}");
+    }
+
+    #[test]
+    fn servers_start_before_the_release_step_and_that_before_the_programs() {
+        let yaml = render(&read(&[
+            (
+                "Procfile",
+                "web: gunicorn a\nworker: celery worker\nrelease: ./migrate",
+            ),
+            (
+                "requirements.txt",
+                "psycopg2-binary==2.9\ncelery[redis]\n# pika",
+            ),
+        ]));
+        let groups = &yaml["groups"];
+        assert_eq!(groups["db"], json!({ "system": "postgres" }));
+        assert_eq!(groups["release"]["once"], true);
+        assert_eq!(groups["web"]["needs"], json!(["db", "redis", "release"]));
+        assert_eq!(groups["worker"]["ready"], "started");
+        assert_eq!(yaml["env"]["DATABASE_URL"], "{{db.url}}");
+        let package = r#"{"scripts":{"start":"node api.js"},"dependencies":{"pg":"8"}}"#;
+        let yaml = render(&read(&[("package.json", package)]));
+        assert_eq!(yaml["groups"]["web"]["needs"], json!(["db"]));
+    }
+
+    #[test]
+    fn exec_skips_no_part_of_a_command() {
+        assert_eq!(with_exec("a && B=1 c"), "a && exec env B=1 c");
+        for command in ["a; b", "a & b", "sh -c 'a && b'", "exec a"] {
+            assert_eq!(with_exec(command), command);
+        }
     }
 }
