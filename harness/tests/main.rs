@@ -47,6 +47,8 @@ mod defaults;
 #[cfg(target_os = "linux")]
 mod defects;
 #[cfg(target_os = "linux")]
+mod dependencies;
+#[cfg(target_os = "linux")]
 mod dependent_nodes;
 #[cfg(feature = "serve")]
 #[path = "../../results/tests/devtools/mod.rs"]

@@ -5,6 +5,17 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
+/// The user's cache directory, which may not exist yet; `None` without a home directory.
+pub fn cache_directory() -> Option<PathBuf> {
+    let variable = |name: &str| {
+        let value = std::env::var_os(name).filter(|value| !value.is_empty());
+        value.map(PathBuf::from)
+    };
+    variable("TRIBUNAL_CACHE")
+        .or_else(|| Some(variable("XDG_CACHE_HOME")?.join("tribunal")))
+        .or_else(|| Some(variable("HOME")?.join(".cache/tribunal")))
+}
+
 /// Reads a file from `start_offset`, but at most its last `max_bytes`.
 pub fn read_tail(path: &Path, start_offset: u64, max_bytes: u64) -> io::Result<String> {
     let mut file = File::open(path)?;

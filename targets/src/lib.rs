@@ -9,7 +9,7 @@
 //! | [`target`] | the interface of every target, and of its clients | `node` |
 //! | [`reference`](mod@reference) | small systems of ours, with planted bugs | `node`, `target` |
 //! | [`custom`] | your own programs, described in a suite | `node`, `target`, `files`, `yaml` |
-//! | [`systems`] | real systems, such as etcd and PostgreSQL | `node`, `target`, `custom` |
+//! | [`systems`] | real systems, such as etcd and PostgreSQL | `node`, `target`, `custom`, `files` |
 //!
 //! To add a target, create a module in `reference`, `custom` or `systems`, declare it in that
 //! folder's `mod.rs`, and list the target in that folder's `ALL`.
@@ -38,6 +38,30 @@ pub static ALL: &[&dyn Target] = &concat_lists::<
     &dyn Target,
     { reference::ALL.len() + custom::ALL.len() + systems::ALL.len() },
 >(&[reference::ALL, custom::ALL, systems::ALL]);
+
+/// The servers that a group can name as its `system`. Like targets, they are registered here, so that
+/// `custom` knows only their interface.
+static DEPENDENCIES: &[&target::dependency::DependencyServer] = &[
+    #[cfg(feature = "etcd")]
+    &systems::etcd::DEPENDENCY,
+    #[cfg(feature = "mariadb")]
+    &systems::mariadb::DEPENDENCY,
+    #[cfg(feature = "nats")]
+    &systems::nats::DEPENDENCY,
+    #[cfg(feature = "postgres")]
+    &systems::postgres::DEPENDENCY,
+    #[cfg(feature = "rabbitmq")]
+    &systems::rabbitmq::DEPENDENCY,
+    #[cfg(feature = "redis")]
+    &systems::redis::DEPENDENCY,
+];
+
+fn find_dependency(name: &str) -> Option<&'static target::dependency::DependencyServer> {
+    DEPENDENCIES
+        .iter()
+        .copied()
+        .find(|server| server.name == name)
+}
 
 /// Concatenates lists at compile time. `COUNT` must be their total length.
 pub(crate) const fn concat_lists<T: Copy, const COUNT: usize>(lists: &[&[T]]) -> [T; COUNT] {

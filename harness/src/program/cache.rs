@@ -10,6 +10,7 @@ use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use tribunal_targets::files::cache_directory;
 
 /// The prefix of entries that are not complete yet.
 const INCOMPLETE_PREFIX: &str = "new-";
@@ -20,17 +21,8 @@ const ADVICE: &str = "free some space, or set TRIBUNAL_CACHE to another director
 
 /// Returns the path of a subdirectory of the cache, and creates it if it is missing.
 pub(crate) fn ensure_directory(name: &str) -> anyhow::Result<PathBuf> {
-    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let cache = variable("TRIBUNAL_CACHE").map(PathBuf::from).or_else(|| {
-        let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
-        Some(
-            variable("XDG_CACHE_HOME")
-                .map_or_else(home, |cache| Some(cache.into()))?
-                .join("tribunal"),
-        )
-    });
-    let cache =
-        cache.context("there is no home directory: set TRIBUNAL_CACHE to a cache directory")?;
+    let cache = cache_directory()
+        .context("there is no home directory: set TRIBUNAL_CACHE to a cache directory")?;
     let directory = std::path::absolute(cache)?.join(name);
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}: {ADVICE}", directory.display()))?;

@@ -42,6 +42,30 @@ fn serialized_name(value: &impl serde::Serialize) -> String {
     name.as_str().unwrap_or_default().to_owned()
 }
 
+/// Formats settings as `--name=value`.
+#[cfg(any(feature = "etcd", feature = "mariadb", feature = "postgres"))]
+fn setting_flags(settings: &crate::target::dependency::ServerSettings) -> Vec<String> {
+    use tribunal_results::text::unquoted;
+    let flags = settings
+        .iter()
+        .map(|(name, value)| format!("--{name}={}", unquoted(value)));
+    flags.collect()
+}
+
+/// The environment in which a start script creates the database `app`, and caches the new data
+/// directory. The script holds all settings that affect this directory.
+#[cfg(any(feature = "mariadb", feature = "postgres"))]
+fn application_database_env(system: &str, script: &str) -> Vec<(String, String)> {
+    let (user, hash) = (nix::unistd::geteuid(), crc32fast::hash(script.as_bytes()));
+    let cache = crate::files::cache_directory().and_then(|path| std::path::absolute(path).ok());
+    let template =
+        cache.map(|cache| format!("{}/data/{system}-{user}-{hash:08x}", cache.display()));
+    vec![
+        ("TRIBUNAL_DATABASE".into(), "app".into()),
+        ("TRIBUNAL_TEMPLATE".into(), template.unwrap_or_default()),
+    ]
+}
+
 /// Every real system.
 pub static ALL: &[&dyn Target] = &[
     #[cfg(feature = "etcd")]

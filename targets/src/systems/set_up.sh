@@ -6,8 +6,39 @@
 # can be lost: without a FUSE layer (type 65735546) over the folder.
 complete() {
     case $(stat -f -c %t "$1") in
-        65735546) sync -f "$1" ;;
+        65735546)
+            sync -f "$1"
+            # If the mark were lost, the next start would replace the data.
+            : >"$1/ready-to-start"
+            sync "$1"
+            ;;
+        *) : >"$1/ready-to-start" ;;
     esac
-    : >"$1/ready-to-start"
+}
+
+# Fills the directory $data as the script's function `create` does. If TRIBUNAL_TEMPLATE is the start
+# of a path in a usable cache, `create` runs only once, and its result is copied. The arguments are a
+# command that prints the server's version.
+# shellcheck disable=SC2030,SC2031  # only the subshell writes to the template
+create_or_copy() {
+    template=${TRIBUNAL_TEMPLATE-}
+    if [ -z "$template" ] || ! command -v flock >/dev/null ||
+        ! mkdir -p "${template%/*}" 2>/dev/null || [ ! -w "${template%/*}" ]; then
+        create
+        return
+    fi
+    template=$template-$({ echo "$1" && "$@"; } | cksum | cut -d ' ' -f 1)
+    (
+        # The lock ends with its holder, and `create` removes what a killed one has left.
+        flock 9
+        if [ ! -d "$template" ]; then
+            data=$template.new
+            create
+            find "$data" -exec sync {} +
+            mv "$data" "$template"
+        fi
+    ) 9>"$template.lock"
+    rm -rf "$data"
+    cp -R "$template" "$data"
 }
 

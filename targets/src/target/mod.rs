@@ -5,6 +5,7 @@
 //! | `interface` | the trait [`Target`]: a system that can be tested |
 //! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
 //! | `client` | the trait [`Client`]: one connection to one node |
+//! | `dependency` | servers that a user's application needs |
 //! | `session` | [`Session`]: a worker's connections, with timeouts |
 //! | `login` | the credentials that a worker keeps across connections |
 //! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
@@ -15,6 +16,7 @@
 pub mod assertion_files;
 mod client;
 mod configured;
+pub(crate) mod dependency;
 mod interface;
 mod login;
 pub mod network;

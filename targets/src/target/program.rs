@@ -23,6 +23,9 @@ pub struct Program {
     pub install: &'static str,
 }
 
+/// The end of the message about a missing [`Program`].
+pub(crate) const PATH_ADVICE: &str = ", or give its path in the target's options";
+
 impl Program {
     /// Finds the program at the given path, or by the first of its names that exists.
     ///
@@ -36,8 +39,7 @@ impl Program {
         found.ok_or_else(|| {
             let names = self.names.join(", ");
             format!(
-                "program not found: {names}; install it (Debian: `{}`), or give its path in the \
-                 target's options",
+                "program not found: {names}; install it (Debian: `{}`){PATH_ADVICE}",
                 self.install
             )
         })

@@ -112,7 +112,9 @@ impl AutoSelection {
         // These faults find the groups that write files or send requests by themselves.
         let finds_groups = find(name)
             .is_some_and(|fault| fault.needs() == Some(FaultRequirement::Disk))
-            && !groups.iter().any(|group| options.is_spared(group, name));
+            && !groups
+                .iter()
+                .any(|group| options.is_spared(group, name) || support.may_damage(group, name));
         if groups.is_empty() || !strikes_nodes(name) || finds_groups {
             self.faults.push(entry);
             self.add_decision("chosen".into(), label);
@@ -123,6 +125,8 @@ impl AutoSelection {
                 format!("left out for {group}, since {EXCLUDED}")
             } else if support.is_setup_job(group) {
                 format!("left out for {group}, since it completes before the faults begin")
+            } else if support.may_damage(group, name) {
+                format!("left out for {group}, since its server may not tolerate it")
             } else {
                 self.faults.push(aim_at_group(&entry, group));
                 format!("chosen for {group}")

@@ -10,14 +10,17 @@ use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 
 pub use super::node_name::group_of;
-use super::options::Options;
+use super::options::{Options, reject_variables};
 use super::template::dummy_node_spec;
 use crate::node::service::Service;
+use crate::target::dependency::{DependencyServer, ServerSettings};
 
 /// The option in which the target `compose` passes the resolved project.
 pub(crate) const COMPOSE_PROJECT: &str = "compose_project";
 /// Options that all groups share.
 const COMMON: [&str; 5] = ["advertises", "client", "groups", "install", "version"];
+/// The fields of [`GroupOptions`].
+const GROUP_OPTIONS: [&str; 6] = ["count", "needs", "nodes", "once", "settings", "system"];
 /// The maximum number of nodes in a run.
 pub(crate) const NODES_MAX: usize = 50;
 
@@ -38,23 +41,87 @@ pub struct NodeGroup {
     own: Vec<String>,
     /// The settings of the Compose service that the group stands for.
     pub(super) service: Arc<Service>,
+    /// Whether the group's command runs to completion, as a migration does.
+    pub(super) runs_once: bool,
+    /// The name of the ready-made server that runs instead of a command.
+    system: Option<String>,
+    pub(super) settings: ServerSettings,
 }
 
 /// The options that describe a group itself, not its individual nodes.
 #[derive(Deserialize)]
 #[serde(default)]
-struct GroupSize {
+struct GroupOptions {
     #[serde(alias = "nodes")]
     count: usize,
     needs: Vec<String>,
+    once: bool,
+    system: Option<String>,
+    settings: ServerSettings,
 }
 
-impl Default for GroupSize {
+impl Default for GroupOptions {
     fn default() -> Self {
         Self {
             count: 1,
             needs: Vec::new(),
+            once: false,
+            system: None,
+            settings: ServerSettings::new(),
         }
+    }
+}
+
+impl GroupOptions {
+    /// Parses the options, and checks that they fit those that the group sets for its nodes.
+    fn parse(options: Map<String, Json>, node_options: &[String]) -> Result<Self, OptionError> {
+        let group: Self = decode(&Json::Object(options))?;
+        let refuse = |path: &str, message: &str| Err(OptionError::new(path, message));
+        if group.count == 0 {
+            return refuse("count", "a group must have at least one node");
+        }
+        if group.count > 1 && (group.once || group.system.is_some()) {
+            return refuse(
+                "count",
+                "a group with `system` or `once` has exactly one node",
+            );
+        }
+        let Some(system) = &group.system else {
+            if !group.settings.is_empty() {
+                return refuse("settings", "this option requires `system`");
+            }
+            return Ok(group);
+        };
+        if crate::find_dependency(system).is_none() {
+            let known: Vec<&str> = crate::DEPENDENCIES
+                .iter()
+                .map(|server| server.name)
+                .collect();
+            let known = known.join(", ");
+            return refuse(
+                "system",
+                &format!("unknown system `{system}`; the systems are {known}"),
+            );
+        }
+        if group.once {
+            return refuse("once", "a group with `system` runs until the run ends");
+        }
+        if let Some(key) = node_options.iter().find(|key| *key != "crash") {
+            return refuse(
+                key,
+                "a group with `system` takes only `settings`, `needs` and `crash`",
+            );
+        }
+        for (name, value) in &group.settings {
+            if value.is_null() || value.is_array() || value.is_object() {
+                return refuse(
+                    "settings",
+                    &format!("`{name}` must be a string, number or boolean"),
+                );
+            }
+            reject_variables("settings", value.as_str().unwrap_or_default())?;
+        }
+        Ok(group)
     }
 }
 
@@ -72,6 +139,9 @@ impl NodeGroup {
                 options: Options::read(options)?,
                 own: Vec::new(),
                 service: Arc::default(),
+                runs_once: false,
+                system: None,
+                settings: ServerSettings::new(),
             }]);
         };
         let groups = groups.as_object().filter(|groups| !groups.is_empty());
@@ -86,8 +156,9 @@ impl NodeGroup {
             let path = format!("groups.{name}");
             check_group_name(name).map_err(|message| OptionError::new(&path, message))?;
             let own = own.as_object();
-            let own =
-                own.ok_or_else(|| OptionError::new(&path, "expected a mapping with `command`"))?;
+            let own = own.ok_or_else(|| {
+                OptionError::new(&path, "expected a mapping with `command` or `system`")
+            })?;
             let mut group = Self::parse_group(name, own, &common)?;
             if let Some(project) = &project {
                 // The target `compose` has already reported refusals, with their lines.
@@ -124,32 +195,38 @@ impl NodeGroup {
             let message = "`members` cannot be used together with `groups`";
             return Err(OptionError::new(path, message));
         }
-        let is_size = |key: &str| matches!(key, "count" | "nodes" | "needs");
-        let (size, mut merged) = (group_options.clone(), common.clone());
-        let size = size.into_iter().filter(|(key, _)| is_size(key)).collect();
-        let size: GroupSize = decode(&Json::Object(size))
+        let (group, node_options): (Map<String, Json>, Map<String, Json>) = group_options
+            .clone()
+            .into_iter()
+            .partition(|(key, _)| GROUP_OPTIONS.contains(&key.as_str()));
+        let own: Vec<String> = node_options.keys().cloned().collect();
+        let group = GroupOptions::parse(group, &own)
             .map_err(|error| OptionError::new(format!("{path}.{}", error.path), error.message))?;
-        if size.count == 0 {
-            let message = "a group must have at least one node";
-            return Err(OptionError::new(format!("{path}.count"), message));
+        let mut merged = common.clone();
+        if group.system.is_some() {
+            // The other options describe the user's programs. The server replaces the command.
+            merged.retain(|key, _| COMMON.contains(&key.as_str()));
+            merged.insert("command".into(), Json::from(vec!["/bin/sh"]));
         }
         // A group's option replaces the shared one entirely; mappings are not merged.
-        let group_options = group_options.iter().filter(|(key, _)| !is_size(key));
-        let group_options: Vec<String> = group_options
-            .map(|(key, value)| {
-                merged.insert(key.clone(), value.clone());
-                key.clone()
-            })
-            .collect();
-        let locate = |error| prefix_group_path(name, &group_options, error);
+        merged.extend(node_options);
+        let locate = |error| prefix_group_path(name, &own, error);
         Ok(Self {
             name: Some(name.to_owned()),
-            count: size.count,
-            needs: size.needs,
+            count: group.count,
+            needs: group.needs,
             options: Options::read(&Json::Object(merged)).map_err(locate)?,
-            own: group_options,
+            own,
             service: Arc::default(),
+            runs_once: group.once,
+            system: group.system,
+            settings: group.settings,
         })
+    }
+
+    /// The ready-made server that the group runs, if it has `system`.
+    pub(super) fn server(&self) -> Option<&'static DependencyServer> {
+        crate::find_dependency(self.system.as_deref()?)
     }
 
     /// The names of its nodes.
@@ -276,6 +353,22 @@ mod tests {
     }
 
     #[test]
+    fn a_system_group_neither_inherits_nor_takes_the_options_of_programs() {
+        for server in crate::DEPENDENCIES {
+            let groups = read(&json!({ "db": { "system": server.name } })).unwrap();
+            assert!(groups[0].options.env.is_empty());
+            for (key, value) in [
+                ("command", json!(["sh"])),
+                ("once", json!(true)),
+                ("settings", json!({ "a": [] })),
+            ] {
+                let error = read(&json!({ "db": { "system": server.name, key: value } }));
+                assert_eq!(error.unwrap_err().path, format!("groups.db.{key}"));
+            }
+        }
+    }
+
+    #[test]
     fn errors_in_a_group_have_their_path() {
         let table = r#"
             {} | groups | a mapping
@@ -286,6 +379,10 @@ mod tests {
             { "api": { "command": ["sh"], "client": {} } } | groups.api.client | all groups
             { "api": { "command": ["sh"], "needs": ["b"] } } | groups.api.needs | no group `b`
             { "api": { "command": ["sh"], "needs": ["api"] } } | groups.api.needs | each other
+            { "db": { "system": "oracle" } } | groups.db.system | unknown system
+            { "db": { "system": "redis", "count": 2 } } | groups.db.count | exactly one
+            { "job": { "command": ["sh"], "once": true, "count": 2 } } | groups.job.count | exactly one
+            { "api": { "command": ["sh"], "settings": { "a": 1 } } } | groups.api.settings | `system`
             { "..": { "command": ["sh"] } } | groups... | letters
             { "A b": { "command": ["sh"] } } | groups.A b | letters"#;
         for [groups, path, words] in table_rows(table) {

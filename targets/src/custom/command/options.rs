@@ -526,7 +526,7 @@ fn check_template(
 }
 
 /// Rejects template variables in an option that does not support them.
-fn reject_variables(path: &str, text: &str) -> Result<(), OptionError> {
+pub(super) fn reject_variables(path: &str, text: &str) -> Result<(), OptionError> {
     let Some(name) = stray_variable(text) else {
         return Ok(());
     };

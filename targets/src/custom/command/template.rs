@@ -13,7 +13,7 @@ pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, n
     data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, cluster; \
     peers:FORM and cluster:FORM (FORM formats each node with $id, $index, $addr, $host, $port); \
     peers[;] and peers[;]:FORM (a separator other than a comma); \
-    version (in a run with `versions`); GROUP.nN.addr, GROUP.addr (the group's \
+    version (in a run with `versions`); GROUP.nN.addr, GROUP.addr, GROUP.url (the group's \
     first node) and GROUP (all its addresses, formatted like peers); suite.dir (in a suite's \
     file)";
 
@@ -44,6 +44,8 @@ pub(crate) fn escape_foreign_templates(text: &str, node: &NodeId, nodes: &[NodeI
         let spec = dummy_node_spec(node, nodes);
         let variables = TemplateVariables::of_running(&spec, spec.listen, Some(""));
         let name = part.split_once("}}").map(|(name, _)| name.trim());
+        // In a Compose file, `{{ app.url }}` belongs to the service's own templates.
+        let name = name.filter(|name| !name.ends_with(".url"));
         match name.is_some_and(|it| it != BRACE && variables.lookup_variable(it).is_some()) {
             true => escaped += "{{",
             false => escaped += &["{{", BRACE, "}}"].concat().repeat(2),
@@ -239,6 +241,12 @@ impl<'a> TemplateVariables<'a> {
                 (position + 1).to_string()
             }
             "addr" => address.to_string(),
+            "url" => {
+                let system = self.spec.options["groups"][group_of(id)?]["system"].as_str();
+                let server = system.and_then(crate::find_dependency);
+                let form = server.map_or("http://$addr", |server| server.url);
+                form.replace("$addr", &address.to_string())
+            }
             "host" => address.ip().to_string(),
             "port" => address.port().to_string(),
             _ => return None,
@@ -342,11 +350,23 @@ mod tests {
             "{{{{{",
             "{{'{'}}",
             "{{node}}",
+            "{{API.url}}",
         ] {
             assert_eq!(filled(text), text);
         }
         let text = "{{node.id}} {{API.id}} {{API.v2.id}} {{API.v2:$id}} {{peer.node.n1.id}}";
         assert_eq!(filled(text), "node.n1 API.n1 API.v2.n1 API.v2.n1 node.n1");
+    }
+
+    #[test]
+    #[cfg(feature = "postgres")]
+    fn a_url_has_the_address_at_which_the_node_reaches_the_group() {
+        let mut spec = specimen(&["api.n1".into(), "db.n1".into()]);
+        spec.peers[0].1.set_port(7);
+        spec.options = serde_json::json!({ "groups": { "db": { "system": "postgres" } } });
+        let filled = TemplateVariables::of(&spec).fill("{{db.url}} {{api.url}}");
+        let expected = "postgresql://tribunal@127.0.0.1:7/app http://127.0.0.1:1";
+        assert_eq!(filled.unwrap(), expected);
     }
 
     #[test]

@@ -30,6 +30,8 @@ use super::refusal::KeyRefusal;
 const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 /// The extra time that a service gets to complete, if others wait for that.
 const JOB_ALLOWANCE: Duration = Duration::from_secs(60);
+/// The extra time that a ready-made server gets, since it may have to create its data directory.
+const SERVER_ALLOWANCE: Duration = Duration::from_secs(30);
 /// How long a service without a probe must be idle before its setup counts as finished.
 const IDLE_WITHOUT_PROBE: Duration = Duration::from_millis(250);
 /// How long a service must be idle before it counts as one that never answers its probe.
@@ -64,6 +66,11 @@ pub struct ServiceDependency {
 pub struct Lifecycle {
     /// Whether these are the settings of a Compose service.
     pub is_compose: bool,
+    /// Whether this is a ready-made server: a group with `system`.
+    pub(crate) is_ready_made: bool,
+    /// Whether a crash at a file call, or the loss of unsynced data, may damage the server through no
+    /// fault of the application.
+    pub is_crash_unsafe: bool,
     /// When the service is restarted after it has exited by itself.
     pub restart: RestartPolicy,
     /// The services that this one waits for, by name.
@@ -124,7 +131,7 @@ impl Lifecycle {
             stop_grace: accept(refusals, "stop_grace_period", grace).or(Some(DEFAULT_STOP_GRACE)),
             health: accept(refusals, "healthcheck", health),
             ports: ServicePorts::new(published, exposed),
-            suite_probe: None,
+            ..Self::default()
         }
     }
 
@@ -138,6 +145,14 @@ impl Lifecycle {
             self.health.inherit_from_image(config);
             self.ports.inherit_from_image(&config["ExposedPorts"]);
         }
+    }
+
+    /// Makes the service a job that must complete, even if no other service waits for it.
+    pub(crate) fn require_completion(&mut self) {
+        self.dependents.push(ServiceDependency {
+            condition: StartCondition::Completed,
+            is_optional: false,
+        });
     }
 
     /// Replaces the ports by the one that the suite names.
@@ -207,6 +222,9 @@ impl Lifecycle {
     pub fn startup_allowance(&self) -> Duration {
         if self.is_awaited(StartCondition::Completed) {
             return JOB_ALLOWANCE;
+        }
+        if self.is_ready_made {
+            return SERVER_ALLOWANCE;
         }
         match self.health_check() {
             Some(check) => check.time_until_unhealthy().saturating_add(check.interval),

@@ -39,6 +39,8 @@ use tribunal_results::{NodeId, Reason};
 
 use self::gateway::{Gateway, parse_integer};
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
+use crate::systems::setting_flags;
+use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed};
 
@@ -97,6 +99,32 @@ impl Etcd {
         let mut numbers = version.strip_prefix("etcd Version:")?.trim().split('.');
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     }
+}
+
+pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
+    name: "etcd",
+    url: "http://$addr",
+    stop_signal: Signal::SIGTERM,
+    needs_own_address: false,
+    is_crash_safe: true,
+    check_installed: || PROGRAM.find(None).map(drop),
+    launch: launch_dependency,
+    status: |address| Box::pin(query_status(address)),
+};
+
+fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
+    // The last value of a flag counts, so these replace the wildcard addresses.
+    let mut flags = vec![
+        format!("--listen-client-urls=http://{}", spec.listen),
+        format!("--listen-peer-urls=http://{}:{PEER_PORT}", spec.listen.ip()),
+    ];
+    flags.extend(setting_flags(settings));
+    let server = Etcd {
+        options: Options::default(),
+        flags,
+        version: OnceLock::new(),
+    };
+    server.launch(spec)
 }
 
 impl Configured for Etcd {

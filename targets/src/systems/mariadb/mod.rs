@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{self, Balances, TableTxn, Transfer, Txn};
@@ -24,8 +25,9 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 use self::galera::Galera;
 pub(crate) use self::login::MySqlLogin;
 use crate::node::{Launch, NodeSpec, Status};
-use crate::systems::serialized_name;
 use crate::systems::sql::{SqlDialect, SqlUpsert, wrap_as_non_root};
+use crate::systems::{application_database_env, serialized_name, setting_flags};
+use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::{self, Program};
 use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
 
@@ -106,6 +108,33 @@ impl Options {
     }
 }
 
+const SCRIPT: &str = concat!(include_str!("../set_up.sh"), include_str!("start.sh"));
+
+pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
+    name: "mariadb",
+    url: "mysql://tribunal@$addr/app",
+    stop_signal: Signal::SIGTERM,
+    needs_own_address: false,
+    is_crash_safe: true,
+    check_installed: || MariaDbPrograms::find_installed(None, None).map(drop),
+    launch: launch_dependency,
+    status: |address| Box::pin(client::query_server_status(address)),
+};
+
+fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
+    let server = MariaDb {
+        options: Options::default(),
+        is_bootstrapped: AtomicBool::new(false),
+    };
+    let mut launch = server.launch(spec);
+    launch.env = application_database_env("mariadb", SCRIPT);
+    launch
+        .args
+        .push(format!("--bind-address={}", spec.listen.ip()));
+    launch.args.extend(setting_flags(settings));
+    launch
+}
+
 impl Configured for MariaDb {
     const FACTS: Facts = Facts {
         name: "mariadb",
@@ -170,7 +199,7 @@ impl Configured for MariaDb {
         };
         let mut args = vec![
             "-c".to_owned(),
-            concat!(include_str!("../set_up.sh"), include_str!("start.sh")).to_owned(),
+            SCRIPT.to_owned(),
             "start-mariadb".to_owned(),
             path(&programs.installer),
             path(&programs.server),

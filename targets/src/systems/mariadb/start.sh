@@ -1,7 +1,7 @@
 # Starts a MariaDB server, and first creates its data directory if there is none.
 # Arguments: installer, server, data, port, start mode (alone: no cluster; founds: bootstrap the
 # cluster; joins: get the data from the others), the base directory of another release (or nothing),
-# then options for the server.
+# then options for the server. TRIBUNAL_DATABASE names an empty database to create for an application.
 # shellcheck shell=sh
 # shellcheck disable=SC3044  # `complete` is the function of set_up.sh
 set -eu
@@ -15,9 +15,9 @@ user=$(id -un 2>/dev/null) || user=$(id -u)
 export TMPDIR="$dir/tmp"
 mkdir -p "$data" "$TMPDIR"
 
-if [ "$how" != joins ] && [ ! -f "$dir/ready-to-start" ]; then
+create() {
     rm -rf "$data"
-    cat >"$dir/tables.sql" <<'SQL'
+    cat >"$dir/tables.sql" <<SQL
 flush privileges;
 create database tribunal character set utf8mb4 collate utf8mb4_bin;
 create table tribunal.registers (k varchar(200) primary key, v text not null) engine=innodb;
@@ -26,10 +26,15 @@ create table tribunal.elements (k varchar(200), v varchar(200), primary key (k, 
 create table tribunal.accounts (bank varchar(200), account bigint, v bigint not null, primary key (bank, account)) engine=innodb;
 create user tribunal@'%' identified by '';
 grant all on *.* to tribunal@'%';
+${TRIBUNAL_DATABASE:+create database $TRIBUNAL_DATABASE character set utf8mb4;}
 SQL
     "$install" --no-defaults ${base:+"--basedir=$base"} --user="$user" --datadir="$data" --skip-test-db \
         --auth-root-authentication-method=normal --skip-name-resolve \
-        --extra-file="$dir/tables.sql" >&2
+        --extra-file="$dir/tables.sql" --innodb-log-file-size=32M >&2
+}
+
+if [ "$how" != joins ] && [ ! -f "$dir/ready-to-start" ]; then
+    create_or_copy "$server" --no-defaults --version
     complete "$dir"
 fi
 

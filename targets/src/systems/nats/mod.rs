@@ -24,9 +24,10 @@ mod stream;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
@@ -38,6 +39,7 @@ use self::client::NatsReadMode;
 use self::members::NatsMembership;
 use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, MemberChange, NodeSpec, Status};
+use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
@@ -62,6 +64,43 @@ const PROGRAM: Program = Program {
     version: &["--version"],
     install: "apt-get install nats-server",
 };
+
+pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
+    name: "nats",
+    url: "nats://$addr",
+    stop_signal: Signal::SIGINT,
+    needs_own_address: false,
+    // Before 2.10, it cannot sync a message before it acknowledges it.
+    is_crash_safe: false,
+    check_installed: || PROGRAM.find(None).map(drop),
+    launch: launch_dependency,
+    status: |address| Box::pin(query_dependency_status(address)),
+};
+
+fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
+    // Cached, so that asking for the version does not delay restarts.
+    static CAN_SYNC: LazyLock<bool> = LazyLock::new(|| {
+        let version = PROGRAM.version(&PROGRAM.path(None));
+        version.is_ok_and(|line| !is_before_2_10(line.trim_start_matches("nats-server: v")))
+    });
+    let options = Options {
+        sync_interval: (*CAN_SYNC).then(|| "always".into()),
+        ..Options::default()
+    };
+    let mut launch = build_launch(&options, PROGRAM.path(None), spec);
+    for (_, text) in &mut launch.files {
+        let mut config: ServerSettings = serde_json::from_str(text).unwrap_or_default();
+        config.extend(settings.clone());
+        *text = json!(config).to_string();
+    }
+    launch
+}
+
+/// A single server greets clients only after it has restored its streams.
+async fn query_dependency_status(address: SocketAddr) -> io::Result<Status> {
+    connection::NatsConnection::open(address).await?;
+    Ok(Status::new(true, "alone", ""))
+}
 
 impl Configured for Nats {
     const FACTS: Facts = Facts {

@@ -24,6 +24,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{self, Add, Balances, Members, TableTxn, Transfer, Txn};
@@ -33,8 +34,9 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 pub(crate) use login::PostgresLogin;
 
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
-use crate::systems::serialized_name;
 use crate::systems::sql::{SqlDialect, SqlUpsert, check_unshare, wrap_as_non_root};
+use crate::systems::{application_database_env, serialized_name, setting_flags};
+use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
 
@@ -67,6 +69,30 @@ const SCRIPT: &str = concat!(
     include_str!("start.sh"),
     include_str!("failover.sh")
 );
+
+pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
+    name: "postgres",
+    url: "postgresql://tribunal@$addr/app",
+    stop_signal: Signal::SIGINT,
+    needs_own_address: false,
+    is_crash_safe: true,
+    check_installed: || check_unshare().and(SERVER.find(None)).map(drop),
+    launch: launch_dependency,
+    status: |address| Box::pin(client::query_status(None, address)),
+};
+
+fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
+    let options = Options::default();
+    let mut launch = Postgres { options }.launch(spec);
+    launch.env = application_database_env("postgres", SCRIPT);
+    launch
+        .args
+        .push(format!("--listen_addresses={}", spec.listen.ip()));
+    // Otherwise the cached directory would keep the time zone of the run that created it.
+    launch.args.push("--timezone=UTC".into());
+    launch.args.extend(setting_flags(settings));
+    launch
+}
 
 impl Configured for Postgres {
     const FACTS: Facts = Facts {

@@ -1,7 +1,7 @@
 # Starts a PostgreSQL server, and first creates its data directory if there is none.
 # Arguments: folder of the programs, directory, port, address of the primary (empty: this node),
 # address of the other node and the failover timeout in ms (both empty: no failover), then options
-# for the server.
+# for the server. TRIBUNAL_DATABASE names an empty database to create for an application.
 # shellcheck shell=sh disable=SC2034  # failover.sh uses the variables, too
 # shellcheck disable=SC3044  # `complete` is the function of set_up.sh
 set -eu
@@ -12,6 +12,8 @@ unset PGDATA PGHOST PGPORT PGUSER PGDATABASE PGOPTIONS
 # A crash during an earlier start can leave a lock file without a process id. PostgreSQL then refuses
 # to start until an operator removes the file.
 grep -qs '^-\?[0-9]' "$data/postmaster.pid" || rm -f "$data/postmaster.pid"
+# It also refuses if another process has got that id, for which no application must be blamed.
+[ -z "${TRIBUNAL_DATABASE-}" ] || rm -f "$data/postmaster.pid"
 
 # Creates an empty database.
 create() {
@@ -20,11 +22,12 @@ create() {
         --pgdata="$data"
     echo "host replication all all trust" >>"$data/pg_hba.conf"
     echo "host all all all trust" >>"$data/pg_hba.conf"
-    "$bin/postgres" --single -D "$data" postgres >/dev/null <<'SQL'
+    "$bin/postgres" --single -D "$data" postgres >/dev/null <<SQL
 create table registers (k text primary key, v text not null)
 create table lists (k text primary key, v text not null)
 create table elements (k text, v text, primary key (k, v))
 create table accounts (bank text, account bigint, v bigint not null, primary key (bank, account))
+${TRIBUNAL_DATABASE:+create database $TRIBUNAL_DATABASE}
 SQL
 }
 
@@ -50,7 +53,7 @@ set -- "$bin/postgres" -D "$data" -p "$port" \
 
 if [ -z "$other" ]; then
     if [ ! -f "$dir/ready-to-start" ]; then
-        if [ -z "$primary" ]; then create; else copy "$primary"; fi
+        if [ -z "$primary" ]; then create_or_copy "$bin/postgres" --version; else copy "$primary"; fi
         complete "$dir"
     fi
     exec "$@"

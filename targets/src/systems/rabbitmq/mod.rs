@@ -27,16 +27,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::Full;
+use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::options::{OptionError, decode};
+use tribunal_results::text::unquoted;
 use tribunal_results::{NodeId, OperationKind, Reason};
 
 use self::connection::USER;
 use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::serialized_name;
+use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
@@ -84,6 +87,40 @@ const NO_MIRRORS: &str = "RabbitMQ has no mirrored queues since version 4; use `
 fn lacks_mirrored_queues(version: Option<&str>) -> bool {
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     major.is_some_and(|major| major >= 4)
+}
+
+pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
+    name: "rabbitmq",
+    url: "amqp://guest:guest@$addr/%2F",
+    stop_signal: Signal::SIGTERM,
+    // The port mapper always listens on 127.0.0.1, too, where concurrent runs would collide.
+    needs_own_address: true,
+    // Its own target does not claim this either.
+    is_crash_safe: false,
+    check_installed: || SERVER.find(None).and(PORT_MAPPER.find(None)).map(drop),
+    launch: launch_dependency,
+    status: |address| Box::pin(query_dependency_status(address)),
+};
+
+fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
+    let mut launch = build_launch(&Options::default(), SERVER.path(None), spec);
+    for (path, text) in &mut launch.files {
+        if path.ends_with("rabbitmq.conf") {
+            text.extend(
+                settings
+                    .iter()
+                    .map(|(name, value)| format!("{name} = {}\n", unquoted(value))),
+            );
+        }
+    }
+    launch
+}
+
+/// The AMQP listener is the last part of a node to start.
+async fn query_dependency_status(address: SocketAddr) -> io::Result<Status> {
+    let opened = connection::AmqpConnection::open(address).await;
+    opened.map_err(|reason| io::Error::other(reason.to_string()))?;
+    Ok(Status::new(true, "node", ""))
 }
 
 impl Configured for RabbitMq {

@@ -14,6 +14,7 @@
 //! | `connection` | requests, what their failures mean, and Sentinel |
 //! | `client` | registers and sets |
 //! | `redlock` | locks |
+//! | `repair.sh` | starts the server that an application depends on |
 
 mod client;
 mod connection;
@@ -26,6 +27,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use redis::Value;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -33,10 +35,12 @@ use tribunal_results::OperationKind::{
     self, Acquire, Add, Cas, Members, Read, Release, Renew, Request, Write,
 };
 use tribunal_results::options::{HumanDuration, OptionError, decode};
+use tribunal_results::text::unquoted;
 use tribunal_results::{NodeId, Reason};
 
 use self::connection::{MASTER_NAME, RedisConnection, SENTINEL_PORT, SentinelView};
 use crate::node::{Launch, NodeSpec, Status};
+use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, lock_mutex};
 
@@ -59,21 +63,33 @@ const PROGRAM: Program = Program {
     install: "apt-get install redis-server",
 };
 
+const AOF_CHECKER: Program = Program {
+    names: &["redis-check-aof"],
+    version: &[],
+    install: "apt-get install redis-tools",
+};
+
 /// All supported operations: first those on registers and sets, then those on locks.
 const OPERATIONS: &[OperationKind] = &[
     Read, Write, Cas, Add, Members, Request, Acquire, Renew, Release,
 ];
 
+async fn ping(address: SocketAddr) -> io::Result<Status> {
+    let failed = |failure: Failure| io::Error::other(failure.reason().to_string());
+    let mut redis = RedisConnection::open(address).await?;
+    let reply = redis.request(&[b"PING"]).await.map_err(failed)?;
+    let ready = connection::reply_text(&reply) == Some("PONG");
+    Ok(Status::new(ready, "instance", format!("{reply:?}")))
+}
+
 impl Redis {
     /// Queries a node, and in Sentinel mode also the Sentinel next to it.
     async fn query_status(&self, address: SocketAddr) -> io::Result<Status> {
+        if self.options.mode != RedisDeployment::Sentinel {
+            return ping(address).await;
+        }
         let failed = |failure: Failure| io::Error::other(failure.reason().to_string());
         let mut redis = RedisConnection::open(address).await?;
-        if self.options.mode != RedisDeployment::Sentinel {
-            let reply = redis.request(&[b"PING"]).await.map_err(failed)?;
-            let ready = connection::reply_text(&reply) == Some("PONG");
-            return Ok(Status::new(ready, "instance", format!("{reply:?}")));
-        }
         let reply = redis.request(&[b"ROLE"]).await.map_err(failed)?;
         let role =
             RedisRole::parse(&reply).ok_or_else(|| io::Error::other(format!("{reply:?}")))?;
@@ -148,6 +164,37 @@ fn parse_info_version(info: &str) -> Option<String> {
     let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
     let version = field("valkey_version:").or_else(|| field("redis_version:"))?;
     Some(version.trim().to_owned())
+}
+
+pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
+    name: "redis",
+    url: "redis://$addr",
+    stop_signal: Signal::SIGTERM,
+    needs_own_address: false,
+    is_crash_safe: true,
+    check_installed: || PROGRAM.find(None).and(AOF_CHECKER.find(None)).map(drop),
+    launch: launch_dependency,
+    status: |address| Box::pin(ping(address)),
+};
+
+fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
+    let options = Options {
+        appendonly: true,
+        fsync: AppendFsync::Always,
+        ..Options::default()
+    };
+    let mut args = Vec::from(["-c", include_str!("repair.sh"), "start-redis"].map(String::from));
+    args.extend([AOF_CHECKER, PROGRAM].map(|program| program.path(None).display().to_string()));
+    args.extend(build_launch(&options, PathBuf::new(), spec).args);
+    args.extend(["--bind".to_owned(), spec.listen.ip().to_string()]);
+    for (name, value) in settings {
+        args.extend([format!("--{name}"), unquoted(value)]);
+    }
+    Launch {
+        program: Some("sh".into()),
+        args,
+        ..Launch::default()
+    }
 }
 
 impl Configured for Redis {

@@ -106,6 +106,15 @@ impl<'a> FaultSupport<'a> {
         nodes_of_group(self.plan, group).iter().all(is_job)
     }
 
+    /// Whether the fault may damage a ready-made server, for which the application would be blamed.
+    pub(super) fn may_damage(&self, group: &str, fault: &str) -> bool {
+        let is_unsafe = |node: &NodeId| self.system.service(node).lifecycle.is_crash_unsafe;
+        matches!(
+            fault,
+            "crash-point" | "kill-starting" | "lose-unsynced" | "power-failure"
+        ) && nodes_of_group(self.plan, group).iter().any(is_unsafe)
+    }
+
     fn check_tolerance(&self, candidate: &FaultCandidate) -> Result<(), &'static str> {
         let declared = self.system.survives();
         // For the systems that Tribunal knows, an empty list means that they tolerate nothing, or

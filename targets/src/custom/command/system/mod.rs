@@ -7,6 +7,7 @@
 //! | `hosts` | the host names that containers see |
 //! | `probe` | checks whether a node is ready |
 //! | `readiness` | chooses the readiness probe and the port of a node |
+//! | `servers` | launches the ready-made servers of groups with `system` |
 //! | `status` | queries the status of a node, and parses it |
 //! | `test_template` | clients that run the commands of a project's own tests |
 
@@ -14,6 +15,7 @@ mod container;
 mod hosts;
 mod probe;
 mod readiness;
+mod servers;
 mod status;
 mod test_template;
 
@@ -116,9 +118,18 @@ impl CommandSystem {
         group.map_or(&self.common, |group| &group.options)
     }
 
-    /// The group that clients access; `None` if there is only one kind of node.
+    /// The group that clients access: by default, the only long-running program of the user.
     fn client_group(&self) -> Option<&str> {
-        self.common.client.group.as_deref()
+        let mut programs = self
+            .groups
+            .iter()
+            .filter(|group| !group.runs_once && group.server().is_none());
+        let only = programs.next().filter(|_| programs.next().is_none());
+        self.common
+            .client
+            .group
+            .as_deref()
+            .or_else(|| only?.name.as_deref())
     }
 
     fn check_client_group(&self) -> Result<(), OptionError> {
@@ -127,6 +138,18 @@ impl CommandSystem {
             .iter()
             .filter_map(|it| it.name.as_deref())
             .collect();
+        let mut accessed = self
+            .groups
+            .iter()
+            .filter(|group| {
+                self.client_group().is_none() || self.client_group() == group.name.as_deref()
+            })
+            .peekable();
+        if accessed.peek().is_some() && accessed.all(|group| group.runs_once) {
+            let message =
+                "clients cannot connect to a group with `once`: it exits before they start";
+            return Err(OptionError::new("client.group", message));
+        }
         let message = match self.client_group() {
             None if names.len() < 2 => return Ok(()),
             Some(group) if names.contains(&group) => return Ok(()),
@@ -281,7 +304,7 @@ impl CommandSystem {
             ..Launch::default()
         };
         let launch = match &options.image {
-            None => launch,
+            None => self.server_launch(spec).unwrap_or(launch),
             // The image was found before the run. If it has disappeared since, the node fails to
             // start, with an error that says why.
             Some(_) => containerize(
@@ -338,6 +361,11 @@ impl Configured for CommandSystem {
     fn needs_own_address(&self) -> bool {
         let mut groups = self.groups.iter().map(|group| &group.options);
         groups.any(|options| options.image.is_some() || options.port.is_some())
+            || self
+                .groups
+                .iter()
+                .filter_map(NodeGroup::server)
+                .any(|server| server.needs_own_address)
     }
 
     fn runs_at(&self, node: &NodeId) -> Option<String> {
@@ -347,6 +375,7 @@ impl Configured for CommandSystem {
 
     fn installed(&self) -> Result<Option<String>, String> {
         self.common.client.check_certificates()?;
+        self.check_servers_installed()?;
         for name in &self.common.running {
             let result = name.to_socket_addrs().map(|mut all| all.next());
             if !matches!(result, Ok(Some(_))) {
@@ -633,6 +662,20 @@ mod tests {
             log,
             expected.map(|label| format!("{label} {filled}\n")).concat()
         );
+    }
+
+    #[test]
+    #[cfg(feature = "redis")]
+    fn clients_use_the_only_long_running_program_by_default() {
+        let configure = |group: Option<&str>| {
+            let groups = json!({ "api": {}, "db": { "system": "redis" }, "job": { "once": true } });
+            let client = json!({ "adapter": ["sh"], "group": group });
+            let options = json!({ "command": ["sh"], "groups": groups, "client": client });
+            CommandSystem::configure(&options).unwrap()
+        };
+        assert_eq!(configure(None).client_group(), Some("api"));
+        assert_eq!(configure(Some("db")).check_client_group(), Ok(()));
+        assert!(configure(Some("job")).check_client_group().is_err());
     }
 
     /// The status of n1, one of two nodes, if its status command prints this text.

@@ -24,6 +24,14 @@ impl CommandSystem {
         let group = self.groups.iter().find(|group| group.has(node));
         let declared = group.map(|group| group.service.lifecycle.clone());
         let mut lifecycle = declared.unwrap_or_default();
+        if group.is_some_and(|group| group.runs_once) {
+            lifecycle.require_completion();
+        }
+        if let Some(server) = self.server_of(node) {
+            lifecycle.is_ready_made = true;
+            lifecycle.is_crash_unsafe = !server.is_crash_safe;
+            lifecycle.stop_signal = Some(server.stop_signal as i32);
+        }
         let options = self.node_options(node);
         if let Some(config) = self.image_name(node).and_then(|it| Image::inspected(&it)) {
             lifecycle.inherit_from_image(&config);

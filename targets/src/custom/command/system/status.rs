@@ -22,6 +22,17 @@ impl CommandSystem {
     ) -> io::Result<Status> {
         let (spec, version) = self.spec_and_version(node)?;
         let address = self.listen_address(node, address);
+        if let Some(server) = self.server_of(node) {
+            let mut status = (server.status)(address).await.map_err(|error| {
+                io::Error::new(error.kind(), self.describe_unready(&spec, &error))
+            })?;
+            // A single server leads no other node, so `leader` stays the application's own.
+            status.leader = None;
+            if status.has_leading_role() {
+                status.role = "server".into();
+            }
+            return Ok(status);
+        }
         let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
         if let Err(error) = self.check_ready(&variables).await {
             return Err(io::Error::new(

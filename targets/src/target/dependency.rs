@@ -1,0 +1,31 @@
+//! Servers that a user's application needs, such as its database.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+
+use nix::sys::signal::Signal;
+use serde_json::Value as Json;
+
+use super::Pending;
+use crate::node::{Launch, NodeSpec, Status};
+
+/// Settings of a server, by the names that it uses.
+pub(crate) type ServerSettings = BTreeMap<String, Json>;
+
+/// How a real system runs as a single durable server, in a group of the target `command`.
+pub(crate) struct DependencyServer {
+    /// The name of the system's own target.
+    pub(crate) name: &'static str,
+    /// The URL for applications, with `$addr` in place of the address.
+    pub(crate) url: &'static str,
+    pub(crate) stop_signal: Signal,
+    pub(crate) needs_own_address: bool,
+    /// Whether it always restarts by itself with all acknowledged writes, wherever it crashed and
+    /// whichever unsynced data was lost.
+    pub(crate) is_crash_safe: bool,
+    pub(crate) check_installed: fn() -> Result<(), String>,
+    /// Gets a node without peers.
+    pub(crate) launch: fn(&NodeSpec, &ServerSettings) -> Launch,
+    pub(crate) status: fn(SocketAddr) -> Pending<'static, io::Result<Status>>,
+}
