@@ -114,6 +114,9 @@ fn find_program(args: &InitArgs) -> Result<NodeProgram, CliError> {
     several
         .or_else(|| NodeProgram::find(&args.dir))
         .ok_or_else(|| {
+            if let Some(reason) = init::explain_missing_program(&args.dir) {
+                return usage!("{reason}. Or specify your server with `tribunal init --bin FILE`");
+            }
             usage!(
                 "found no program in {dir}: looked for {LOOKED_FOR}. Specify your server with \
              `tribunal init --bin FILE`"

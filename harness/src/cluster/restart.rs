@@ -53,7 +53,7 @@ impl ClusterNode {
                 true => !status.past.is_healthy_without_port,
                 false => status.past.is_server,
             };
-        let is_done = exit.success() && lifecycle.is_compose && (is_awaited || !is_server);
+        let is_done = exit.success() && (is_awaited || (lifecycle.is_compose && !is_server));
         // A node may legitimately exit on an injected disk error, so that exit does not count as a
         // crash. Normally, healing the fault restarts the node. If the fault was healed before the
         // exit, the node is restarted at once instead.
