@@ -14,7 +14,7 @@ Each harness/findings/*/published.toml lists bugs:
     arguments = ["--only", "set"]    # optional, for `tribunal run`
     aimed = false                    # whether the suite was written for this bug
     shows = "lost-element"           # a regular expression for "ANOMALY: SENTENCE FACTS"
-    unscored = "REASON"              # optional: why `fixed` is only a control, and not a fix
+    unscored = "REASON"              # optional: why it does not count, as when `fixed` is only a control
     buggy = { release = "0.8.6", install = "npm install --prefix . nedb@0.8.6" }
     fixed = { release = "0.8.13", install = "npm install --prefix . nedb@0.8.13" }
 

@@ -43,17 +43,17 @@ pub static ALL: &[&dyn Target] = &concat_lists::<
 /// `custom` knows only their interface.
 static DEPENDENCIES: &[&target::dependency::DependencyServer] = &[
     #[cfg(feature = "etcd")]
-    &systems::etcd::DEPENDENCY,
+    &etcd::DEPENDENCY,
     #[cfg(feature = "mariadb")]
-    &systems::mariadb::DEPENDENCY,
+    &mariadb::DEPENDENCY,
     #[cfg(feature = "nats")]
-    &systems::nats::DEPENDENCY,
+    &nats::DEPENDENCY,
     #[cfg(feature = "postgres")]
-    &systems::postgres::DEPENDENCY,
+    &postgres::DEPENDENCY,
     #[cfg(feature = "rabbitmq")]
-    &systems::rabbitmq::DEPENDENCY,
+    &rabbitmq::DEPENDENCY,
     #[cfg(feature = "redis")]
-    &systems::redis::DEPENDENCY,
+    &redis::DEPENDENCY,
 ];
 
 fn find_dependency(name: &str) -> Option<&'static target::dependency::DependencyServer> {
