@@ -68,14 +68,24 @@ fn first_words(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Leaves out the sections on harder faults and on locks, which take most of the time.
+/// Leaves out the chapters on the shop, harder faults and locks, which take most of the time.
 #[test]
 fn the_first_and_last_steps_of_the_tutorial_do_what_they_say() {
-    follow("tutorial/README.md", 8, &["harder", "locks.yaml"]);
+    follow("tutorial/README.md", 8, &["shop", "harder", "locks.yaml"]);
 }
 
 #[test]
-#[ignore = "long: one and a half minutes"]
+#[ignore = "needs PostgreSQL, Redis and their Python clients"]
+fn a_search_finds_the_lost_order_of_the_shop() {
+    follow(
+        "tutorial/README.md",
+        1,
+        &[" run ", "replay", "explain", "mine", "FIXED"],
+    );
+}
+
+#[test]
+#[ignore = "long: five minutes"]
 fn every_command_of_the_tutorial_does_what_it_says() {
     follow("tutorial/README.md", 10, &[]);
 }
@@ -96,8 +106,18 @@ fn follow(page: &str, least: usize, omitted: &[&str]) {
     let run = Run::new();
     std::os::unix::fs::symlink(docs.canonicalize().unwrap(), run.folder().join("docs")).unwrap();
     let binary = Path::new(env!("CARGO_BIN_EXE_tribunal")).parent().unwrap();
-    let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     for step in steps {
+        // Only the distribution's Python has the shop's libraries.
+        let system = if step.command.contains("shop") {
+            "/usr/bin:"
+        } else {
+            ""
+        };
+        let path = format!(
+            "{}:{system}{}",
+            binary.display(),
+            std::env::var("PATH").unwrap()
+        );
         let attempt = |options: &str| {
             let mut shell = Command::new("sh");
             shell.args(["-c", &format!("{} {options}", step.command)]);

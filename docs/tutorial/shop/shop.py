@@ -1,4 +1,4 @@
-"""A shop with PostgreSQL and Redis. Usage: shop.py migrate | api | worker [--fixed]"""
+"""A shop with PostgreSQL and Redis. Usage: shop.py migrate | api | worker"""
 
 import json
 import os
@@ -80,7 +80,7 @@ elif sys.argv[1] == "api":
     ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT"])), Api).serve_forever()
 else:
     print("worker started", flush=True)
-    step = work_safely if "--fixed" in sys.argv else work
+    step = work_safely if os.environ.get("FIXED") else work
     while True:
         try:
             step()
