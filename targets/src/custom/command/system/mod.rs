@@ -3,6 +3,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `client_group` | chooses the group that clients access |
 //! | `container` | launches nodes in containers |
 //! | `hosts` | the host names that containers see |
 //! | `probe` | checks whether a node is ready |
@@ -11,6 +12,7 @@
 //! | `status` | queries the status of a node, and parses it |
 //! | `test_template` | clients that run the commands of a project's own tests |
 
+mod client_group;
 mod container;
 mod hosts;
 mod probe;
@@ -116,53 +118,6 @@ impl CommandSystem {
     fn node_options(&self, node: &NodeId) -> &Options {
         let group = self.groups.iter().find(|group| group.has(node));
         group.map_or(&self.common, |group| &group.options)
-    }
-
-    /// The group that clients access: by default, the only long-running program of the user.
-    fn client_group(&self) -> Option<&str> {
-        let mut programs = self
-            .groups
-            .iter()
-            .filter(|group| !group.runs_once && group.server().is_none());
-        let only = programs.next().filter(|_| programs.next().is_none());
-        self.common
-            .client
-            .group
-            .as_deref()
-            .or_else(|| only?.name.as_deref())
-    }
-
-    fn check_client_group(&self) -> Result<(), OptionError> {
-        let names: Vec<&str> = self
-            .groups
-            .iter()
-            .filter_map(|it| it.name.as_deref())
-            .collect();
-        let mut accessed = self
-            .groups
-            .iter()
-            .filter(|group| {
-                self.client_group().is_none() || self.client_group() == group.name.as_deref()
-            })
-            .peekable();
-        if accessed.peek().is_some() && accessed.all(|group| group.runs_once) {
-            let message =
-                "clients cannot connect to a group with `once`: it exits before they start";
-            return Err(OptionError::new("client.group", message));
-        }
-        let message = match self.client_group() {
-            None if names.len() < 2 => return Ok(()),
-            Some(group) if names.contains(&group) => return Ok(()),
-            Some(group) if names.is_empty() => {
-                format!("there is no group `{group}`: the target has no `groups`")
-            }
-            Some(group) => format!("no group `{group}`; the groups are {}", names.join(", ")),
-            None => format!(
-                "specify the group that clients connect to: one of {}",
-                names.join(", ")
-            ),
-        };
-        Err(OptionError::new("client.group", message))
     }
 
     /// Returns the specification of a started node, and its version if the run has several.
@@ -662,20 +617,6 @@ mod tests {
             log,
             expected.map(|label| format!("{label} {filled}\n")).concat()
         );
-    }
-
-    #[test]
-    #[cfg(feature = "redis")]
-    fn clients_use_the_only_long_running_program_by_default() {
-        let configure = |group: Option<&str>| {
-            let groups = json!({ "api": {}, "db": { "system": "redis" }, "job": { "once": true } });
-            let client = json!({ "adapter": ["sh"], "group": group });
-            let options = json!({ "command": ["sh"], "groups": groups, "client": client });
-            CommandSystem::configure(&options).unwrap()
-        };
-        assert_eq!(configure(None).client_group(), Some("api"));
-        assert_eq!(configure(Some("db")).check_client_group(), Ok(()));
-        assert!(configure(Some("job")).check_client_group().is_err());
     }
 
     /// The status of n1, one of two nodes, if its status command prints this text.
