@@ -63,7 +63,8 @@ pub(super) fn find_crashes(history: &History, end: Nanos) -> Vec<NodeCrash<'_>> 
                 time,
                 node,
                 until,
-                is_kill,
+                // After SIGTERM, a node may have exited before it had to be killed.
+                is_kill: is_kill && !event.detail.starts_with("exit code"),
             });
         }
     }
