@@ -97,7 +97,7 @@ async fn a_login_outlives_processes_and_is_repeated_when_it_expires() {
         ]
     );
     assert_eq!(
-        session.take_new_credentials().unwrap()[0],
+        session.take_new_credentials()[1][0],
         json!({ "Authorization": "Bearer t2" })
     );
 }
@@ -107,7 +107,7 @@ async fn a_failed_login_names_its_cause() {
     for (script, text, is_rejection) in [
         (
             r#"200 | {"token": "t"}"#,
-            "no login.auth.access, only [login.token]",
+            "no login.auth.access, only [login.process, login.token]",
             true,
         ),
         ("403 | locked", "status 403", true),
@@ -194,6 +194,24 @@ async fn a_list_is_whole_or_no_result() {
             "{{body.next}}",
             "200 | {\"items\":[1]}",
             "info bad-answer",
+            "/l",
+        ),
+        (
+            "{{body.next}}",
+            r#"200 | {"v":[1],"_links":{"next":{"href":"/2"}}}"#,
+            "info bad-answer",
+            "/l",
+        ),
+        (
+            "{{header.Next}}",
+            r#"200 | X-Next-Page: 2 | {"v":[1]}"#,
+            "info bad-answer",
+            "/l",
+        ),
+        (
+            "{{body.next}}",
+            r#"200 | {"v":[1],"next_sync":7}"#,
+            "[1]",
             "/l",
         ),
         ("{{body.next}}", "404 | 0", "fail refusal", "/l"),

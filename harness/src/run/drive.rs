@@ -516,7 +516,7 @@ fn cannot_start(reason: &Reason) -> bool {
 
 /// Nodes may quote the tokens of a login in their errors and logs.
 fn register_credentials(session: &mut Session) {
-    if let Some(credentials) = session.take_new_credentials() {
+    for credentials in session.take_new_credentials() {
         secrets::register_secrets(&credentials);
     }
 }

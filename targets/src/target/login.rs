@@ -6,9 +6,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use tribunal_results::Reason;
 
+/// A shorter value is ordinary data, such as a user's name, which refusals must still show.
+const TOKEN_LENGTH_MIN: usize = 16;
+/// Some servers change a cookie with each response, and each secret slows down the masking.
+const TOKENS_MAX: usize = 50;
 const REJECTED: &str = "the login failed: ";
 
 #[doc(hidden)]
@@ -24,19 +28,27 @@ pub struct LoginState {
     #[cfg(feature = "http")]
     pub(crate) cookies: cookie_store::CookieStore,
     /// Credentials that the harness must still learn to mask.
-    pub(crate) new_credentials: Option<Json>,
+    pub(crate) new_credentials: Vec<Json>,
+    tokens_noted: usize,
     first_process: Option<u64>,
 }
 
 impl LoginState {
     /// Forgets the last login. Returns the process number of the first, which may name an account.
     pub(crate) fn begin_login(&mut self, process: u64) -> u64 {
-        let first = self.first_process.unwrap_or(process);
-        *self = Self {
-            first_process: Some(first),
-            ..Self::default()
-        };
+        let first = *self.first_process.get_or_insert(process);
+        self.fields = json!({ "process": first });
+        #[cfg(feature = "http")]
+        self.cookies.clear();
         first
+    }
+
+    /// Notes a value that is secret, unless it is short.
+    pub(crate) fn note_token(&mut self, value: &str) {
+        if value.len() >= TOKEN_LENGTH_MIN && self.tokens_noted < TOKENS_MAX {
+            self.tokens_noted += 1;
+            self.new_credentials.push(json!({ "secret": value }));
+        }
     }
 
     /// The reason for which an operation is not sent after the system has rejected the login.

@@ -114,8 +114,8 @@ impl Session {
 
     /// The credentials that a login has returned since the last call.
     #[doc(hidden)]
-    pub fn take_new_credentials(&mut self) -> Option<Json> {
-        lock_mutex(&self.login).new_credentials.take()
+    pub fn take_new_credentials(&mut self) -> Vec<Json> {
+        std::mem::take(&mut lock_mutex(&self.login).new_credentials)
     }
 
     /// Switches to a new process number, and discards the connection and the context.

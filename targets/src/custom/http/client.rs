@@ -9,7 +9,7 @@ use tribunal_results::{Answer, Operation, Outcome, Reason};
 
 use super::events::{self, ServerEvents, receive_notices};
 use super::sender::{HttpEndpoint, RequestSender, RequestTemplate};
-use super::variables::{ResponseVariables, parse_body};
+use super::variables::{ResponseVariables, parse_body, select_value};
 use super::{HttpApi, HttpOperation};
 use crate::target::{Client, ClientSpec, Failure, Pending, SharedLogin, lock_mutex, unknown};
 
@@ -171,7 +171,7 @@ impl HttpClient {
     fn check_login(&self, call: &HttpOperation, status: u16) -> Result<(), Failure> {
         let has_expired = match status {
             401 => !call.ok.contains(&status) && !call.absent.contains(&status),
-            403 => call.fail.contains(&status),
+            302 | 303 | 403 => call.fail.contains(&status),
             _ => false,
         };
         if !has_expired
@@ -338,8 +338,8 @@ impl HttpOperation {
             Some(pointer) => {
                 let document =
                     serde_json::from_slice(body).unwrap_or_else(|_| Json::String(text()));
-                match document.pointer(pointer) {
-                    Some(field) => Some(field.clone()),
+                match select_value(&document, pointer) {
+                    Some(field) => Some(field),
                     None => {
                         let text =
                             format!("the response body has no value at {pointer}: {}", excerpt());

@@ -10,8 +10,8 @@ use super::sender::{RequestSender, RequestTemplate};
 use super::variables::{RequestVariables, find_field, parse_body};
 use crate::target::{LoginState, lock_mutex};
 
-/// A shorter cookie is ordinary data, such as a user's name, which refusals must still show.
-const SESSION_ID_LENGTH_MIN: usize = 16;
+/// Fields of a login that hold tokens, although their names are harmless elsewhere.
+const TOKEN_FIELDS: [&str; 5] = ["access", "refresh", "key", "sid", "session"];
 
 impl RequestSender {
     pub(super) fn needs_login(&self) -> bool {
@@ -50,7 +50,11 @@ impl RequestSender {
                 .map_or(status < 400, |ok| ok.contains(&status))
             {
                 // Only an error is quoted, since another body may hold a token.
-                let excerpt = String::from_iter(body.to_string().chars().take(200));
+                let mut excerpt = String::from_iter(body.to_string().chars().take(200));
+                if excerpt.len() >= 200 {
+                    // A password that is cut in two would not be masked.
+                    excerpt.truncate(excerpt.rfind(['"', '<']).unwrap_or(0));
+                }
                 return Err(match status {
                     500.. => unavailable(format!("status {status}: {excerpt}")),
                     400.. => LoginState::rejection(&format!(
@@ -65,11 +69,15 @@ impl RequestSender {
             if let Json::Object(fields) = body
                 && status < 400
             {
-                fields
-                    .into_iter()
-                    .for_each(|(name, value)| login.fields[name] = value);
+                for (name, value) in fields {
+                    if TOKEN_FIELDS.iter().any(|word| name.starts_with(word)) {
+                        login.note_token(value.as_str().unwrap_or_default());
+                    }
+                    login.fields[name] = value;
+                }
             }
-            login.new_credentials = Some(self.list_credentials(&login));
+            let credentials = self.list_credentials(&login);
+            login.new_credentials.push(credentials);
         }
         self.complete_login()
     }
@@ -85,15 +93,7 @@ impl RequestSender {
         let own = self.endpoint.extensions.headers.values().flatten();
         let headers = self.endpoint.api.headers.iter().chain(own);
         let headers = headers.map(|(name, text)| json!({ name: variables.fill_header(text).ok() }));
-        let cookies = login
-            .cookies
-            .iter_any()
-            .filter(|cookie| cookie.value().len() >= SESSION_ID_LENGTH_MIN)
-            .map(|cookie| json!({ "cookie": cookie.value() }));
-        headers
-            .chain(cookies)
-            .chain([login.fields.clone()])
-            .collect()
+        headers.chain([login.fields.clone()]).collect()
     }
 
     /// Fails if a field is missing. Its header would be left out, and the refusals taken for a bug.

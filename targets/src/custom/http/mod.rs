@@ -246,6 +246,8 @@ mod tests {
             {"absent":[404],"value":"/v"} | read k1 | 200 {"v":5} | ok 5
             {"absent":[404],"value":"/v"} | read k1 | 404 no | ok nothing
             {"value":"/v"} | read k1 | 200 {} | fail bad-answer
+            {"value":"/*/id"} | members k1 | 200 [{"id":1},{"id":2}] | ok [1, 2]
+            {"value":"/*/id"} | members k1 | 200 [{"id":1},{}] | fail bad-answer
             {"value":""} | read k1 | 200 5 | ok 5
             {"value":""} | read k1 | 200 x y | ok x y
             {"fail":[409]} | write k1 5 | 204 | ok

@@ -9,7 +9,7 @@ use super::HttpOperation;
 use super::connection::HttpResponse;
 use super::fill::{is_from_response, plain_name};
 use super::sender::{RequestSender, RequestTemplate};
-use super::variables::ResponseVariables;
+use super::variables::{ResponseVariables, select_value};
 use crate::target::Failure;
 
 const PAGES_MAX: usize = 10_000;
@@ -37,9 +37,9 @@ impl RequestSender {
                 ));
             }
             let page = ResponseVariables::new(&path, &response);
-            let is_empty = match page.body.pointer(pointer) {
+            let is_empty = match select_value(&page.body, pointer) {
                 Some(Json::Array(list)) => {
-                    items.extend_from_slice(list);
+                    items.extend_from_slice(&list);
                     list.is_empty()
                 }
                 // Go writes an empty list as null.
@@ -50,7 +50,7 @@ impl RequestSender {
                     )));
                 }
             };
-            if !has_next_page(&page, next.path).map_err(bad_answer)? {
+            if !has_next_page(&page, next.path, number == 1).map_err(bad_answer)? {
                 return Ok(items.into());
             }
             let request = self
@@ -75,39 +75,57 @@ impl RequestSender {
     }
 }
 
-fn has_next_page(page: &ResponseVariables<'_>, next: &str) -> Result<bool, String> {
-    let is_set = |value: &Json| !(value.is_null() || *value == "" || *value == false);
+fn has_next_page(page: &ResponseVariables<'_>, next: &str, is_first: bool) -> Result<bool, String> {
     for name in template::variables(next)
         .map(plain_name)
         .filter(|name| is_from_response(name))
     {
-        match page.find_value(name) {
-            Some(value) if is_set(&value) => {}
-            Some(_) => return Ok(false),
-            // The last page may omit the field. But a misspelled name must not truncate the list.
-            None => {
-                let top = page.body.as_object().into_iter().flatten();
-                let nested = top
-                    .clone()
-                    .filter_map(|(_, value)| value.as_object())
-                    .flatten();
-                let mut fields = top
-                    .chain(nested)
-                    .filter(|(_, value)| is_set(value) && !value.is_object());
-                let field = fields.find(|(key, _)| {
-                    ["next", "more"]
-                        .iter()
-                        .any(|word| key.to_lowercase().contains(word))
-                });
-                let link = page.find_value("header.Link").map(|_| "Link");
-                return match field.map(|(key, _)| key.as_str()).or(link) {
-                    Some(other) => Err(format!(
-                        "`next` uses {name}, which the page lacks, but it has `{other}`"
-                    )),
-                    None => Ok(false),
-                };
-            }
+        let value = page.find_value(name);
+        // The last page may omit the field. But a misspelled name must not truncate the list.
+        if is_first
+            && value.is_none()
+            && let Some(other) = find_continuation(page)
+        {
+            return Err(format!(
+                "`next` uses {name}, which the page lacks, but it has `{other}`"
+            ));
+        }
+        if !value.as_ref().is_some_and(is_set) {
+            return Ok(false);
         }
     }
     Ok(true)
+}
+
+fn is_set(value: &Json) -> bool {
+    match value {
+        Json::Object(fields) => fields.values().any(is_set),
+        _ => !(value.is_null() || *value == "" || *value == false),
+    }
+}
+
+/// The name of a field or header that announces a further page.
+fn find_continuation<'a>(page: &'a ResponseVariables<'_>) -> Option<&'a str> {
+    const ENDINGS: &str = "next nextpage nextpagetoken nextpageurl nexttoken nextlink nexturl nextoffset cursor hasmore continue continuation continuationtoken";
+    let top = page.body.as_object().into_iter().flatten();
+    let nested = top
+        .clone()
+        .filter_map(|(_, value)| value.as_object())
+        .flatten();
+    let fields = top
+        .chain(nested)
+        .filter(|(_, value)| is_set(value))
+        .map(|(name, _)| name.as_str());
+    let headers = page
+        .headers
+        .iter()
+        .filter(|(_, value)| !value.is_empty() && *value != "false");
+    let is_usual = |name: &&str| {
+        let letters = name.to_lowercase().replace(['-', '_'], "");
+        ENDINGS.split(' ').any(|ending| letters.ends_with(ending))
+    };
+    let found = fields
+        .chain(headers.map(|(name, _)| name.as_str()))
+        .find(is_usual);
+    found.or_else(|| page.find_value("header.Link").map(|_| "Link"))
 }

@@ -127,13 +127,21 @@ impl RequestSender {
         let path = request.uri().to_string();
         let response = self.connection.send_request(request).await?;
         if let Some(url) = self.cookie_url(&path) {
-            let store = &mut lock_mutex(&self.login).cookies;
+            let mut login = lock_mutex(&self.login);
             let values = response.headers.get_all(header::SET_COOKIE).iter();
             for mut cookie in values.filter_map(|value| {
                 RawCookie::parse(String::from_utf8_lossy(value.as_bytes())).ok()
             }) {
                 // Nodes do not run under the domain for which they are configured.
                 cookie.unset_domain();
+                if login
+                    .cookies
+                    .iter_any()
+                    .all(|known| known.value() != cookie.value())
+                {
+                    login.note_token(cookie.value());
+                }
+                let store = &mut login.cookies;
                 let is_known = store.iter_any().any(|known| known.name() == cookie.name());
                 if is_known || store.iter_any().count() < COOKIES_MAX {
                     let _ignored_if_expired = store.insert_raw(&cookie, &url);

@@ -1,6 +1,7 @@
 //! The values of all variables: those of the operation, the login and a response.
 
 use hyper::header::{self, HeaderMap};
+use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 use tribunal_results::{Operation, template};
 use url::{Position, Url};
@@ -28,7 +29,7 @@ fn resolve_path(path: &str, reference: &str) -> Option<String> {
 /// A response, with the path of its request.
 pub(super) struct ResponseVariables<'a> {
     path: &'a str,
-    headers: &'a HeaderMap,
+    pub(super) headers: &'a HeaderMap,
     pub(super) body: Json,
 }
 
@@ -74,6 +75,19 @@ pub(super) fn parse_body(body: &[u8]) -> Json {
     match String::from_utf8_lossy(body).trim() {
         "" => Json::Null,
         text => serde_json::from_str(text).unwrap_or_else(|_| text.into()),
+    }
+}
+
+/// The value at a JSON pointer, in which `*` stands for each item of a list. `None` if an item lacks it.
+pub(super) fn select_value(document: &Json, pointer: &str) -> Option<Json> {
+    if let Some(value) = document.pointer(pointer) {
+        return Some(value.clone());
+    }
+    let (list, rest) = pointer.split_once("/*")?;
+    match document.pointer(list)? {
+        Json::Array(items) => items.iter().map(|item| select_value(item, rest)).collect(),
+        Json::Null => Some(Json::Null),
+        _ => None,
     }
 }
 
@@ -127,12 +141,9 @@ impl RequestVariables<'_> {
     fn find_value(&self, name: &str) -> Option<Json> {
         if let Some(wanted) = name.strip_prefix("cookie.") {
             let mut cookies = self.login.cookies.iter_unexpired();
-            Some(
-                cookies
-                    .find(|cookie| cookie.name() == wanted)?
-                    .value()
-                    .into(),
-            )
+            let value = cookies.find(|cookie| cookie.name() == wanted)?.value();
+            // Scripts in browsers decode a cookie before they copy it.
+            Some(percent_decode_str(value).decode_utf8_lossy().into())
         } else if fill::is_from_login(name) {
             find_field(&self.login.fields, name).cloned()
         } else if fill::is_from_response(name) {
