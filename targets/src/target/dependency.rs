@@ -13,6 +13,15 @@ use crate::node::{Launch, NodeSpec, Status};
 /// Settings of a server, by the names that it uses.
 pub(crate) type ServerSettings = BTreeMap<String, Json>;
 
+/// The faults that interrupt file operations or lose unsynced data.
+#[cfg(any(feature = "nats", feature = "rabbitmq"))]
+pub(crate) const CRASH_FAULTS: &[&str] = &[
+    "crash-point",
+    "kill-starting",
+    "lose-unsynced",
+    "power-failure",
+];
+
 /// How a real system runs as a single durable server, in a group of the target `command`.
 pub(crate) struct DependencyServer {
     /// The name of the system's own target.
@@ -21,9 +30,8 @@ pub(crate) struct DependencyServer {
     pub(crate) url: &'static str,
     pub(crate) stop_signal: Signal,
     pub(crate) needs_own_address: bool,
-    /// Whether it always restarts by itself with all acknowledged writes, wherever it crashed and
-    /// whichever unsynced data was lost.
-    pub(crate) is_crash_safe: bool,
+    /// The faults after which it may not restart, or may have lost or damaged data.
+    pub(crate) unsafe_faults: &'static [&'static str],
     pub(crate) check_installed: fn() -> Result<(), String>,
     /// Gets a node without peers.
     pub(crate) launch: fn(&NodeSpec, &ServerSettings) -> Launch,

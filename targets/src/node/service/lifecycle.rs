@@ -68,9 +68,8 @@ pub struct Lifecycle {
     pub is_compose: bool,
     /// Whether this is a ready-made server: a group with `system`.
     pub(crate) is_ready_made: bool,
-    /// Whether a crash at a file call, or the loss of unsynced data, may damage the server through no
-    /// fault of the application.
-    pub is_crash_unsafe: bool,
+    /// The faults that may damage a ready-made server, through no mistake of the application.
+    pub unsafe_faults: &'static [&'static str],
     /// When the service is restarted after it has exited by itself.
     pub restart: RestartPolicy,
     /// The services that this one waits for, by name.

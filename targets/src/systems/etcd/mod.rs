@@ -106,7 +106,7 @@ pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
     url: "http://$addr",
     stop_signal: Signal::SIGTERM,
     needs_own_address: false,
-    is_crash_safe: true,
+    unsafe_faults: &[],
     check_installed: || PROGRAM.find(None).map(drop),
     launch: launch_dependency,
     status: |address| Box::pin(query_status(address)),

@@ -115,7 +115,7 @@ pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
     url: "mysql://tribunal@$addr/app",
     stop_signal: Signal::SIGTERM,
     needs_own_address: false,
-    is_crash_safe: true,
+    unsafe_faults: &[],
     check_installed: || MariaDbPrograms::find_installed(None, None).map(drop),
     launch: launch_dependency,
     status: |address| Box::pin(client::query_server_status(address)),

@@ -39,7 +39,7 @@ use self::client::NatsReadMode;
 use self::members::NatsMembership;
 use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, MemberChange, NodeSpec, Status};
-use crate::target::dependency::{DependencyServer, ServerSettings};
+use crate::target::dependency::{CRASH_FAULTS, DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
@@ -71,7 +71,7 @@ pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
     stop_signal: Signal::SIGINT,
     needs_own_address: false,
     // Before 2.10, it cannot sync a message before it acknowledges it.
-    is_crash_safe: false,
+    unsafe_faults: CRASH_FAULTS,
     check_installed: || PROGRAM.find(None).map(drop),
     launch: launch_dependency,
     status: |address| Box::pin(query_dependency_status(address)),
@@ -90,7 +90,13 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     let mut launch = build_launch(&options, PROGRAM.path(None), spec);
     for (_, text) in &mut launch.files {
         let mut config: ServerSettings = serde_json::from_str(text).unwrap_or_default();
-        config.extend(settings.clone());
+        for (name, value) in settings {
+            let jetstream = config.get_mut("jetstream").and_then(Json::as_object_mut);
+            match name.strip_prefix("jetstream.").zip(jetstream) {
+                Some((name, section)) => section.insert(name.to_owned(), value.clone()),
+                None => config.insert(name.clone(), value.clone()),
+            };
+        }
         *text = json!(config).to_string();
     }
     launch

@@ -75,7 +75,7 @@ pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
     url: "postgresql://tribunal@$addr/app",
     stop_signal: Signal::SIGINT,
     needs_own_address: false,
-    is_crash_safe: true,
+    unsafe_faults: &[],
     check_installed: || check_unshare().and(SERVER.find(None)).map(drop),
     launch: launch_dependency,
     status: |address| Box::pin(client::query_status(None, address)),

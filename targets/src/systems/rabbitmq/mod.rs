@@ -39,7 +39,7 @@ use self::connection::USER;
 use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::serialized_name;
-use crate::target::dependency::{DependencyServer, ServerSettings};
+use crate::target::dependency::{CRASH_FAULTS, DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
@@ -96,7 +96,7 @@ pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
     // The port mapper always listens on 127.0.0.1, too, where concurrent runs would collide.
     needs_own_address: true,
     // Its own target does not claim this either.
-    is_crash_safe: false,
+    unsafe_faults: CRASH_FAULTS,
     check_installed: || SERVER.find(None).and(PORT_MAPPER.find(None)).map(drop),
     launch: launch_dependency,
     status: |address| Box::pin(query_dependency_status(address)),

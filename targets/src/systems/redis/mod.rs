@@ -171,7 +171,8 @@ pub(crate) static DEPENDENCY: DependencyServer = DependencyServer {
     url: "redis://$addr",
     stop_signal: Signal::SIGTERM,
     needs_own_address: false,
-    is_crash_safe: true,
+    // Its log has no checksums, so it would serve a value with a torn sector.
+    unsafe_faults: &["power-failure"],
     check_installed: || PROGRAM.find(None).and(AOF_CHECKER.find(None)).map(drop),
     launch: launch_dependency,
     status: |address| Box::pin(ping(address)),
@@ -188,7 +189,12 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     args.extend(build_launch(&options, PathBuf::new(), spec).args);
     args.extend(["--bind".to_owned(), spec.listen.ip().to_string()]);
     for (name, value) in settings {
-        args.extend([format!("--{name}"), unquoted(value)]);
+        let value = match value {
+            Json::Bool(true) => "yes".into(),
+            Json::Bool(false) => "no".into(),
+            other => unquoted(other),
+        };
+        args.extend([format!("--{name}"), value]);
     }
     Launch {
         program: Some("sh".into()),

@@ -11,7 +11,9 @@ log=appendonly.aof
 manifest=appendonlydir/$log.manifest
 [ ! -f $manifest ] || log=appendonlydir/$(sed -n 's/^file \([^ ]*\) .*type i.*/\1/p' $manifest | tail -n 1)
 if [ -f "$log" ]; then
-    valid=$("$check" "$log" | sed -n 's/.*ok_up_to=\([0-9]*\).*/\1/p')
+    # Given the log itself, the checker takes it for a manifest if a key begins with "file".
+    if [ -f $manifest ]; then input=$manifest name=${log##*/}; else input=$log name=; fi
+    valid=$("$check" "$input" | sed -n "s/.*$name.*ok_up_to=\([0-9]*\).*/\1/p")
     # Damage without zeros has another cause, so Redis decides about it.
     if [ -n "$valid" ] && [ "$(tail -c "+$((valid + 1))" "$log" | tr -cd '\000' | wc -c)" -gt 0 ]; then
         echo "Truncating $log after its last complete command, at byte $valid"

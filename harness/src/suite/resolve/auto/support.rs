@@ -108,11 +108,14 @@ impl<'a> FaultSupport<'a> {
 
     /// Whether the fault may damage a ready-made server, for which the application would be blamed.
     pub(super) fn may_damage(&self, group: &str, fault: &str) -> bool {
-        let is_unsafe = |node: &NodeId| self.system.service(node).lifecycle.is_crash_unsafe;
-        matches!(
-            fault,
-            "crash-point" | "kill-starting" | "lose-unsynced" | "power-failure"
-        ) && nodes_of_group(self.plan, group).iter().any(is_unsafe)
+        let is_unsafe = |node: &NodeId| {
+            self.system
+                .service(node)
+                .lifecycle
+                .unsafe_faults
+                .contains(&fault)
+        };
+        nodes_of_group(self.plan, group).iter().any(is_unsafe)
     }
 
     fn check_tolerance(&self, candidate: &FaultCandidate) -> Result<(), &'static str> {

@@ -29,7 +29,7 @@ impl CommandSystem {
         }
         if let Some(server) = self.server_of(node) {
             lifecycle.is_ready_made = true;
-            lifecycle.is_crash_unsafe = !server.is_crash_safe;
+            lifecycle.unsafe_faults = server.unsafe_faults;
             lifecycle.stop_signal = Some(server.stop_signal as i32);
         }
         let options = self.node_options(node);
