@@ -123,7 +123,7 @@ fn expected_results(jobs: &[Job], end: u64, has_waited: bool) -> BTreeSet<&'stat
     let undecided = if missing.is_empty() {
         ran.is_empty().then_some("vacuous")
     } else {
-        Some(if has_waited { "backlog" } else { "unsettled" })
+        Some(if has_waited { "undrained" } else { "unsettled" })
     };
     let mut results = if has_waited && !is_busy {
         missing
@@ -210,7 +210,7 @@ fn results_name_the_job_and_state_the_facts() {
         ),
         (
             "jobs",
-            "backlog",
+            "undrained",
             "jobs were still completing when the wait ended",
         ),
         ("jobs-once", "duplicate-job", "job 1 ran twice"),

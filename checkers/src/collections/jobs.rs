@@ -228,7 +228,7 @@ impl<'a> JobTally<'a> {
                     format_seconds(missing.read.invoked.time),
                     format_seconds(self.last_progress.unwrap_or(0)),
                 );
-                Verdict::unknown(NAME, "backlog", text)
+                Verdict::unknown(NAME, "undrained", text)
             }
             None if self.ran == 0 => Verdict::unknown(NAME, "vacuous", "no job ran"),
             None => Verdict::valid(NAME, format!("{} ran", pluralize(self.ran, "job"))),

@@ -64,7 +64,6 @@ pub static REASONS: [ReasonCode; 29] = [
     reason_code("unsupported", ReasonScope::Inconclusive, "The history contains operations or answers that the checker does not support."),
     reason_code("late-update", ReasonScope::Inconclusive, "Replicas differ, but indeterminate updates that took effect late may explain this."),
     reason_code("undrained", ReasonScope::Inconclusive, "A queue was not emptied at the end, so missing elements may still be in it."),
-    reason_code("backlog", ReasonScope::Inconclusive, "Jobs are missing, but others were still completing when the wait ended."),
     reason_code("unsettled", ReasonScope::Inconclusive, "The record ends before the replicas could converge."),
     reason_code("malformed-journal", ReasonScope::Inconclusive, "The message journal is inconsistent."),
     reason_code("never-served", ReasonScope::Inconclusive, "A node exited before it was ever ready. It may have been started with wrong arguments."),
