@@ -1,29 +1,36 @@
-"""File locks, for several nodes of the target `embedded`. Usage: flock.py LOCK_EX|LOCK_SH"""
+"""File locks, for several nodes of the target `embedded`. Usage: flock.py LOCK_EX|LOCK_SH|O_EXCL"""
 
 import fcntl
-import json
 import os
 import sys
+from typing import Any
 
+from tribunal import Failed, serve_adapter
+
+MODE = sys.argv[1]
 held: dict[str, int] = {}
 
 
-def invoke(f: str, key: str) -> dict[str, str]:
-    if f == "release":
-        os.close(held.pop(key))
-        return {"type": "ok"}
-    if key not in held:
-        file = os.open(key, os.O_CREAT | os.O_RDWR)
+def lock(path: str) -> int:
+    if MODE == "O_EXCL":  # The file itself is the lock, so it outlives a killed holder.
+        return os.open(path, os.O_CREAT | os.O_EXCL)
+    with open(path, "a") as file:
+        fcntl.flock(file, getattr(fcntl, MODE) | fcntl.LOCK_NB)
+        return os.dup(file.fileno())
+
+
+def invoke(_: Any, op: Any) -> None:
+    if op.name == "release":
+        os.close(held.pop(op.key))
+        if MODE == "O_EXCL":
+            os.remove(op.key)
+    elif op.key in held:
+        raise Failed("temporarily-unavailable")
+    else:
         try:
-            fcntl.flock(file, getattr(fcntl, sys.argv[1]) | fcntl.LOCK_NB)
-            held[key] = file
-            return {"type": "ok"}
-        except BlockingIOError:
-            os.close(file)
-    return {"type": "fail", "error": "temporarily-unavailable"}
+            held[op.key] = lock(op.key)
+        except (BlockingIOError, FileExistsError):
+            raise Failed("temporarily-unavailable") from None
 
 
-for line in sys.stdin:
-    request = json.loads(line)
-    answer = invoke(request["f"], request["key"]) if request["type"] == "invoke" else {"type": "ok"}
-    print(json.dumps({"id": request["id"], **answer}), flush=True)
+serve_adapter(invoke)

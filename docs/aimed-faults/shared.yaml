@@ -16,6 +16,14 @@ runs:
     workload: mutex
     nemesis: [kill, pause]
     expect: [double-hold]
+  - name: stale-file
+    target:
+      type: embedded
+      options: { command: [python3, "{{suite.dir}}/flock.py", O_EXCL], operations: [try-acquire, release] }
+    workload: mutex
+    nemesis: [kill]
+    recovery: 4s
+    expect: [unreadable, not-serving]
   - name: sqlite
     target:
       type: embedded

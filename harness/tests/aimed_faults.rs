@@ -245,6 +245,15 @@ fn file_locks_stay_exclusive_and_available_when_holders_are_killed_or_paused() {
 }
 
 #[test]
+fn a_lock_that_outlives_its_holder_is_found() {
+    let run = Run::new();
+    find_bug(&run, "shared", "stale-file");
+    let verdict =
+        std::fs::read_to_string(format!("{}/shared/latest/verdict.json", run.out())).unwrap();
+    assert!(verdict.contains("no running process held it"), "{verdict}");
+}
+
+#[test]
 fn two_live_holders_of_a_file_lock_are_found() {
     let text = find_bug(&Run::new(), "shared", "not-exclusive");
     assert!(text.contains("both held lock"), "{text}");

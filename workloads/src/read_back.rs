@@ -57,6 +57,12 @@ impl ReadBackTracker {
         self.is_final = true;
     }
 
+    /// Retries a busy lock until it is granted, or the time limit has passed.
+    #[doc(hidden)]
+    pub const fn wait_for_grants(&mut self) {
+        self.ledger.needs_grants = true;
+    }
+
     /// Records an operation that completed at the node with this index.
     pub fn observe(&mut self, node: usize, completion: &Completion<'_>) {
         let (operation, outcome) = (completion.operation, completion.outcome);

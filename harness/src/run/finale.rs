@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tribunal_checkers::run::recovery::Waiter;
+use tribunal_targets::custom::embedded::shares_directory;
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
 use tribunal_workloads::read_back::{ReadBackGenerator, ReadBackTracker};
@@ -107,6 +108,9 @@ pub(super) async fn run_finale(
     clients.allows_detours = false;
     if let Some(tracker) = &mut clients.tracker {
         tracker.begin_final_phase();
+        if shares_directory(&plan.target.target, plan.nodes) {
+            tracker.wait_for_grants();
+        }
     }
     loop {
         let (ok, total) = ok_and_total_counts(system.recorder);

@@ -3,6 +3,12 @@
 use tribunal_results::history::fault::HOLDS_CLIENT_LOCKS;
 use tribunal_results::{Call, History, Nanos, NodeState};
 
+/// Either all nodes of a run hold their clients' locks, or none does.
+pub(crate) fn locks_end_with_nodes(history: &History) -> bool {
+    let first = history.node_events().first();
+    first.is_some_and(|(_, event)| event.detail.ends_with(HOLDS_CLIENT_LOCKS))
+}
+
 /// Limits the end of a lease, if there is one, to the time until which the holding process certainly
 /// lived.
 ///
@@ -11,11 +17,7 @@ use tribunal_results::{Call, History, Nanos, NodeState};
 pub(crate) fn cap_at_exit(history: &History, grant: &Call, lease_end: Option<Nanos>) -> Nanos {
     let (events, calls) = (history.node_events(), history.calls());
     let lease_end = lease_end.unwrap_or(Nanos::MAX);
-    // Either all nodes of a run hold their clients' locks, or none does.
-    if !events
-        .first()
-        .is_some_and(|(_, event)| event.detail.ends_with(HOLDS_CLIENT_LOCKS))
-    {
+    if !locks_end_with_nodes(history) {
         return lease_end;
     }
     let earlier = events.partition_point(|(time, _)| *time < grant.invoked.time);

@@ -24,7 +24,7 @@ use tribunal_results::{Answer, Call, History, LockGrant, Nanos, Operation, Outco
 
 pub(crate) use clocks::LeaseClockDrift;
 pub(crate) use ended_holds::EndedHolds;
-pub(crate) use exits::cap_at_exit;
+pub(crate) use exits::{cap_at_exit, locks_end_with_nodes};
 pub(crate) use hold::LockHold;
 pub(crate) use tracker::{HoldChange, HoldTracker, LeaseLapse, LockHolds, ReleaseOutcome};
 

@@ -196,6 +196,9 @@ pub struct WriteLedger {
     /// The expected content of each object, by key. Empty unless the goal is
     /// [`ReadBackGoal::Visible`].
     contents: FxHashMap<Scalar, ExpectedContent>,
+    /// Whether a lock counts as read only once it is granted.
+    #[doc(hidden)]
+    pub needs_grants: bool,
 }
 
 impl WriteLedger {
@@ -206,6 +209,7 @@ impl WriteLedger {
             objects: Vec::new(),
             indexes: FxHashMap::default(),
             contents: FxHashMap::default(),
+            needs_grants: false,
         }
     }
 
@@ -346,6 +350,7 @@ impl WriteLedger {
     ) -> ReadAttempt {
         let answer = match outcome {
             Outcome::Ok(answer) => answer,
+            _ if self.needs_grants => return ReadAttempt::Failed,
             // A crashed client may hold a lock forever. So a refusal or a timeout counts as a
             // successful probe, provided that the request reached the system.
             Outcome::Fail(reason) if object.is_lock() && !UNREACHED.contains(&&*reason.code) => {

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `ledger.rs` | the written objects, and what a read of each has to show |
 //! | `final_reads.rs` | the final reads of a history, by object |
+//! | `stuck_locks.rs` | locks that outlive the process of their holder |
 
 pub(crate) mod final_reads;
 mod ledger;
+mod stuck_locks;
 
 use tribunal_results::record::CAVEAT;
 use tribunal_results::{Anomaly, Call, Outcome, RunRecord, Verdict};
@@ -83,6 +85,14 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             unreadable.push(anomaly);
         } else if failures.len() > 1 {
             undecided.get_or_insert(anomaly);
+        }
+    }
+    for anomaly in stuck_locks::find_stuck_locks(record) {
+        if !exceeds_recovery_limit(record, anomaly.span) {
+            undecided.get_or_insert(anomaly);
+        } else if unreadable.iter().all(|known| known.key != anomaly.key) {
+            counts.failing += 1;
+            unreadable.push(anomaly);
         }
     }
     let verdict = if counts.read + counts.failing == 0 && lacks_final_operations(record) {
