@@ -202,6 +202,7 @@ pub(super) async fn prepare_load(
     // The guard comes outside, because it needs the real time.
     generators.main =
         GuardedLoad::wrap(Box::new(bursty), plan, Arc::clone(&progress.recent_writes));
+    run.status.phase("connecting clients");
     let connected = unless_stopped(&mut stop, clients.connected());
     phases.measure("connect", connected).await.transpose()?;
 

@@ -88,12 +88,20 @@ pub(super) fn find_stall<'a>(
         last_sent.insert((sender, request.name.as_str()), request.sent);
     }
     // The workload decides what clients send.
-    by_sender.remove(CLIENTS);
+    let clients = by_sender.remove(CLIENTS).unwrap_or_default();
+
     for crash in crashes
         .iter()
         .filter(|crash| end.saturating_sub(crash.time) >= STALL_MIN)
     {
-        for (&node, positions) in &by_sender {
+        // A node that was done before the load began, such as a migration, has not stalled.
+        let load_start = clients
+            .first()
+            .filter(|at| requests[**at].sent < crash.time);
+        for (&node, positions) in by_sender
+            .iter()
+            .filter(|(_, sent)| sent.last() > load_start)
+        {
             let before = positions.partition_point(|at| requests[*at].sent <= crash.time);
             let sample = &positions[before.saturating_sub(SAMPLE_SIZE)..before];
             let stopped = sample.iter().map(|at| &requests[*at]).filter(|request| {
