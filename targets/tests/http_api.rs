@@ -229,6 +229,24 @@ async fn a_list_is_whole_or_no_result() {
     }
 }
 
+#[tokio::test]
+async fn only_a_list_that_stands_still_shows_duplicates() {
+    let http =
+        "operations: { members: { method: GET, path: /l, value: /*/id, next: '{{header.Next}}' } }";
+    let script = r#"
+        200 | Next: /2 | [{"id": "2"}]
+        200 | [{"id": "2"}, {"id": "1"}]
+        200 | [{"id": "3"}, {"id": "2"}, {"id": "1"}]
+        200 | [{"id": 1}, {"id": 1}]
+        200 | [{"id": 1}, {"id": 1}]"#;
+    let (mut session, _) = start(http, script).await;
+    let members = Operation::Members { key: "k".into() };
+    for expected in [json!([2, 1]), json!([1, 1])] {
+        let expected = members.parse_answer(Some(expected)).unwrap();
+        assert_eq!(session.perform(&members).await, Outcome::Ok(expected));
+    }
+}
+
 #[test]
 fn mistakes_have_their_path() {
     for (common, own, path, text) in [

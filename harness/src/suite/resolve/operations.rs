@@ -65,7 +65,23 @@ impl Resolver<'_> {
             self.check_watch_operations(plan, &listed);
             return true;
         }
+        self.check_job_lists(plan);
         self.check_built_in_operations(plan, &listed)
+    }
+
+    /// A system with one list of jobs would seem to run the jobs of each key under all the others.
+    fn check_job_lists(&mut self, plan: &Plan) {
+        let (http, options) = (&client_options(plan).0["http"], plan.workload.own_options());
+        let text = http.to_string();
+        let has_keys = template::variables(&text).any(|name| ["key", "json:key"].contains(&name));
+        let has_jobs = plan.workload.workload == "set" && options["eventual"] == true;
+        if has_jobs && http.is_object() && !has_keys && options["objects"] != 1 {
+            let problem = SuiteProblem::new(
+                "the workload has several lists of jobs, but no request uses `{{key}}`",
+            );
+            let help = "if your system has only one list, set `objects: 1`";
+            self.report_problem(problem.help(help).at(field_path("workload")));
+        }
     }
 
     /// Returns whether the client names a custom operation of the workload.

@@ -1,11 +1,12 @@
 //! The client that sends the requests of the suite.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
-use tribunal_results::{Answer, Operation, Outcome, Reason};
+use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
 use super::events::{self, ServerEvents, receive_notices};
 use super::sender::{HttpEndpoint, RequestSender, RequestTemplate};
@@ -91,6 +92,28 @@ impl HttpEndpoint {
         }
     }
 
+    /// A path or a form has no types, so the system may return the numbers that it got as text.
+    fn restore_numbers(&self, elements: &mut [Scalar]) {
+        let body = self
+            .api
+            .operations
+            .get("add")
+            .and_then(|add| add.body.as_deref());
+        if body.is_some_and(|body| body.contains("json:value"))
+            || self.extensions.has_text_elements.load(Ordering::Relaxed)
+        {
+            return;
+        }
+        for element in elements {
+            if let Scalar::Text(text) = element
+                && let Ok(number) = text.parse::<i64>()
+                && number.to_string() == **text
+            {
+                *element = Scalar::Int(number);
+            }
+        }
+    }
+
     fn next_page_path(&self, operation: &Operation) -> Option<&str> {
         self.extensions
             .next
@@ -122,7 +145,25 @@ impl HttpClient {
             let text = format!("the suite defines no request for {operation}");
             return Outcome::Fail(Reason::new("not-supported", text));
         };
-        let outcome = self.send_call(call, operation, own.is_some()).await;
+        if matches!(
+            operation,
+            Operation::Add {
+                value: Scalar::Text(_),
+                ..
+            }
+        ) {
+            self.sender
+                .endpoint
+                .extensions
+                .has_text_elements
+                .store(true, Ordering::Relaxed);
+        }
+        let mut outcome = self.send_call(call, operation, own.is_some()).await;
+        if let (Operation::Members { .. }, Ok(Outcome::Ok(Answer::Values(elements)))) =
+            (operation, &mut outcome)
+        {
+            self.sender.endpoint.restore_numbers(elements);
+        }
         outcome.unwrap_or_else(|failure| failure.outcome(operation))
     }
 
@@ -147,7 +188,7 @@ impl HttpClient {
                 };
                 // The first request may have had an effect, whatever happens to the later ones.
                 self.sender
-                    .read_pages(call, next, (path, response))
+                    .read_list(call, next, (path, response))
                     .await
                     .map_err(Failure::Unknown)?
             }

@@ -2,6 +2,7 @@
 //! new fields in the public structs would break the programs that construct those.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -35,6 +36,8 @@ pub(crate) struct HttpExtensions {
     pub(super) headers: BTreeMap<String, HeaderTemplates>,
     /// The path of the next page, by the name of the operation.
     pub(super) next: BTreeMap<String, String>,
+    /// Whether a client of this run has added text to a set. Built-in workloads add only numbers.
+    pub(super) has_text_elements: AtomicBool,
 }
 
 impl HttpExtensions {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use tribunal_results::{Reason, template};
+use tribunal_results::{Operation, Reason, template};
 
 use super::HttpOperation;
 use super::connection::HttpResponse;
@@ -17,12 +17,42 @@ const BYTES_MAX: usize = 8 << 20;
 
 impl RequestSender {
     /// Returns the items of the first page, which is given with its path, and of all later ones.
-    pub(super) async fn read_pages(
+    pub(super) async fn read_list(
+        &mut self,
+        call: &HttpOperation,
+        next: RequestTemplate<'_>,
+        first_page: (String, HttpResponse),
+    ) -> Result<Json, Reason> {
+        let items = self.read_pages(call, next, first_page).await?;
+        if !matches!(next.operation, Some(Operation::Members { .. })) {
+            return Ok(items.into());
+        }
+        let (mut distinct, mut seen) = (items.clone(), BTreeSet::new());
+        distinct.retain(|item| seen.insert(item.to_string()));
+        if distinct.len() == items.len() {
+            return Ok(items.into());
+        }
+        // An insertion may have shifted an item to the next page. Only a list that stands still, as at
+        // the end of the run, proves a duplicate.
+        let first = RequestTemplate {
+            path: &call.path,
+            ..next
+        };
+        let request = self.build_request(first, None).map_err(Failure::reason)?;
+        let first_page = self.send_request(request).await.map_err(Failure::reason)?;
+        let again = self.read_pages(call, next, first_page).await?;
+        // The order may differ between reads, but an insertion adds an item.
+        let is_still =
+            again.len() == items.len() && again.iter().all(|item| seen.contains(&item.to_string()));
+        Ok(if is_still { items } else { distinct }.into())
+    }
+
+    async fn read_pages(
         &mut self,
         call: &HttpOperation,
         next: RequestTemplate<'_>,
         (mut path, mut response): (String, HttpResponse),
-    ) -> Result<Json, Reason> {
+    ) -> Result<Vec<Json>, Reason> {
         let bad_answer = |text: String| Reason::new("bad-answer", text);
         let pointer = call.value.as_deref().unwrap_or_default();
         let (mut items, mut visited, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
@@ -51,7 +81,7 @@ impl RequestSender {
                 }
             };
             if !has_next_page(&page, next.path, number == 1).map_err(bad_answer)? {
-                return Ok(items.into());
+                return Ok(items);
             }
             let request = self
                 .build_request(next, Some(&page))
@@ -59,7 +89,7 @@ impl RequestSender {
             let next_path = request.uri().to_string();
             // Some interfaces mark the end by returning the cursor that they were given.
             if is_empty && next_path == path {
-                return Ok(items.into());
+                return Ok(items);
             }
             visited.insert(path);
             if visited.contains(&next_path) {
