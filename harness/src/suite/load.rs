@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use tribunal_results::options;
 use tribunal_results::options::forms::As;
 use tribunal_results::template;
-use tribunal_results::text::{byte_prefix, is_name_character, join};
+use tribunal_results::text::join;
 use tribunal_targets::System;
 
 use super::catalogue::Catalogue;
@@ -460,8 +460,15 @@ fn unreadable_suite_advice(path: &Path) -> String {
 /// The name of the file without special characters, as the default name of the suite.
 fn default_suite_name(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-    let name = stem.replace(|c: char| !is_name_character(c), "-");
-    match byte_prefix(&name, 60).trim_start_matches(|c: char| !c.is_alphanumeric()) {
+    let sanitize = |c: char| {
+        if c.is_ascii_alphanumeric() || "-_+.".contains(c) {
+            c
+        } else {
+            '-'
+        }
+    };
+    let name: String = stem.chars().take(60).map(sanitize).collect();
+    match name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric()) {
         "" => "suite".into(),
         name => name.into(),
     }

@@ -9,7 +9,6 @@ use serde_json::{Map, Value as Json, json};
 use tokio::sync::watch;
 use tribunal_checkers::Checker;
 use tribunal_nemesis::Fault;
-use tribunal_results::text::{byte_prefix, is_name_character};
 use tribunal_targets::Target;
 use tribunal_targets::target::program;
 use tribunal_workloads::Workload;
@@ -372,11 +371,13 @@ fn thread_name() -> String {
 
 /// Converts a text for file names: `my_tests::it_holds` becomes `my_tests-it_holds`.
 fn sanitize_name(text: &str) -> String {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_+.".contains(c);
     let words = text
-        .split(|c: char| !is_name_character(c))
+        .split(|c: char| !is_allowed(c))
         .filter(|word| !word.is_empty());
     let name = words.collect::<Vec<_>>().join("-");
-    match byte_prefix(&name, 80).trim_start_matches(|c: char| !c.is_alphanumeric()) {
+    let name: String = name.chars().take(80).collect();
+    match name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric()) {
         "" => "test".into(),
         name => name.into(),
     }
