@@ -210,7 +210,7 @@ fn results_name_the_job_and_state_the_facts() {
         ),
         (
             "jobs",
-            "undrained",
+            "backlog",
             "jobs were still completing when the wait ended",
         ),
         ("jobs-once", "duplicate-job", "job 1 ran twice"),

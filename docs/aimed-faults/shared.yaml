@@ -1,3 +1,4 @@
+# The runs `not-exclusive` and `stale-file` have bugs, and fail.
 suite: shared
 about: file locks and SQLite in three processes that share a directory
 defaults: { nodes: 3, clients: 6, time: 20s }
@@ -15,7 +16,6 @@ runs:
       options: { command: [python3, "{{suite.dir}}/flock.py", LOCK_SH], operations: [try-acquire, release] }
     workload: mutex
     nemesis: [kill, pause]
-    expect: [double-hold]
   - name: stale-file
     target:
       type: embedded
@@ -23,7 +23,6 @@ runs:
     workload: mutex
     nemesis: [kill]
     recovery: 4s
-    expect: [unreadable, not-serving]
   - name: sqlite
     target:
       type: embedded

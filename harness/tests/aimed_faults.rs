@@ -248,8 +248,7 @@ fn file_locks_stay_exclusive_and_available_when_holders_are_killed_or_paused() {
 fn a_lock_that_outlives_its_holder_is_found() {
     let run = Run::new();
     find_bug(&run, "shared", "stale-file");
-    let verdict =
-        std::fs::read_to_string(format!("{}/shared/latest/verdict.json", run.out())).unwrap();
+    let verdict = std::fs::read_to_string(run.latest("shared").join("verdict.json")).unwrap();
     assert!(verdict.contains("no running process held it"), "{verdict}");
 }
 

@@ -49,6 +49,7 @@ pub use self::tracker::ProgressTracker;
 use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
+use crate::locks::holds::locks_end_with_nodes;
 use crate::run::evidence::availability::is_served;
 
 earlier_names!(run::recovery);
@@ -346,6 +347,14 @@ fn indicates_outage(call: &Call) -> bool {
     reason.code != "not-supported" && !attempt::NOT_SENT.contains(&reason.code.as_str()) && !is_busy
 }
 
+/// Whether this is a denied permit of a shared directory. The workload abandons some permits, and only
+/// `read-back` knows whether their processes still run.
+fn is_left_to_read_back(history: &History, call: &Call) -> bool {
+    call.is_fail()
+        && call.operation.kind() == OperationKind::AcquirePermits
+        && locks_end_with_nodes(history)
+}
+
 /// Reports a system that acknowledged no new operation within the limit, from the start of a quiet
 /// period.
 fn find_not_serving(
@@ -360,7 +369,9 @@ fn find_not_serving(
     let is_excused = |call: &Call| {
         period.end.is_some() && !call.is_ok() && attempt::is_acquisition(call.operation.kind())
     };
-    let requests = calls.filter(|call| indicates_outage(call) && !is_excused(call));
+    let requests = calls.filter(|call| {
+        indicates_outage(call) && !is_excused(call) && !is_left_to_read_back(history, call)
+    });
     let since = requests.clone().next()?.invoked.time;
     let ends = requests
         .clone()
@@ -458,7 +469,10 @@ fn describe_final_outage(
             _ => format!("{node} was not ready when the run ended (since {at})"),
         });
     }
-    let calls = history.calls().iter();
+    let calls = history
+        .calls()
+        .iter()
+        .filter(|call| !is_left_to_read_back(history, call));
     let mut healed = all_ready_time(history);
     // A restart policy can make a service ready after the last operation. That must not hide that
     // the operations before it got no answer.
