@@ -369,9 +369,8 @@ fn find_not_serving(
     let is_excused = |call: &Call| {
         period.end.is_some() && !call.is_ok() && attempt::is_acquisition(call.operation.kind())
     };
-    let requests = calls.filter(|call| {
-        indicates_outage(call) && !is_excused(call) && !is_left_to_read_back(history, call)
-    });
+    let calls = calls.filter(|call| !is_left_to_read_back(history, call));
+    let requests = calls.filter(|call| indicates_outage(call) && !is_excused(call));
     let since = requests.clone().next()?.invoked.time;
     let ends = requests
         .clone()

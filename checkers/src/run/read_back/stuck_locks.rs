@@ -18,8 +18,15 @@ struct LockUse<'h> {
     last_grant: Option<&'h Call>,
     /// When the last grant or release ended.
     changed_at: Nanos,
-    /// The attempts since then, and since the last fault, for which enough permits were free.
-    failures: Vec<&'h Call>,
+    /// The failed attempts since the last fault for which enough permits were free, each with the
+    /// number that would have been in use. A grant that reaches this number removes the attempt.
+    failures: Vec<(&'h Call, u32)>,
+}
+
+impl LockUse<'_> {
+    fn count_held(&self) -> u32 {
+        self.held.values().copied().fold(0, u32::saturating_add)
+    }
 }
 
 /// Each anomaly spans the failed attempts, which may be too few to prove it.
@@ -50,14 +57,11 @@ pub(super) fn find_stuck_locks(record: &RunRecord) -> Vec<Anomaly> {
         let lock = locks.entry(key).or_default();
         match capacity {
             Some(capacity) if !call.is_ok() => {
-                let needed = lock
-                    .held
-                    .values()
-                    .fold(permits, |sum, held| sum.saturating_add(*held));
+                let needed = lock.count_held().saturating_add(permits);
                 if needed <= capacity
                     && call.invoked.time > lock.changed_at.max(recovered.unwrap_or(0))
                 {
-                    lock.failures.push(call);
+                    lock.failures.push((call, needed));
                 }
                 continue;
             }
@@ -81,7 +85,10 @@ pub(super) fn find_stuck_locks(record: &RunRecord) -> Vec<Anomaly> {
             }
         }
         lock.changed_at = end_time(call);
-        lock.failures.clear();
+        // A concurrent grant or release explains a failure, too.
+        let in_use = lock.count_held();
+        lock.failures
+            .retain(|(failed, needed)| *needed > in_use && end_time(failed) < call.invoked.time);
     }
     locks
         .into_iter()
@@ -90,15 +97,13 @@ pub(super) fn find_stuck_locks(record: &RunRecord) -> Vec<Anomaly> {
 }
 
 fn describe_stuck_lock(key: &Scalar, lock: &LockUse<'_>) -> Option<Anomaly> {
-    let (first, last) = (lock.failures.first()?, lock.failures.last()?);
+    let (first, last) = (lock.failures.first()?.0, lock.failures.last()?.0);
     let (since, until) = (first.invoked.time, end_time(last));
     let subject = match last.operation {
         Operation::TryAcquire { .. } => {
             format!("lock {key} stayed unavailable, although no running process held it")
         }
-        _ => format!(
-            "semaphore {key} stayed unavailable, although running processes left enough permits"
-        ),
+        _ => format!("semaphore {key} withheld permits that no running process held"),
     };
     Some(Anomaly {
         name: "unreadable".into(),
