@@ -138,7 +138,7 @@ impl Options {
         self.eventual
     }
 
-    /// How long background work may stand still. There is no limit if updates may be lost.
+    /// How long background work may stall. There is no limit if updates may be lost.
     pub(super) fn standstill_limit(&self) -> Option<Nanos> {
         self.may_lose_ms.is_none().then_some(self.catch_up_nanos())
     }

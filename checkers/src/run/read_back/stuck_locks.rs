@@ -1,4 +1,4 @@
-//! Locks that nobody holds, but nobody gets.
+//! Locks that have no holder, but cannot be acquired.
 //!
 //! In a lock service, a client that crashed may hold a lock for ever. But if locks end with the process
 //! of a node, the history shows who can still hold one.

@@ -32,7 +32,7 @@ impl RequestSender {
         if distinct.len() == items.len() {
             return Ok(items.into());
         }
-        // An insertion may have shifted an item to the next page. Only a list that stands still, as at
+        // An insertion may have shifted an item to the next page. Only an unchanged list, as at
         // the end of the run, proves a duplicate.
         let first = RequestTemplate {
             path: &call.path,
