@@ -158,9 +158,9 @@ impl FaultKind {
 
     /// Replicas mask single faults at most requests, so that these points are less urgent.
     pub(super) fn weight(&self, is_replicated: bool) -> f64 {
-        // No other fault can stand in for these.
+        // No other fault can stand in for these. Points are unknown until a run with them has ended.
         let has_open_work = self.has_uncovered_points
-            || (self.is_aimed() && self.run_count == 0)
+            || (self.is_aimed() && self.is_decided.is_none())
             || self.class == FaultClass::ClientPause;
         // The bonus fades, since some points are never covered.
         let bonus = if has_open_work
@@ -170,8 +170,15 @@ impl FaultKind {
         } else {
             0.0
         };
+        let is_blind_power_loss = (self.class, self.scope)
+            == (FaultClass::Crash, FaultScope::Disks)
+            && !self.is_aimed()
+            && !self.is_listed;
         let priority = if self.is_decided == Some(false) {
             FaultPriority::High
+        } else if is_blind_power_loss && !is_replicated {
+            // Without peers, only the file calls around it matter, at which the aimed fault strikes.
+            self.priority.min(FaultPriority::Medium)
         } else {
             self.priority
         };

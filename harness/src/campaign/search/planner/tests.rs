@@ -234,6 +234,12 @@ fn a_stored_scenario_sets_only_options_that_the_workload_lets_vary() {
 }
 
 #[test]
+fn a_single_node_gets_aimed_faults_while_their_first_runs_are_still_going() {
+    let runs = draw_runs(&raft(1));
+    assert!(options_of(&runs[..9], "power-failure").len() >= 3);
+}
+
+#[test]
 fn a_single_node_gets_no_faults_that_aim_at_roles() {
     for run in draw_runs(&raft(1)) {
         assert!(!json!(run.nemesis).to_string().contains("leader"));
