@@ -42,6 +42,8 @@ class Handler(BaseHTTPRequestHandler):
             else:
                 (folder / "next").write_text(json.dumps(sets))
                 os.replace(folder / "next", path)
+            if "exports" in modes:
+                Path("export").write_text(json.dumps(sets))
         body = json.dumps(members).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))

@@ -208,6 +208,37 @@ fn a_point_that_is_gone_is_replaced_by_the_current_ones() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
+fn new_points_are_struck_although_the_recorded_one_remains() {
+    let project = Project::new("[crash-point]", "exports in-place");
+    let file = project.commit_failure(
+        "{fault: crash-point, nodes: [n1], detail: {points: [write(export) after truncate(export)]}}",
+        "{type: crash-point, first_start: false}",
+    );
+    assert_output(
+        &project.tribunal("replay", file, &[]),
+        1,
+        &["STILL FAILS", "points that are new"],
+    );
+}
+
+#[test]
+fn the_failures_of_a_renamed_suite_are_not_skipped() {
+    let project = Project::new("none", "");
+    project.commit_kill();
+    fs::rename(
+        project.root.join("suite.yaml"),
+        project.root.join("new.yaml"),
+    )
+    .unwrap();
+    assert_output(
+        &project.tribunal("run", "new.yaml", &[]),
+        64,
+        &["suite.failures"],
+    );
+}
+
+#[test]
 fn a_search_goes_on_and_writes_known_issues_that_match() {
     let project = Project::new("none", "drops");
     let search = |time| {

@@ -9,7 +9,7 @@ use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::pool::RunOutput;
-use super::symptom::Symptom;
+use super::symptom::{Symptom, mismatched_operations};
 
 /// The number of runs that a problem keeps.
 const RUNS_MAX: usize = 3;
@@ -122,6 +122,12 @@ impl Problem {
         is_included: impl Fn(&Symptom, &tribunal_results::Anomaly) -> bool,
     ) -> Vec<Self> {
         let mut problems: Vec<Self> = Vec::new();
+        let mut triggers = Trigger::of_steps(steps);
+        if triggers.is_empty() {
+            // The history may have been unreadable.
+            let faults = run.verdict.evidence.faults_bitten.keys();
+            triggers.extend(faults.map(|fault| Trigger::new(fault, None)));
+        }
         for (symptom, anomaly) in
             Symptom::list(&run.verdict).filter(|(it, anomaly)| is_included(it, anomaly))
         {
@@ -135,8 +141,8 @@ impl Problem {
                 problems.push(Self {
                     plan: run.run.plan.clone(),
                     example: first_and_last_line(&anomaly.sentence),
-                    triggers: Trigger::of_steps(steps),
-                    is_shrunk: steps.is_empty(),
+                    triggers: triggers.clone(),
+                    is_shrunk: triggers.is_empty(),
                     failure_count: 1,
                     runs: vec![run.directory.clone()],
                     is_pending: true,
@@ -162,12 +168,18 @@ impl Problem {
             .triggers
             .iter()
             .filter(|it| Some(it.severity) == self.severity());
+        // Until shrinking has shown what a problem needs, other faults do not tell it apart.
         let is_triggered = self.triggers.is_empty()
-// Until shrinking has shown what a problem needs, other faults do not tell it apart.
-|| (!self.is_shrunk && self.severity() <= other.severity())
+            || (!self.is_shrunk && self.severity() <= other.severity())
             || harshest.any(|own| other.triggers.iter().any(|it| own.is_included_in(it)));
         let has_symptom = |symptom| self.symptoms.iter().any(|own| own.is_related_to(symptom));
-        self.plan == other.plan && is_triggered && other.symptoms.iter().all(has_symptom)
+        // If two operations contradict each other, a model blames whichever comes last.
+        let operations = mismatched_operations(&self.example);
+        let is_mirrored =
+            operations.len() == 2 && operations == mismatched_operations(&other.example);
+        self.plan == other.plan
+            && is_triggered
+            && (is_mirrored || other.symptoms.iter().all(has_symptom))
     }
 
     fn absorb(&mut self, other: Self) {
@@ -264,6 +276,22 @@ mod tests {
             }
             assert_eq!(problems.0.len(), count);
         }
+    }
+
+    #[test]
+    fn two_operations_that_contradict_each_other_are_one_problem_in_either_order() {
+        let mut problems = Problems::default();
+        for (first, last) in [("order", "retry"), ("retry", "order"), ("order", "stock")] {
+            problems.add(Problem {
+                example: format!("{first}(a) succeeded and {last}(a) returned 2, and no order allows that: the model expects 1"),
+                symptoms: [Symptom { checker: "custom-model".into(), anomaly: last.into() }].into(),
+                ..Problem::default()
+            });
+        }
+        assert_eq!(
+            Vec::from_iter(problems.0.iter().map(|it| it.symptoms.len())),
+            [2, 1]
+        );
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! The name of an anomaly is often enough. But all failures of a user's model have one name, and so do
 //! all exits. These get a pattern of their message, in the syntax of `known-issues.yaml`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use tribunal_results::run::RunInfo;
 use tribunal_results::{Anomaly, RunVerdict, Signature};
@@ -87,7 +89,7 @@ fn group_pattern(sentence: &str) -> Option<String> {
 fn model_pattern(sentence: &str) -> Option<String> {
     let (calls, reason) = sentence.split_once(REJECTION)?;
     Some(
-        match (reason.strip_prefix(MISMATCH), last_operation(calls)) {
+        match (reason.strip_prefix(MISMATCH), list_operations(calls).pop()) {
             (Some(rest), Some(name)) => format!("{name}(*{MISMATCH}{}", rest.split(' ').next()?),
             (_, name) if !without_values(reason).contains(char::is_alphabetic) => {
                 format!("{}(", name?)
@@ -97,22 +99,34 @@ fn model_pattern(sentence: &str) -> Option<String> {
     )
 }
 
-/// The name before the last parenthesis that is not within an argument or a result.
-fn last_operation(calls: &str) -> Option<&str> {
-    let (mut name, mut depth, mut is_quoted) = (None, 0_usize, false);
+/// The operations of an anomaly in which a model expects another result; none for other anomalies.
+pub(super) fn mismatched_operations(sentence: &str) -> BTreeSet<String> {
+    let parts = sentence
+        .split_once(REJECTION)
+        .filter(|(_, reason)| reason.starts_with(MISMATCH));
+    parts
+        .into_iter()
+        .flat_map(|(calls, _)| list_operations(calls))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// The names before the parentheses that are not within an argument or a result.
+fn list_operations(calls: &str) -> Vec<&str> {
+    let (mut names, mut depth, mut is_quoted) = (Vec::new(), 0_usize, false);
     for (index, character) in calls.char_indices() {
         match character {
             '"' => is_quoted ^= true,
             '(' if !is_quoted => {
                 let word = calls[..index].rsplit(' ').next();
-                name = word.filter(|word| depth == 0 && !word.is_empty()).or(name);
+                names.extend(word.filter(|word| depth == 0 && !word.is_empty()));
                 depth += 1;
             }
             ')' if !is_quoted => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
-    name
+    names
 }
 
 /// Replaces all but plain words by wildcards, and drops everything from the first collection on.

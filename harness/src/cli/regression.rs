@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use tribunal_results::report::text::{counted, visible};
 use tribunal_results::run::RunDir;
 
@@ -62,11 +62,11 @@ pub(super) fn load_regressions(
     let Some(store) = store else {
         return Ok(Vec::new());
     };
-    for folder in store.find_orphans() {
-        note!(
-            "warning: no suite has the name of {}, so its failures are not tried",
+    if let Some(folder) = store.find_orphans().first() {
+        return Err(CliError::usage(anyhow!(
+            "no suite has the name of {}, so its failures would never be tried; rename it after its suite, or delete it",
             folder.display()
-        );
+        )));
     }
     let mut regressions = Vec::new();
     for (file, failure) in store.load().map_err(to_usage_error)? {

@@ -224,10 +224,19 @@ pub(super) struct FaultPoints {
     /// How long the restart took that the last injection waited for, if any.
     pub(super) last_restart: Duration,
     is_overflowing: bool,
+    /// The points in the scope of the first trap that occurred before it, until they are reported.
+    before_first_trap: Vec<String>,
 }
 
 impl FaultPoints {
-    fn add_scope(&mut self, scope: &TrapScope) {
+    fn add_scope(&mut self, scope: &TrapScope, seen: &BTreeMap<String, Occurrence>) {
+        if self.scopes.is_empty() {
+            let places = BTreeSet::from_iter(scope.sites.iter().map(Site::place));
+            let is_in_scope =
+                |it: &Occurrence| places.contains(&it.site.place()) && scope.filter.selects(it);
+            let early = seen.iter().filter(|(_, first)| is_in_scope(first));
+            self.before_first_trap = early.map(|(point, _)| point.clone()).collect();
+        }
         self.is_preferred = Some(scope.is_preferred);
         self.head_start = scope.head_start;
         let places = scope.sites.iter().map(Site::place);
@@ -314,7 +323,7 @@ struct TableState<H> {
     traps: BTreeMap<u64, SetTrap<H>>,
     next_trap: u64,
     /// The points that have occurred, in or out of any scope.
-    seen: BTreeSet<String>,
+    seen: BTreeMap<String, Occurrence>,
     /// Why the points of a site cannot be seen.
     unsupported: BTreeMap<Site, &'static str>,
 }
@@ -335,7 +344,7 @@ impl<H> Default for PointTable<H> {
                 faults: BTreeMap::new(),
                 traps: BTreeMap::new(),
                 next_trap: 0,
-                seen: BTreeSet::new(),
+                seen: BTreeMap::new(),
                 unsupported: BTreeMap::new(),
             }),
             patterns: Mutex::default(),
@@ -374,14 +383,14 @@ impl<H> PointTable<H> {
             seen,
             ..
         } = &mut *state;
-        if seen.len() < POINTS_MAX && !seen.contains(&point) {
-            seen.insert(point.clone());
+        if seen.len() < POINTS_MAX && !seen.contains_key(&point) {
+            seen.insert(point.clone(), occurrence.clone());
         }
         let earlier = occurrence
             .earlier_name
             .as_ref()
             .map(|name| format!("{name}{place}"));
-        let earlier = earlier.filter(|earlier| !seen.contains(earlier));
+        let earlier = earlier.filter(|earlier| !seen.contains_key(earlier));
         for points in faults.values_mut() {
             points.record(&point, &place, occurrence);
         }
@@ -394,8 +403,10 @@ impl<H> PointTable<H> {
                 self.activity.notify_waiters();
             }
             let points = faults.get_mut(trap.scope.fault)?;
-            let is_wanted = trap.wanted.contains(&point) || matches!(&trap.wanted, Wanted::Point(recorded) if earlier.as_ref() == Some(recorded));
-let is_hit = points.visit(&point, occurrence, is_wanted, trap.phase);
+            let is_renamed =
+                matches!(&trap.wanted, Wanted::Point(it) if earlier.as_ref() == Some(it));
+            let is_wanted = is_renamed || trap.wanted.contains(&point);
+            let is_hit = points.visit(&point, occurrence, is_wanted, trap.phase);
             is_hit.then_some(*id)
         });
         let Some(trap) = hit.and_then(|id| traps.remove(&id)) else {
@@ -460,6 +471,7 @@ let is_hit = points.visit(&point, occurrence, is_wanted, trap.phase);
                 "has_more": fault.is_overflowing,
                 "changes": changes,
                 "startup": startup,
+                "before_first_trap": std::mem::take(&mut fault.before_first_trap),
             })
         });
         coverage["unsupported"] = json!(self.describe_unsupported(&scope.sites));
@@ -485,11 +497,11 @@ let is_hit = points.visit(&point, occurrence, is_wanted, trap.phase);
     pub(super) fn set_trap(&self, scope: &TrapScope, wanted: Wanted, phase: Phase) -> Trap<'_, H> {
         let (sender, receiver) = oneshot::channel();
         let mut state = lock_mutex(&self.state);
-        state
-            .faults
+        let TableState { faults, seen, .. } = &mut *state;
+        faults
             .entry(scope.fault)
             .or_default()
-            .add_scope(scope);
+            .add_scope(scope, seen);
         state.next_trap += 1;
         let id = state.next_trap;
         let trap = SetTrap {

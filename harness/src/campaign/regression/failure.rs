@@ -21,8 +21,6 @@ pub(super) const VERSION: u64 = 1;
 const MISS_PROBABILITY: f64 = 0.01;
 /// A failure that needs more trials than this is too rare for a gate.
 pub(crate) const TRIALS_MAX: u64 = 100;
-/// How long a trial at the current points lasts.
-const COVERAGE_TIME: HumanDuration = HumanDuration::millis(12_000);
 
 /// What the trials with the bug showed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -36,6 +34,9 @@ pub(crate) struct Measurement {
     pub(super) operations: u64,
     /// The faults that took effect in each trial that failed.
     pub(super) faults: BTreeSet<String>,
+    /// The hashes of the points that aimed faults saw.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) points: BTreeSet<u32>,
 }
 
 impl Measurement {
@@ -64,7 +65,7 @@ pub(crate) struct SavedFailure {
     seed: u64,
     nodes: usize,
     ready: HumanDuration,
-    recovery: HumanDuration,
+    pub(super) recovery: HumanDuration,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     deterministic: bool,
     load: Load,
@@ -215,7 +216,8 @@ impl SavedFailure {
                 to: hold,
             },
         );
-        plan.time = plan.time.max(COVERAGE_TIME);
+        // The limit for a recovery follows the system's speed, and leaves time for several strikes.
+        plan.time = plan.time.max(plan.recovery);
         for mut entry in self.fallback.iter().cloned() {
             let label = plan.nemesis.coverage_goal(&entry).map(|goal| goal.label);
             // The plan is read again as a suite, where braces would be a variable.

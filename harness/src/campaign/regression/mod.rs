@@ -3,11 +3,13 @@
 //! | module | what it does |
 //! |---|---|
 //! | `failure` | the content of the file, and the plans of its trials |
+//! | `points` | the points to which a change may have moved the bug |
 //! | `store` | where files are kept, and how they refer to their suite |
 //! | `trials` | runs trials, and measures the failure rate |
 //! | `verify` | counts effective trials until there is a verdict |
 
 mod failure;
+mod points;
 mod store;
 mod trials;
 mod verify;

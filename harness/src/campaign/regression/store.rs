@@ -144,6 +144,9 @@ impl FailureStore {
         );
         let is_orphan = |folder: &&PathBuf| {
             folder.extension().is_some_and(|it| it == FOLDER_EXTENSION)
+                && std::fs::read_dir(folder)
+                    .is_ok_and(|files| files.flatten().any(|it| is_failure_file(&it.path())))
+                && !(self.is_shared && real_path(&self.folder).ok() == real_path(folder).ok())
                 && !paths
                     .iter()
                     .any(|path| path.file_stem() == folder.file_stem() && path.is_file())

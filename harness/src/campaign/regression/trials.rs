@@ -5,12 +5,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tribunal_results::run::RunDir;
 
 use super::failure::{Measurement, SavedFailure};
+use super::points::{hash_point, serving_points};
 use crate::campaign::pool::{self, PoolControl, RunOutput, run_tribunal};
 use crate::campaign::shrink;
 use crate::campaign::symptom::Symptom;
 use crate::program::clock::RunClock;
+use crate::record;
 use crate::run::directory;
 use crate::suite::plan::Plan;
 
@@ -85,6 +88,14 @@ impl TrialPool<'_> {
             let first = measured.trials + 1;
             let on_trial = |result: Result<RunOutput, String>| {
                 measured.trials += 1;
+                if let Ok(run) = &result
+                    && !failure.fallback.is_empty()
+                    && let Ok(journal) = record::history(&RunDir::at(&run.directory).history())
+                {
+                    measured
+                        .points
+                        .extend(serving_points(&journal.history).into_iter().map(hash_point));
+                }
                 result.iter().for_each(remove_run);
                 if let Some(run) = result
                     .ok()

@@ -1,20 +1,20 @@
 //! Decides whether the bug of a saved failure is fixed.
 //!
 //! A trial that passes counts only if it was *effective*: it repeated each fault, and did about as much
-//! work as the trials that failed. If the recorded points no longer occur, trials strike the current
-//! ones, each as often as the recorded point would have been struck.
+//! work as the trials that failed. A change can move a bug to another point. So if there are new
+//! points, or a recorded one is gone, further trials strike those that exist now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use tribunal_nemesis::schedule::StepStart;
-use tribunal_results::history::points::{CoverageTracker, PointCoverage};
 use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, ResultClass};
 
 use super::failure::{SavedFailure, TRIALS_MAX};
+use super::points::{PointSweep, hash_point, serving_points};
 use super::trials::{TrialPool, find_symptom, remove_run};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::known::tickets_alone;
@@ -28,9 +28,10 @@ use crate::suite::plan::Plan;
 /// The verdict is *undecided* once the trials exceed the effective ones by this factor, plus the slack.
 const WASTE_FACTOR: f64 = 5.0;
 const WASTE_SLACK: f64 = 12.0;
-/// A trial with a smaller share of the recorded operations makes the next ones longer, up to the limit.
+/// A trial with a smaller share of the recorded operations makes the next ones longer.
 const WORK_MIN: f64 = 0.75;
-const LEAD_TIME_MAX: Duration = Duration::from_secs(30);
+/// Trials grow by at most this many times the limit for a recovery, which follows the system's speed.
+const LEAD_RECOVERIES_MAX: u32 = 3;
 /// The recorded points are given up after at least this many trials without them.
 const INCOMPLETE_MIN: f64 = 3.0;
 
@@ -38,13 +39,16 @@ struct Verification<'a> {
     failure: &'a SavedFailure,
     known: &'a [KnownIssue],
     trials: u64,
+    trials_before_sweep: u64,
     effective: f64,
     /// The trials that could not repeat a fault.
     incomplete: u64,
     /// How long the load runs before the scenario, to make up for a slow machine or a slower fix.
     lead_time: Duration,
-    /// The recurring points that exist now; `None` while trials strike the recorded ones.
-    points: Option<BTreeMap<(String, String), PointCoverage>>,
+    /// In how many effective trials each point occurred that did not occur with the bug.
+    new_points: BTreeMap<String, u64>,
+    /// `None` while trials strike the recorded points.
+    sweep: Option<PointSweep<'a>>,
     /// Why the last ineffective trial did not count.
     doubt: String,
     /// The most telling trial so far.
@@ -63,21 +67,16 @@ pub(crate) async fn verify_fix(
         failure,
         known,
         trials: 0,
+        trials_before_sweep: 0,
         effective: 0.0,
         incomplete: 0,
         lead_time: Duration::ZERO,
-        points: None,
+        new_points: BTreeMap::new(),
+        sweep: None,
         doubt: "the trials were cut short".into(),
         witness: None,
     };
     while state.is_open() && !*pool.stop.borrow() {
-        if state.points.is_none()
-            && state.incomplete as f64 >= INCOMPLETE_MIN + state.effective
-            && !failure.fallback.is_empty()
-        {
-            on_progress("a recorded point did not occur; trying the points that exist now".into());
-            (state.points, state.effective) = (Some(BTreeMap::new()), 0.0);
-        }
         // Whole batches keep the load of the machine as it was in the measurement.
         let (plan, lead_time) = (state.adapt(recorded.clone()), state.lead_time);
         let numbers = state.trials..state.trials + pool.jobs as u64;
@@ -85,7 +84,9 @@ pub(crate) async fn verify_fix(
             state.add_trial((&plan, lead_time), result)
         })
         .await;
-        if state.is_open() {
+        if let Some(reason) = state.start_sweep() {
+            on_progress(reason.into());
+        } else if state.is_open() {
             let doubt = if state.effective < state.trials as f64 {
                 format!(": {}", state.doubt)
             } else {
@@ -108,16 +109,42 @@ impl Verification<'_> {
         self.witness.as_ref().map(|(status, _)| *status)
     }
 
-    fn is_covered(&self, point: &PointCoverage) -> bool {
-        point.has_enough_strikes()
-            && u64::from(point.strikes) >= self.failure.measured.trials_needed()
+    fn find_untried_point(&self) -> Option<&str> {
+        self.sweep.as_ref()?.find_untried()
     }
 
-    fn find_untried_point(&self) -> Option<&str> {
-        let mut points = self.points.iter().flatten();
-        points
-            .find(|(_, point)| !self.is_covered(point))
-            .map(|((_, name), _)| name.as_str())
+    /// Turns to other points than the recorded ones if that is due, and says why.
+    fn start_sweep(&mut self) -> Option<&'static str> {
+        let has_failed = self.status().is_some_and(|it| it != FixStatus::Undecided);
+        if self.sweep.is_some()
+            || self.failure.fallback.is_empty()
+            || (has_failed && !self.is_open())
+        {
+            return None;
+        }
+        // The trials with the bug may have missed a rare point by chance.
+        let common = self
+            .new_points
+            .iter()
+            .filter(|(_, count)| 2.0 * **count as f64 >= self.effective);
+        let new = BTreeSet::from_iter(common.map(|(name, _)| name.clone()));
+        let (new, reason) = if self.is_sufficient() && !new.is_empty() {
+            (
+                Some(new),
+                "the recorded points pass; trying the points that are new",
+            )
+        } else if !self.is_sufficient() && self.incomplete as f64 >= INCOMPLETE_MIN + self.effective
+        {
+            (
+                None,
+                "a recorded point did not occur; trying the points that exist now",
+            )
+        } else {
+            return None;
+        };
+        self.sweep = Some(PointSweep::new(self.failure, new));
+        (self.effective, self.trials_before_sweep) = (0.0, self.trials);
+        Some(reason)
     }
 
     /// The plan of the next trials.
@@ -128,10 +155,9 @@ impl Verification<'_> {
                 time.0 += self.lead_time;
             }
         }
-        if let Some(points) = &self.points {
-            let covered = points.iter().filter(|(_, point)| self.is_covered(point));
+        if let Some(sweep) = &self.sweep {
             self.failure
-                .aim_at_all_points(&mut plan, &Vec::from_iter(covered));
+                .aim_at_all_points(&mut plan, &sweep.list_finished());
         }
         plan
     }
@@ -147,7 +173,8 @@ impl Verification<'_> {
             .min(self.failure.measured.trials_needed().min(TRIALS_MAX) as f64);
         self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
-            && (self.trials as f64) < WASTE_FACTOR * useful + WASTE_SLACK
+            && ((self.trials - self.trials_before_sweep) as f64)
+                < WASTE_FACTOR * useful + WASTE_SLACK
     }
 
     /// Returns whether further trials can change the verdict.
@@ -242,44 +269,37 @@ impl Verification<'_> {
         if work < WORK_MIN {
             let missing = (plan.time.0.as_secs_f64() * (1.0 / work - 1.0)).ceil();
             let wanted = lead_time.saturating_add(Duration::from_secs(missing as u64));
-            self.lead_time = self.lead_time.max(wanted.min(LEAD_TIME_MAX));
+            self.lead_time = self
+                .lead_time
+                .max(wanted.min(self.failure.recovery.0.saturating_mul(LEAD_RECOVERIES_MAX)));
             return Err(format!(
                 "{done} operations succeeded, but at least {usual} with the bug"
             ));
         }
-        self.effective = self.add_points(&history).unwrap_or(self.effective + 1.0);
+        self.add_effective_trial(&history);
         if let Some(point) = self.find_untried_point() {
             self.doubt = format!("this point was not struck often enough: {point}");
         }
         Ok(())
     }
 
-    /// Returns the mean number of useful strikes at the current points; `None` for the recorded ones.
-    fn add_points(&mut self, history: &History) -> Option<f64> {
-        let (trial, serving) = (
-            CoverageTracker::from_history(history),
-            serving_points(history),
-        );
-        let known = self.points.as_mut()?;
-        for (label, points) in trial.faults {
-            for (name, point) in points {
-                let key = (label.clone(), name);
-                let is_relevant =
-                    serving.contains(key.1.as_str()) || self.failure.strikes_startup();
-                if (point.is_recurring && is_relevant)
-                    || known.contains_key(&key)
-                    || self.failure.strikes_at(&key.1)
-                {
-                    known.entry(key).or_default().merge(&point);
+    fn add_effective_trial(&mut self, history: &History) {
+        let measured = &self.failure.measured;
+        let Some(sweep) = &mut self.sweep else {
+            let points = serving_points(history).into_iter();
+            for point in points.filter(|it| !measured.points.contains(&hash_point(it))) {
+                if !self.failure.strikes_at(point) {
+                    *self.new_points.entry(point.to_owned()).or_default() += 1;
                 }
             }
-        }
-        let needed = self.failure.measured.trials_needed();
-        let strikes: u64 = known
-            .values()
-            .map(|point| needed.min(point.strikes.into()))
-            .sum();
-        Some(strikes as f64 / known.len().max(1) as f64)
+            self.effective += 1.0;
+            return;
+        };
+        self.effective = match sweep.add_trial(history) {
+            Some(strikes) => strikes,
+            None if sweep.is_supplementary() => self.effective + 1.0,
+            None => 0.0,
+        };
     }
 
     fn conclude(mut self, file: &Path) -> (FixVerdict, Option<RunOutput>) {
@@ -295,12 +315,10 @@ impl Verification<'_> {
                     .iter()
                     .for_each(|(_, run)| remove_run(run));
                 let low = measured.rate().low;
-                let points = self.points.as_ref().map(|points| {
-                    format!(
-                        ", at each of the {} that replace the recorded ones",
-                        counted(points.len() as u64, "point")
-                    )
-                });
+                let points = self
+                    .sweep
+                    .as_ref()
+                    .map(|sweep| format!(", {}", sweep.describe()));
                 let text = format!(
                     "no failure in {trials} ({} effective){}. The bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %. Only this scenario was tried; search again for others",
                     self.effective as u64,
@@ -340,24 +358,4 @@ impl Verification<'_> {
             failed,
         )
     }
-}
-
-/// The points that were reached while a node served. The others occur only during its recovery.
-fn serving_points(history: &History) -> BTreeSet<&str> {
-    let mut points = BTreeSet::new();
-    for (_, event) in history.fault_events() {
-        let coverage = &event.proof["coverage"];
-        let changed = coverage["changes"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|change| &change[0]);
-        let serving = changed.filter(|point| {
-            !coverage["startup"]
-                .as_array()
-                .is_some_and(|startup| startup.contains(point))
-        });
-        points.extend(serving.filter_map(|point| point.as_str()));
-    }
-    points
 }
