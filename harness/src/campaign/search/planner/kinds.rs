@@ -36,7 +36,7 @@ pub(super) struct FaultKind {
     pub(super) requirement: Option<FaultRequirement>,
     /// The label of its points, if the fault is aimed.
     pub(super) coverage_label: Option<String>,
-    pub(super) has_uncovered_points: bool,
+    pub(super) uncovered_points: usize,
     pub(super) is_listed: bool,
     /// Whether it is a command that leaves nothing to heal, such as a leadership transfer.
     pub(super) is_action: bool,
@@ -125,7 +125,7 @@ impl FaultKind {
             },
             requirement,
             coverage_label: plan.nemesis.coverage_goal(first).map(|goal| goal.label),
-            has_uncovered_points: false,
+            uncovered_points: 0,
             is_listed,
             is_action: !first.options["inject"].is_null()
                 && (heal.is_null() || *heal == json!(["true"])),
@@ -159,14 +159,20 @@ impl FaultKind {
     /// Replicas mask single faults at most requests, so that these points are less urgent.
     pub(super) fn weight(&self, is_replicated: bool) -> f64 {
         // No other fault can stand in for these. Points are unknown until a run with them has ended.
-        let has_open_work = self.has_uncovered_points
+        let has_open_work = self.uncovered_points > 0
             || (self.is_aimed() && self.is_decided.is_none())
             || self.class == FaultClass::ClientPause;
         // The bonus fades, since some points are never covered.
         let bonus = if has_open_work
             && !(is_replicated && self.is_aimed() && self.scope != FaultScope::Disks)
         {
-            16.0 / f64::from(4 + self.run_count)
+            // A run covers only a few points.
+            let runs_needed = if is_replicated {
+                1
+            } else {
+                self.uncovered_points.div_ceil(3).clamp(1, 4)
+            };
+            16.0 * runs_needed as f64 / f64::from(4 + self.run_count)
         } else {
             0.0
         };

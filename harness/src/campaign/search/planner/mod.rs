@@ -133,8 +133,9 @@ impl<'a> Planner<'a> {
         self.generator.time_left = time_left.as_secs_f64();
         for kind in &mut self.generator.space.kinds {
             let label = kind.coverage_label.as_ref();
-            kind.has_uncovered_points = label
-                .is_some_and(|label| coverage.points.uncovered_count(&original.name, label) > 0);
+            kind.uncovered_points = label.map_or(0, |label| {
+                coverage.points.uncovered_count(&original.name, label)
+            });
         }
         if let Some(fork) = self.pending_forks.pop() {
             return fork;
