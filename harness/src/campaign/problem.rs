@@ -168,7 +168,7 @@ impl Problem {
             .triggers
             .iter()
             .filter(|it| Some(it.severity) == self.severity());
-        // Until shrinking has shown what a problem needs, other faults do not tell it apart.
+        // Until shrinking has shown what a problem needs, other faults do not distinguish it.
         let is_triggered = self.triggers.is_empty()
             || (!self.is_shrunk && self.severity() <= other.severity())
             || harshest.any(|own| other.triggers.iter().any(|it| own.is_included_in(it)));

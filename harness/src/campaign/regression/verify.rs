@@ -4,7 +4,7 @@
 //! work as the trials that failed. A change can move a bug to another point. So if there are new
 //! points, or a recorded one is gone, further trials strike those that exist now.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ struct Verification<'a> {
     incomplete: u64,
     /// How long the load runs before the scenario, to make up for a slow machine or a slower fix.
     lead_time: Duration,
-    /// In how many effective trials each point occurred that did not occur with the bug.
-    new_points: BTreeMap<String, u64>,
+    /// The points of effective trials that did not occur with the bug.
+    new_points: BTreeSet<String>,
     /// `None` while trials strike the recorded points.
     sweep: Option<PointSweep<'a>>,
     /// Why the last ineffective trial did not count.
@@ -71,7 +71,7 @@ pub(crate) async fn verify_fix(
         effective: 0.0,
         incomplete: 0,
         lead_time: Duration::ZERO,
-        new_points: BTreeMap::new(),
+        new_points: BTreeSet::new(),
         sweep: None,
         doubt: "the trials were cut short".into(),
         witness: None,
@@ -122,15 +122,9 @@ impl Verification<'_> {
         {
             return None;
         }
-        // The trials with the bug may have missed a rare point by chance.
-        let common = self
-            .new_points
-            .iter()
-            .filter(|(_, count)| 2.0 * **count as f64 >= self.effective);
-        let new = BTreeSet::from_iter(common.map(|(name, _)| name.clone()));
-        let (new, reason) = if self.is_sufficient() && !new.is_empty() {
+        let (new, reason) = if self.is_sufficient() && !self.new_points.is_empty() {
             (
-                Some(new),
+                Some(std::mem::take(&mut self.new_points)),
                 "the recorded points pass; trying the points that are new",
             )
         } else if !self.is_sufficient() && self.incomplete as f64 >= INCOMPLETE_MIN + self.effective
@@ -289,7 +283,7 @@ impl Verification<'_> {
             let points = serving_points(history).into_iter();
             for point in points.filter(|it| !measured.points.contains(&hash_point(it))) {
                 if !self.failure.strikes_at(point) {
-                    *self.new_points.entry(point.to_owned()).or_default() += 1;
+                    self.new_points.insert(point.to_owned());
                 }
             }
             self.effective += 1.0;

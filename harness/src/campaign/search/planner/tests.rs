@@ -235,8 +235,16 @@ fn a_stored_scenario_sets_only_options_that_the_workload_lets_vary() {
 
 #[test]
 fn a_single_node_gets_aimed_faults_while_their_first_runs_are_still_going() {
-    let runs = draw_runs(&raft(1));
-    assert!(options_of(&runs[..9], "power-failure").len() >= 3);
+    let (plan, origin) = raft(1);
+    let mut generator = Planner::new(&plan, &origin, 1).generator;
+    let firsts = [(); 12].map(|()| generator.draw_kinds(|_| true)[0]);
+    let count = |name| {
+        firsts
+            .iter()
+            .filter(|index| generator.space.kinds[**index].name == name)
+            .count()
+    };
+    assert!(count("power-failure") >= 6, "{firsts:?}");
 }
 
 #[test]
