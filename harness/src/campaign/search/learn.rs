@@ -44,6 +44,7 @@ impl SearchState<'_> {
         shown.extend(repeats.add_run(&plan.name, &dir, &history, lines));
         let new = self.coverage.add_run(&shown);
         let points = self.coverage.points.add_run(&plan.name, &history);
+        self.planners[plan_index].record_history(plan, &history);
         self.tally.add_history(&history);
         self.tally
             .add_point_count(self.coverage.points.count_at(self.elapsed().as_secs()));

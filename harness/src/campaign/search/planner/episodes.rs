@@ -40,6 +40,8 @@ pub(super) struct EpisodeGenerator<'a> {
     pub(super) time: f64,
     /// How long a fault may last.
     pub(super) horizon: f64,
+    /// How long a client or a peer waits for a node.
+    pub(super) timeout: f64,
 }
 
 impl<'a> EpisodeGenerator<'a> {
@@ -52,7 +54,12 @@ impl<'a> EpisodeGenerator<'a> {
                 (kind.class, kind.scope),
                 (_, FaultScope::Cut) | (FaultClass::Crash, FaultScope::Disks)
             );
-            f64::from(is_eligible) * kind.weight(true) * if is_general { 5.0 } else { 1.0 }
+            // Unlike an isolated leader, a paused one cannot step down in time.
+            let deposes = self.space.has_leader
+                && (kind.class, kind.scope) == (FaultClass::Outage, FaultScope::Nodes);
+            f64::from(is_eligible)
+                * kind.weight(true)
+                * if is_general || deposes { 5.0 } else { 1.0 }
         };
         kinds.get(self.sampler.pick_index(
             &format!("{class:?}"),
@@ -90,6 +97,10 @@ impl<'a> EpisodeGenerator<'a> {
                 .into_iter()
                 .filter_map(|()| self.draw_kind(FaultClass::Slowdown)),
         );
+        // Slowdowns can prevent elections, and then no leader is ever deposed.
+        if self.space.has_leader && !strikes.is_empty() && self.sampler.one_in("full speed", 3) {
+            slowdowns.clear();
+        }
         let background = slowdowns.pop_if(|_| self.sampler.one_in("background", 2));
         // A fault ends an earlier one of its type.
         slowdowns.retain(|kind| background.is_none_or(|other| other.name != kind.name));
@@ -130,8 +141,7 @@ impl<'a> EpisodeGenerator<'a> {
 
     fn draw_fault(&mut self, choice: &FaultChoice, aim: (&Victim, &str)) -> FaultPlan {
         // If all nodes are slow, operations and elections of several round trips must still succeed.
-        let limit = self.space.original.timeout.0.as_secs_f64()
-            / if *aim.0 == Victim::All { 8.0 } else { 1.5 };
+        let limit = self.timeout / if *aim.0 == Victim::All { 8.0 } else { 1.5 };
         let latency = self.sampler.log_uniform(
             "latency",
             (

@@ -173,11 +173,20 @@ impl ScenarioGenerator<'_> {
     }
 
     fn episodes(&mut self, time: f64, horizon: f64) -> EpisodeGenerator<'_> {
+        // Most runs fit in as many terms as they can. The others may outlast longer timers.
+        let failover = self
+            .space
+            .failovers
+            .median()
+            .filter(|_| !self.sampler.one_in("slow terms", 4));
         EpisodeGenerator {
+            timeout: failover
+                .unwrap_or(f64::MAX)
+                .min(self.space.original.timeout.0.as_secs_f64()),
             space: &self.space,
             sampler: &mut self.sampler,
             time,
-            horizon,
+            horizon: failover.map_or(horizon, |time| (8.0 * time).min(horizon)),
         }
     }
 

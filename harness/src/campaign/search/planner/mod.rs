@@ -3,7 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `scenario` | the data that a corpus stores |
-//! | `space`, `kinds` | what the suite and the baseline allow |
+//! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
 //! | `generator` | draws and mutates scenarios |
 //! | `aim`, `episodes`, `mutate` | the victims and parameters of a fault; schedules; their mutations |
@@ -11,6 +11,7 @@
 
 mod aim;
 mod episodes;
+mod failover;
 mod fork;
 mod generator;
 mod kinds;
@@ -27,7 +28,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use tribunal_nemesis::profile::FaultClass;
-use tribunal_results::{Nanos, RunVerdict};
+use tribunal_results::{History, Nanos, RunVerdict};
 
 use self::generator::ScenarioGenerator;
 use self::sampler::Sampler;
@@ -106,6 +107,13 @@ impl<'a> Planner<'a> {
             .max(verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64());
         for kind in &mut self.generator.space.kinds {
             kind.record_effect(verdict);
+        }
+    }
+
+    /// Learns how long failovers take.
+    pub(super) fn record_history(&mut self, plan: &Plan, history: &History) {
+        if plan.nemesis.schedule.is_empty() {
+            self.generator.space.failovers.add_run(history);
         }
     }
 

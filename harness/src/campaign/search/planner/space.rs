@@ -9,6 +9,7 @@ use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_workloads::workload::{Variation, VariationContext};
 
+use super::failover::FailoverTimes;
 use super::kinds::FaultKind;
 use super::scenario::{Load, Scenario};
 use crate::run::{program, workload_context};
@@ -32,6 +33,7 @@ pub(super) struct ScenarioSpace<'a> {
     pub(super) kinds: Vec<FaultKind>,
     pub(super) nodes: Vec<String>,
     pub(super) has_leader: bool,
+    pub(super) failovers: FailoverTimes,
     pub(super) lease: Option<Duration>,
     /// How long a node takes to start, in seconds.
     pub(super) startup: f64,
@@ -47,6 +49,7 @@ impl<'a> ScenarioSpace<'a> {
             has_leader: nodes.len() > 1
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
+            failovers: FailoverTimes::default(),
             lease: baseline
                 .and_then(|baseline| baseline.lease)
                 .map(|lease| lease.0),

@@ -281,3 +281,25 @@ fn forks_differ_only_after_their_instant() {
         assert_eq!(plan.deterministic.unwrap().forks.len(), count);
     }
 }
+
+#[test]
+fn quick_failovers_make_episodes_denser_but_leadership_transfers_do_not() {
+    let count_steps = |fault: &str| {
+        let text = r#"{"format":"tribunal-history","version":2,"nodes":["n1","n2","n3"]}
+{"index":0,"time":0,"process":"nemesis","type":"invoke","f":"FAULT","value":{"id":0,"phase":"inject"}}
+{"index":1,"time":1,"process":"nemesis","type":"info","f":"FAULT","value":{"id":0,"phase":"injected","nodes":["n1"]}}
+{"index":2,"time":80000000,"process":"nemesis","node":"n2","type":"info","f":"leader","value":{"leads":true}}
+{"index":3,"time":900000000,"process":"nemesis","type":"info","f":"FAULT","value":{"id":0,"phase":"healed"}}
+"#.replace("FAULT", fault);
+        let history = tribunal_results::history::journal::read(text.as_bytes())
+            .unwrap()
+            .history;
+        let (plan, origin) = raft(3);
+        let mut planner = Planner::new(&plan, &origin, 1);
+        planner.record_history(&plan, &history);
+        (0..50)
+            .map(|_| planner.generator.draw_combined(true).nemesis.schedule.len())
+            .sum::<usize>()
+    };
+    assert!(count_steps("pause") > 2 * count_steps("command"));
+}

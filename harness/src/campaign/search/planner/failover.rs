@@ -1,0 +1,40 @@
+//! Measures how long a system takes to replace its leader, which no run without faults can show.
+
+use tribunal_nemesis::profile::{FaultClass, FaultScope};
+use tribunal_results::History;
+
+/// The times from a fault to the first new leader during it, in seconds, sorted.
+#[derive(Clone, Default)]
+pub(super) struct FailoverTimes(Vec<f64>);
+
+impl FailoverTimes {
+    /// The faults of `history` must not overlap, or a failover could have begun before its fault.
+    pub(super) fn add_run(&mut self, history: &History) {
+        for span in history.fault_spans() {
+            let may_depose = tribunal_nemesis::find(&span.fault)
+                .map(|fault| fault.profile())
+                .is_some_and(|profile| {
+                    matches!(profile.class, FaultClass::Crash | FaultClass::Outage)
+                        && profile.scope != FaultScope::External
+                });
+            let during = span.from..span.to.unwrap_or(span.from);
+            let election = history
+                .leader_events()
+                .iter()
+                .find(|(time, event)| event.leads && during.contains(time));
+            self.0.extend(
+                election
+                    .filter(|_| may_depose)
+                    .map(|(time, _)| (time - span.from) as f64 / 1e9),
+            );
+        }
+        self.0.sort_by(f64::total_cmp);
+    }
+
+    pub(super) fn median(&self) -> Option<f64> {
+        self.0
+            .get(self.0.len() / 2)
+            .copied()
+            .filter(|time| *time > 0.0)
+    }
+}
