@@ -55,7 +55,7 @@ impl<'a> EpisodeGenerator<'a> {
                 (_, FaultScope::Cut) | (FaultClass::Crash, FaultScope::Disks)
             );
             // Unlike an isolated leader, a paused one cannot step down in time.
-            let deposes = self.space.has_leader
+            let deposes = self.space.failovers.median().is_some()
                 && (kind.class, kind.scope) == (FaultClass::Outage, FaultScope::Nodes);
             f64::from(is_eligible)
                 * kind.weight(true)
@@ -98,7 +98,10 @@ impl<'a> EpisodeGenerator<'a> {
                 .filter_map(|()| self.draw_kind(FaultClass::Slowdown)),
         );
         // Slowdowns can prevent elections, and then no leader is ever deposed.
-        if self.space.has_leader && !strikes.is_empty() && self.sampler.one_in("full speed", 3) {
+        if self.space.failovers.median().is_some()
+            && !strikes.is_empty()
+            && self.sampler.one_in("full speed", 3)
+        {
             slowdowns.clear();
         }
         let background = slowdowns.pop_if(|_| self.sampler.one_in("background", 2));

@@ -3,6 +3,9 @@
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_results::History;
 
+/// In seconds. A leader that hands over as it exits is replaced sooner than faults can follow each other.
+const FAILOVER_MIN: f64 = 0.05;
+
 /// The times from a fault to the first new leader during it, in seconds, sorted.
 #[derive(Clone, Default)]
 pub(super) struct FailoverTimes(Vec<f64>);
@@ -34,7 +37,6 @@ impl FailoverTimes {
     pub(super) fn median(&self) -> Option<f64> {
         self.0
             .get(self.0.len() / 2)
-            .copied()
-            .filter(|time| *time > 0.0)
+            .map(|time| time.max(FAILOVER_MIN))
     }
 }

@@ -284,13 +284,13 @@ fn forks_differ_only_after_their_instant() {
 
 #[test]
 fn quick_failovers_make_episodes_denser_but_leadership_transfers_do_not() {
-    let count_steps = |fault: &str| {
+    let count_steps = |fault: &str, election: &str| {
         let text = r#"{"format":"tribunal-history","version":2,"nodes":["n1","n2","n3"]}
 {"index":0,"time":0,"process":"nemesis","type":"invoke","f":"FAULT","value":{"id":0,"phase":"inject"}}
 {"index":1,"time":1,"process":"nemesis","type":"info","f":"FAULT","value":{"id":0,"phase":"injected","nodes":["n1"]}}
-{"index":2,"time":80000000,"process":"nemesis","node":"n2","type":"info","f":"leader","value":{"leads":true}}
+{"index":2,"time":ELECTION,"process":"nemesis","node":"n2","type":"info","f":"leader","value":{"leads":true}}
 {"index":3,"time":900000000,"process":"nemesis","type":"info","f":"FAULT","value":{"id":0,"phase":"healed"}}
-"#.replace("FAULT", fault);
+"#.replace("FAULT", fault).replace("ELECTION", election);
         let history = tribunal_results::history::journal::read(text.as_bytes())
             .unwrap()
             .history;
@@ -301,5 +301,7 @@ fn quick_failovers_make_episodes_denser_but_leadership_transfers_do_not() {
             .map(|_| planner.generator.draw_combined(true).nemesis.schedule.len())
             .sum::<usize>()
     };
-    assert!(count_steps("pause") > 2 * count_steps("command"));
+    let quick = count_steps("pause", "80000000");
+    assert!(quick > 2 * count_steps("command", "80000000"));
+    assert!(count_steps("pause", "1000000") < 3 * quick);
 }
