@@ -1,4 +1,4 @@
-# A server whose mistake only its own assertion sees: see ../assertions.md.
+# A server whose mistake only its own assertion sees: see ../how-to/assertions.md.
 suite: assertions
 runs:
   - name: audit-log

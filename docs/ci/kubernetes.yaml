@@ -1,7 +1,7 @@
 # Searches every night with new seeds: pod i is shard i + 1 of 8, and all pods share a volume with the
 # corpus. After the last one, run this in any pod that mounts the volume:
 #   tribunal report merge /runs/JOB_UID --html /runs/JOB_UID/index.html
-# The image is that of the release's Dockerfile (docs/install.md), with your project and its servers added.
+# The image is that of the release's Dockerfile (docs/how-to/install.md), with your project and its servers added.
 apiVersion: batch/v1
 kind: CronJob
 metadata:

@@ -1,4 +1,4 @@
-# A race that a computer with nothing else to do does not show: ../deterministic.md, "Races".
+# A race that a computer with nothing else to do does not show: ../how-to/deterministic.md, "Races".
 suite: hurry
 about: a server that expects its other thread to be quick
 

@@ -1,4 +1,4 @@
-# A lock server of one's own. docs/locks.md explains it.
+# A lock server of one's own. docs/how-to/locks.md explains it.
 #
 #   tribunal run docs/locks/suite.yaml
 suite: locks

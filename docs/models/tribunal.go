@@ -1,4 +1,4 @@
-// Connects a model or rules (docs/models.md), or an adapter (docs/adapters/README.md), to Tribunal.
+// Connects a model or rules (docs/how-to/models.md), or an adapter (docs/how-to/adapters.md), to Tribunal.
 // Run it together with your file: go run model.go tribunal.go
 
 //go:build ignore

@@ -1,4 +1,4 @@
-// Connects a model or rules (docs/models.md), or an adapter (docs/adapters/README.md), to Tribunal.
+// Connects a model or rules (docs/how-to/models.md), or an adapter (docs/how-to/adapters.md), to Tribunal.
 // The types are in JSDoc, so TypeScript can import this file with `allowJs`.
 import { Console } from "node:console";
 import { Socket } from "node:net";

@@ -1,4 +1,4 @@
-# Chapter 1 of the tutorial: find a bug in a key-value server.
+# Tutorial: find a bug in a key-value server.
 suite: first
 about: a key-value server in Python with an unknown bug
 runs:

@@ -2,7 +2,7 @@
 #
 #   tribunal run docs/tutorial/groups.yaml
 #
-# docs/your-system.md explains the fields.
+# docs/reference/command.md explains the fields.
 suite: tutorial-groups
 about: two front ends that pass requests on to a store
 defaults:

@@ -1,4 +1,4 @@
-# Chapter 3 of the tutorial: a server that is correct until it is killed.
+# Tutorial: a server that is correct until it is killed.
 suite: harder
 about: a server that acknowledges writes before they are on disk
 defaults:

@@ -1,4 +1,4 @@
-# Chapter 4 of the tutorial: locks with planted bugs. `expect: valid` makes these runs fail.
+# Tutorial: locks with planted bugs. `expect: valid` makes these runs fail.
 suite: locks
 about: a lock with two holders, and a token that is granted twice
 defaults:

@@ -2,7 +2,7 @@
 #
 #   tribunal run docs/tutorial/suite.yaml
 #
-# docs/your-system.md explains the fields.
+# docs/how-to/your-system.md explains the fields.
 suite: tutorial
 about: a key-value server in Python that loses updates, and its fixed version
 defaults:

@@ -3,7 +3,7 @@
 #
 #   tribunal run docs/tutorial/upgrade.yaml
 #
-# docs/faults.md explains the fault.
+# docs/how-to/upgrades.md explains the fault.
 suite: tutorial-upgrade
 about: a server whose new version cannot be taken back
 defaults:

@@ -7,7 +7,7 @@ use tribunal::suite::{Catalogue, Overrides, SuiteSource, load};
 
 use crate::common::{Run, assert_output};
 
-const PAGE: &str = include_str!("../../docs/checks.md");
+const PAGE: &str = include_str!("../../docs/reference/checkers.md");
 
 /// The checkers in the table of manual checkers.
 fn manual_checkers() -> BTreeSet<&'static str> {
@@ -46,7 +46,7 @@ fn every_checker_is_run_or_listed_as_manual() {
     ]);
     let all = tribunal_checkers::ALL.iter().map(|checker| checker.name());
     let unused: BTreeSet<&str> = all.filter(|name| !used.contains(name)).collect();
-    assert_eq!(unused, manual_checkers(), "see docs/checks.md");
+    assert_eq!(unused, manual_checkers(), "see docs/reference/checkers.md");
 }
 
 #[test]

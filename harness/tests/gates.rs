@@ -273,8 +273,9 @@ fn recipes_are_yaml_and_name_only_options_that_exist() {
     ];
     let help: String = help.iter().map(|words| text_of(&tribunal(words))).collect();
     let mut named = 0;
-    for entry in std::fs::read_dir(root().join("docs/ci")).unwrap() {
-        let path = entry.unwrap().path();
+    let recipes = std::fs::read_dir(root().join("docs/ci")).unwrap();
+    let recipes = recipes.map(|entry| entry.unwrap().path());
+    for path in recipes.chain([root().join("docs/how-to/ci.md")]) {
         let text = std::fs::read_to_string(&path).unwrap();
         if path.extension().is_some_and(|e| e == "yml" || e == "yaml") {
             let yaml: serde_yaml::Value = serde_yaml::from_str(&text).unwrap();

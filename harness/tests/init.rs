@@ -247,7 +247,7 @@ fn the_page_and_the_suite_say_which_workload_fits() {
     let project = project(&run);
     assert_eq!(init(&project, &[]).status.code(), Some(0));
     let suite = fs::read_to_string(format!("{project}/tribunal/suite.yaml")).unwrap();
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/your-system.md");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/your-system.md");
     let page = fs::read_to_string(docs).unwrap();
     for choice in CHOICES {
         let operations: Vec<_> = (choice.operations.iter())

@@ -537,22 +537,22 @@ fn check_registry(folder: &str, page: &str, names: Vec<&str>) {
 fn registries_and_files_agree() {
     check_registry(
         "targets",
-        "docs/targets.md",
+        "docs/reference/targets.md",
         tribunal_targets::ALL.iter().map(|x| x.name()).collect(),
     );
     check_registry(
         "workloads",
-        "docs/workloads.md",
+        "docs/reference/workloads.md",
         tribunal_workloads::ALL.iter().map(|x| x.name()).collect(),
     );
     check_registry(
         "nemesis",
-        "docs/faults.md",
+        "docs/reference/faults.md",
         tribunal_nemesis::ALL.iter().map(|x| x.name()).collect(),
     );
     check_registry(
         "checkers",
-        "docs/checks.md",
+        "docs/reference/checkers.md",
         tribunal_checkers::ALL.iter().map(|x| x.name()).collect(),
     );
 }
@@ -653,7 +653,7 @@ fn the_readmes_have_the_same_links_and_figures() {
 #[test]
 fn the_docs_count_and_list_the_planted_bugs_that_exist() {
     let read = |page: &str| std::fs::read_to_string(root().join(page)).unwrap();
-    let targets = read("docs/targets.md");
+    let targets = read("docs/reference/targets.md");
     let (usual, hard) = targets.split_once("### Hard bugs").unwrap();
     let (mut systems, mut usual_bugs, mut hard_bugs) = (0, 0, 0);
     for target in tribunal_targets::ALL {
@@ -665,7 +665,10 @@ fn the_docs_count_and_list_the_planted_bugs_that_exist() {
             if row.is_some_and(|row| row.contains(&name)) {
                 usual_bugs += 1;
             } else {
-                assert!(hard.contains(&name), "docs/targets.md lacks {name}");
+                assert!(
+                    hard.contains(&name),
+                    "docs/reference/targets.md lacks {name}"
+                );
                 hard_bugs += 1;
             }
         }

@@ -1,10 +1,12 @@
-//! The commands of the tutorial and of the page on locks, run as they stand there: exit codes as
-//! they say, and each line of output that they show is one that begins so.
+//! Runs the examples of the manual. A page's commands must give the exit codes that it states, and
+//! lines of output that begin like those that it shows.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::common::{Run, escalate, is_starved, processes_of, text_of};
+use crate::common::{Run, assert_output, escalate, is_starved, processes_of, text_of};
+
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 /// Words at the beginning of a line of output that must be as shown; the rest is another run's.
 const WORDS_COMPARED: usize = 2;
@@ -68,43 +70,142 @@ fn first_words(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Leaves out the chapters on the shop, harder faults, locks and the fix, which take most of the time.
+fn read_doc(file: &str) -> String {
+    std::fs::read_to_string(Path::new(DOCS).join(file)).unwrap()
+}
+
 #[test]
-fn the_first_and_last_steps_of_the_tutorial_do_what_they_say() {
-    follow(
-        "tutorial/README.md",
-        8,
-        &["shop", "harder", "locks.yaml", "loop"],
-    );
+fn the_quick_steps_of_the_tutorial_do_what_they_say() {
+    follow("tutorial/README.md", 4, &["search", "replay"]);
+    follow("tutorial/faults.md", 3, &["harder", "locks.yaml"]);
 }
 
 #[test]
 #[ignore = "needs PostgreSQL, Redis and their Python clients"]
 fn a_search_finds_the_lost_order_of_the_shop() {
-    follow(
-        "tutorial/README.md",
-        1,
-        &[" run ", "replay", "explain", "mine", "FIXED", "loop"],
-    );
+    follow("tutorial/application.md", 1, &["FIXED"]);
+}
+
+#[test]
+#[ignore = "long: four minutes"]
+fn the_tutorial_leads_from_init_to_a_proven_fix() {
+    follow("tutorial/README.md", 9, &[]);
 }
 
 #[test]
 #[ignore = "long: five minutes"]
-fn every_command_of_the_tutorial_does_what_it_says() {
-    follow("tutorial/README.md", 10, &[]);
+fn the_later_chapters_of_the_tutorial_do_what_they_say() {
+    follow("tutorial/application.md", 2, &[]);
+    follow("tutorial/faults.md", 9, &[]);
 }
 
 #[test]
 #[ignore = "long: half a minute"]
 fn every_command_of_the_page_on_locks_does_what_it_says() {
-    follow("locks.md", 3, &[]);
+    follow("how-to/locks.md", 3, &[]);
+}
+
+#[test]
+#[ignore = "long: four minutes"]
+fn searches_find_the_bugs_of_the_lock_service_and_the_causal_store() {
+    follow("how-to/lock-service.md", 2, &[]);
+    follow("how-to/causal-store.md", 2, &[]);
+}
+
+#[test]
+fn pages_quote_their_examples_exactly() {
+    for (page, example) in [
+        ("how-to/lock-service.md", "locks/service.yaml"),
+        ("how-to/lock-service.md", "locks/client.py"),
+        ("how-to/causal-store.md", "causal/suite.yaml"),
+        ("how-to/test-runners.md", "recipes/test_tribunal.py"),
+        ("how-to/test-runners.md", "recipes/tribunal_test.go"),
+    ] {
+        let text = read_doc(example);
+        let (_header, code) = text.split_once('\n').unwrap();
+        assert!(read_doc(page).contains(code.trim()), "{page}: {example}");
+    }
+}
+
+#[test]
+fn the_lock_service_reuses_tokens_until_it_is_fixed() {
+    let settings = [
+        "workload: lock",
+        "nodes: 1",
+        "timeout: 5s",
+        "nemesis: { faults: [kill], quiet: 1500ms, hold: 100ms }",
+    ];
+    assert_fails_until_fixed("locks", "service.yaml", &settings);
+}
+
+#[test]
+fn the_causal_store_breaks_sessions_until_it_is_fixed() {
+    let workload = "workload: { type: causal, moves_after: 1, read_share: 0.9 }";
+    assert_fails_until_fixed("causal", "suite.yaml", &[workload, "nodes: 3"]);
+}
+
+/// Runs the target of an example with and without `FIXED`, in a scenario that shows its bug.
+fn assert_fails_until_fixed(folder: &str, file: &str, settings: &[&str]) {
+    let suite = read_doc(&format!("{folder}/{file}"));
+    let (target, _) = suite.split_once("workload:").unwrap();
+    let settings = settings.join("\n    ");
+    let example = format!("{target}{settings}\n    time: 4s\n    recovery: 60s\n")
+        .replace("{{suite.dir}}", &format!("{DOCS}/{folder}"));
+    let run = Run::new();
+    let has_failed = |output: &Output| output.status.code() == Some(1);
+    let output = run.lengthen_until(&run.write_suite(&example), &[], has_failed);
+    assert_output(&output, 1, &["VIOLATION"]);
+    let fixed = run.write_suite(&example.replace("[python3,", "[env, FIXED=1, python3,"));
+    assert_output(&run.until_evidence(&fixed, &[]), 0, &["PASS"]);
+}
+
+#[test]
+#[ignore = "needs pytest"]
+fn the_recipe_for_pytest_reports_the_verdict() {
+    assert_recipe_reports_verdict("test_tribunal.py", "pytest");
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn the_recipe_for_go_reports_the_verdict() {
+    assert_recipe_reports_verdict("tribunal_test.go", "go test -count=1");
+}
+
+fn assert_recipe_reports_verdict(file: &str, runner: &str) {
+    let binary = Path::new(env!("CARGO_BIN_EXE_tribunal")).parent().unwrap();
+    let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
+    // Registers begin empty, so the first read contradicts an initial value.
+    for (judge, code) in [("{}", 0), ("{ initial: -1 }", 1)] {
+        let run = Run::new();
+        let project = run.folder();
+        let suite = format!(
+            "suite: recipe
+runs:
+  - {{ target: quorum-register, workload: {{ type: register, read_share: 0.9 }}, nodes: 3, judge: {judge} }}"
+        );
+        std::fs::create_dir(project.join("tribunal")).unwrap();
+        std::fs::write(project.join("tribunal/suite.yaml"), suite).unwrap();
+        std::fs::write(project.join(file), read_doc(&format!("recipes/{file}"))).unwrap();
+        let attempt = |duration: &str| {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!("{runner} {file}")]);
+            shell.env("PATH", &path).env("SEARCH_FOR", duration);
+            shell.env_remove("TRIBUNAL_OUT");
+            shell.current_dir(project).output().unwrap()
+        };
+        let is_expected = |output: &Output| {
+            output.status.code() == Some(code)
+                && (code == 0 || text_of(output).contains("VIOLATION"))
+        };
+        let output = escalate(["5s", "20s", "60s"], attempt, is_expected);
+        assert!(is_expected(&output), "{}", text_of(&output));
+    }
 }
 
 /// Runs the commands of a page, except those that contain an `omitted` text. At least `least` remain.
 fn follow(page: &str, least: usize, omitted: &[&str]) {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let page = std::fs::read_to_string(docs.join(page)).unwrap();
-    let mut steps = steps(&page);
+    let docs = Path::new(DOCS);
+    let mut steps = steps(&read_doc(page));
     steps.retain(|step| !omitted.iter().any(|text| step.command.contains(text)));
     assert!(steps.len() >= least, "{steps:?}");
     let run = Run::new();

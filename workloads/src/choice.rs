@@ -46,7 +46,7 @@ pub static CHOICES: &[Choice] = &[
         system: "a watch, change feed or stream of server-sent events",
         workload: "watch",
         operations: &["custom"],
-        means: "the `custom` operations are `put`, `subscribe` and `receive`; see docs/watches.md",
+        means: "the `custom` operations are `put`, `subscribe` and `receive`; see docs/how-to/watches.md",
     },
     Choice {
         system: "a job queue or background workers",

@@ -2,6 +2,23 @@
 //!
 //! The order is a heuristic, and a bug such as a race needs no fault at all. So not even a sole
 //! candidate belongs in the anomaly's sentence.
+//!
+//! The ranks are:
+//!
+//! 1. Faults that overlap a change among the anomaly's operations, first a change with an
+//!    indeterminate outcome.
+//! 2. Faults during the anomaly that mention its key.
+//! 3. Other faults during the anomaly, nearest to one of its operations first. For a rule, later
+//!    faults count, too.
+//! 4. The last one or two faults before the anomaly.
+//!
+//! Damage can show long after its fault. So each kind of fault that does more than delay gets a line,
+//! however old it is: first those that destroy data, then those that end a process, then the others.
+//! It replaces a repeated or milder kind if the list is full, but never the best fault by timing. Of
+//! the faults before the anomaly, the most destructive comes first.
+//!
+//! After three faults of one kind, other kinds go first. Of the held requests in the third group that
+//! overlap none of the operations, only the nearest is listed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Judges a history by a model or by rules that a user wrote, in any language.
 //!
-//! The user's code runs elsewhere, and answers questions in JSON lines (`docs/models.md`). The
+//! The user's code runs elsewhere, and answers questions in JSON lines (`docs/reference/models.md`). The
 //! caller provides it as a [`Program`], so this crate starts no process.
 //!
 //! | module | what it does |

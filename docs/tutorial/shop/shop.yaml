@@ -1,4 +1,4 @@
-# Chapter 2 of the tutorial: an application with a database, a queue and a worker.
+# Tutorial: an application with a database, a queue and a worker.
 suite: shop
 runs:
   - name: orders

@@ -55,7 +55,7 @@ Examples:
   tribunal check etcd.txt --format porcupine        specify a format that is not detected
   cat history.jsonl | tribunal check -              read standard input
 
-The format is detected from the content or the name of a file. docs/histories.md shows the command
+The format is detected from the content or the name of a file. docs/how-to/histories.md shows the command
 for each tool. Parts of a history that are skipped are reported.
 
 Exit codes: 0 valid · 1 invalid · 2 unknown · 3 nothing to check · 64 not a history.

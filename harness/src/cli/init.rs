@@ -21,7 +21,7 @@ Examples:
   tribunal init --bin ./server.py --lang node     specify the server, and write a JavaScript adapter
   tribunal init --bin target/debug/kv -- --listen '{{node.addr}}' --data '{{data_dir}}'
                                                   set the arguments of your server; `{{…}}` are
-                                                  variables (see docs/your-system.md)
+                                                  variables (see docs/reference/command.md)
   tribunal init --model                           add a model of your own operations
   tribunal init --ci github                       add a GitHub Actions workflow
 
@@ -200,6 +200,8 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
     say!("  tribunal adapter test -- {}", adapter.join(" "));
     say!("  tribunal run {FOLDER}/suite.yaml");
     if args.model {
-        say!("  tribunal run {FOLDER}/custom.yaml     # your own operations: see docs/models.md");
+        say!(
+            "  tribunal run {FOLDER}/custom.yaml     # your own operations: see docs/how-to/models.md"
+        );
     }
 }

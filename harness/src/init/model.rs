@@ -87,7 +87,7 @@ fn render_suite(plain: &str) -> String {
 
 const SUITE: &str = r#"# yaml-language-server: $schema=suite.schema.json
 #
-# Your own operations, judged by your own model: see docs/models.md. The example is a register.
+# Your own operations, judged by your own model: see docs/how-to/models.md. The example is a register.
 # Replace its requests, its operations and its model with those of your system.
 suite: custom
 defaults:

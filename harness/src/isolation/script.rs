@@ -11,6 +11,9 @@
 //!    their latency, which the grace period must exceed.
 //! 4. A wait ends when another transaction ends.
 //! 5. The same happens again with a longer grace period. No fixed delay satisfies rule 4 twice.
+//!
+//! A wait must last at least 100 ms and twice the measured latency. Sessions that block each other
+//! twice without an answer count as a deadlock.
 
 use std::time::Duration;
 

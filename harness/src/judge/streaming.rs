@@ -7,6 +7,11 @@
 //!
 //! `run --fail-fast` does this in a child process: [`LiveCheckProcess`] is the controller's side,
 //! [`follow`] the child's.
+//!
+//! The follower may need a second to notice a linearizability violation, and longer if
+//! all clients use one object for minutes. A register whose values are each written only once is
+//! always checked within a second. Logs, watches and transactions are checked again whenever the
+//! history has grown by a quarter.
 
 use std::fs::File;
 use std::io::{Read as _, Write};

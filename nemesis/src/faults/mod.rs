@@ -1,7 +1,7 @@
 //! All built-in faults, grouped by what they break.
 //!
 //! To add a fault, put a file in the folder of its kind, declare its `mod` there, and add a row to
-//! [`ALL`] and to `docs/faults.md`. Give the fault's type a doc comment of the form
+//! [`ALL`] and to `docs/reference/faults.md`. Give the fault's type a doc comment of the form
 //! ``/// The fault `NAME`.``: a test searches for these comments to find unregistered faults.
 //! `harness/tests/faults.rs` runs every fault on real nodes. Its `FaultProfile` says whether
 //! `nemesis: auto` chooses it, and how a search varies it.

@@ -1,4 +1,7 @@
 //! The option `coverage` of aimed faults, and the outcomes of a power failure that a point still needs.
+//!
+//! A point gets the outcomes in turn, with random losses in between. After 8 observed strikes it is
+//! covered in any case, since some appends never cross a sector.
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;

@@ -7,6 +7,10 @@
 //!
 //! Among frequent points, the seed chooses. Otherwise, every short run would try the first few calls
 //! of an update and never its last ones.
+//!
+//! If a restart makes calls of its own, the node is also crashed at those, up to three times in a
+//! row, and more often for new points. Such a restart does not wait for `hold`. If `hold` is 50 ms or
+//! more, or several nodes crash together, new points wait for a later crash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

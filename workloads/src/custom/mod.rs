@@ -1,4 +1,4 @@
-//! The user's own operations, judged by the user's model or rules (`docs/models.md`).
+//! The user's own operations, judged by the user's model or rules (`docs/how-to/models.md`).
 //!
 //! | module | what it does |
 //! |---|---|

@@ -1,4 +1,9 @@
 //! The option `stall_share`: critical sections that last from a fraction of the lease to beyond it.
+//!
+//! A holder may first renew or re-enter, at a random point of its lease. After the stall, it writes,
+//! may renew, and releases, mostly just after the next holder's first write. A holder of permits only
+//! releases late. To keep the load going, at most half of the clients stall at once. If the lease is
+//! longer than half of the run, or there is none, a lock's holder stalls for less than half a second.
 
 use rand::RngExt as _;
 use rand_pcg::Pcg64Mcg;

@@ -3,6 +3,8 @@
 //! The loss of a write is invisible if another write overlaps it, or follows before any read. The
 //! slower a system is, the more operations overlap, until hardly any loss could be seen. With
 //! compare-and-sets, which also show a loss, the stretch begins only then.
+//!
+//! The stretch has up to 80 writes to the first key, and takes at most a third of the run.
 
 use tribunal_results::{Nanos, Operation, OperationKind, Outcome, Scalar};
 

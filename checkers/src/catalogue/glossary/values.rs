@@ -13,7 +13,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
                 that is used after it expired; a cache that is not invalidated. If the system \
                 does not promise up-to-date reads, as with asynchronous replication, the \
                 `register` workload does not apply: use `convergence`, or `cache` for a cache. \
-                docs/your-system.md lists which workload fits which system.",
+                docs/how-to/your-system.md lists which workload fits which system.",
         example: example!("linearizable", "stale-read-after-ack"),
     },
     AnomalyEntry {

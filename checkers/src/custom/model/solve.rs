@@ -6,6 +6,8 @@
 //!
 //! The model has allowed every step of an order that is found. The search is incomplete, so a
 //! failure proves nothing.
+//!
+//! Zero and numbers with the sign of the known ones are tried, with up to six decimals.
 
 use std::collections::BinaryHeap;
 

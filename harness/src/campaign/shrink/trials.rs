@@ -1,4 +1,7 @@
 //! Runs the trials of several candidate plans at once, until the evidence decides for one.
+//!
+//! A trial ends at its first violation. Four trials run per processor, and fewer if nodes are
+//! starved; for containers, installed systems and the deterministic machine, one.
 
 use std::path::Path;
 use std::time::Duration;

@@ -17,7 +17,7 @@ pub(in crate::cli) struct ProgramArgs {
     /// run directory is executed
     #[arg(long)]
     pub(super) trust: bool,
-    /// Check linearizability against your own model, which this command runs (see docs/models.md)
+    /// Check linearizability against your own model, which this command runs (see docs/how-to/models.md)
     #[arg(long, value_name = "COMMAND", value_parser = parse_command, conflicts_with_all = EXCLUDED)]
     custom_model: Option<UserCommand>,
     /// Check your own rules, which this command runs

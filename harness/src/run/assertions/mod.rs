@@ -12,6 +12,14 @@
 //! | `parse` | interprets the objects, and classifies damaged ones |
 //! | `store` | selects what is kept, and counts the rest |
 //! | `stop_faults` | serves `ANTITHESIS_STOP_FAULTS` |
+//!
+//! A file is read every 5 ms, or every 50 ms before its first record and with more than 64 files. A
+//! record can vanish unnoticed only if it is erased within one interval, through the descriptor that
+//! wrote it or by `truncate(2)`, or if a test command leaves its file empty.
+//!
+//! Several records on a line, a missing final newline, `NaN`, `Infinity` and invalid UTF-8 are
+//! accepted. A field over 16 KiB keeps its first KiB. Beyond 1 MiB of events, or 8 MiB of distinct
+//! passing assertions, the rest is only counted, but violations are still found.
 
 mod parse;
 mod scanner;

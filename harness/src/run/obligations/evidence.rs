@@ -1,4 +1,11 @@
 //! Decides whether more time can give a run the evidence that it lacks.
+//!
+//! A run is *starved* if the machine stalled for a tenth of `time`, and under half of the planned
+//! operations succeeded (`rate` × `time`, at most 1,000). It then makes up for them, for up to 3
+//! times the shorter of `time` and `recovery`, and at most `overtime`. Once it has its evidence,
+//! faults stop, and each write to a register is read before the next. Runs with `auto`, `schedule`,
+//! `gates` or `expect` are not extended. A run that stays starved reports a gap. Lock workloads and
+//! test templates never count as starved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

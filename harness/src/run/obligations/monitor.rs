@@ -1,5 +1,8 @@
 //! Follows the history while it is recorded, and makes the next random fault wait until every
 //! obligation is met or overdue. That fault could otherwise cure or hide what the last one broke.
+//!
+//! A key whose write failed gets further writes. A fault also waits up to `timeout` for an
+//! outstanding operation whose kind has never succeeded.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

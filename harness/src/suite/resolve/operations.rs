@@ -144,7 +144,7 @@ impl Resolver<'_> {
         for (name, path) in listed {
             if !named.contains(name) && OperationKind::from_name(name).is_none() {
                 let problem = SuiteProblem::unknown_name("operation", name, &known);
-                let help = "your own operations need the workload `custom` (docs/models.md)";
+                let help = "your own operations need the workload `custom` (docs/how-to/models.md)";
                 self.report_problem(problem.help(help).at(path.clone()).marking(EntryPart::Key));
             }
         }
@@ -166,7 +166,7 @@ impl Resolver<'_> {
             let problem = SuiteProblem::new(format!("the client has no operation `{name}`"));
             self.report_problem(
                 problem
-                    .help("see docs/watches.md")
+                    .help("see docs/how-to/watches.md")
                     .at(client_options(plan).1),
             );
         }

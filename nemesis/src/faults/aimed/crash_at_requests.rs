@@ -3,6 +3,9 @@
 //!
 //! A restart is slow, and a server handles many operations at once. So after the first hit, the fault
 //! briefly collects other connections at other points, and one crash tries them all.
+//!
+//! The fault prefers the moment before a lasting write: commits, writes outside of transactions, and
+//! HTTP methods such as `POST`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

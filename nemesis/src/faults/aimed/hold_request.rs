@@ -1,4 +1,7 @@
 //! Holds one request or its reply, so that the requests of other connections overtake it.
+//!
+//! The fault prefers the replies to reads, and lasting writes before they leave. In each round, it
+//! repeats for 2 s without pauses, unless the nemesis has an `interval`.
 
 use std::time::Duration;
 

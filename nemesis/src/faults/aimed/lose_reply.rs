@@ -1,4 +1,4 @@
-//! Loses the reply to a request that has taken effect.
+//! Loses the reply to a request that has taken effect. It prefers commits and other lasting writes.
 
 use rand::seq::SliceRandom as _;
 use rand_pcg::Pcg64Mcg;

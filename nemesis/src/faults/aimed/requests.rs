@@ -1,4 +1,7 @@
 //! What the faults at requests share: the choice of links and requests, and the wait for a point.
+//!
+//! Each fault prefers the points where bugs are likely. It tries those twice (`hold-request`: five
+//! times) before any other, and then three times as often.
 
 use std::time::Duration;
 

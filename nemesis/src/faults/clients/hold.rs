@@ -3,6 +3,9 @@
 //!
 //! This imitates a long garbage collection or machine pause (M. Kleppmann, "How to do distributed
 //! locking", 2016). A paused client sends no new requests, but those in flight continue.
+//!
+//! The client resumes when the next holder is about to release the lock. That holder then waits while
+//! other clients request the lock, so a single pause shows a release that ignores the owner.
 
 use std::time::Duration;
 

@@ -3,6 +3,16 @@
 //! Candidates are added in the order of their importance, for as long as they fit on a screen. A
 //! call's requests are added together or not at all: half of them would suggest that the rest was
 //! never sent.
+//!
+//! The candidates are:
+//!
+//! - the transactions of the anomaly's calls, by time, connection, keys and values (rare ones count
+//!   most);
+//! - two overlapping transactions, and the write that a read probably saw;
+//! - background work that has a rare value of the calls, or of the anomaly's sentence;
+//! - a node's last requests before a crash, and those that it has stopped or repeated since;
+//! - a node that stopped using a server, if its last reply was lost or most requests to it fail;
+//! - for a rule that cites only final reads, the call that created the object.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -696,7 +696,7 @@ mod tests {
     /// The documentation lists the options and the variables, and where these work.
     #[test]
     fn variables_work_exactly_where_the_docs_say() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/your-system.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/command.md");
         let page = std::fs::read_to_string(page).unwrap();
         let quoted = |text: &str| -> Vec<String> {
             let words = text.split('`').skip(1).step_by(2);

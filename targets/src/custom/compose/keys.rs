@@ -224,7 +224,7 @@ mod tests {
 
     const INTRODUCTION: &str = "# Compose keys
 
-What Tribunal does with each key of the Compose specification. A *supported* key has its meaning in Compose; a value that cannot be reproduced is refused with the reason. `--dry-run` lists the *ignored* keys of your project. *Refused* and unknown keys stop it before anything starts, unless the suite leaves their service out with `groups: { NAME: { count: 0 } }`. Keys that begin with `x-` are yours. See also [Containers and Compose projects](containers.md).
+What Tribunal does with each key of the Compose specification. A *supported* key has its meaning in Compose; a value that cannot be reproduced is refused with the reason. `--dry-run` lists the *ignored* keys of your project. *Refused* and unknown keys stop it before anything starts, unless the suite leaves their service out with `groups: { NAME: { count: 0 } }`. Keys that begin with `x-` are yours. See also [Containers and Compose projects](../how-to/compose.md).
 
 <!-- Generated from targets/src/custom/compose/keys.rs: UPDATE_SCHEMAS=1 cargo test --workspace schema:: -->
 ";
@@ -262,7 +262,10 @@ What Tribunal does with each key of the Compose specification. A *supported* key
     mod schema {
         #[test]
         fn the_page_of_compose_keys_is_current() {
-            let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compose-keys.md");
+            let file = concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/../docs/reference/compose-keys.md"
+            );
             if std::env::var_os("UPDATE_SCHEMAS").is_some() {
                 std::fs::write(file, super::render_page()).unwrap();
             }

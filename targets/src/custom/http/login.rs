@@ -1,4 +1,9 @@
 //! The requests that a client sends before its first operation.
+//!
+//! After 307, 308, or a 301 that changes only a final slash, the request is repeated at the new path
+//! on the same node, unless `ok` lists the status. Without `ok`, such a redirect still completes the
+//! login if it sets a cookie, has a field that the suite uses, or leads to another page that answers
+//! 404 or 405.
 
 use std::sync::Arc;
 
