@@ -16,9 +16,15 @@ jobs:
           fetch-depth: 0 # cargo semver-checks compares with an earlier commit
       - name: Allow namespaces for ordinary users
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      # mdBook and some releases with published bugs come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
       # The tests use Debian's packages, and need namespaces, FUSE and TUN devices.
       - run: >-
           docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal
+          --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
           --volume /usr/libexec/docker/cli-plugins:/usr/libexec/docker/cli-plugins:ro rust:1-bookworm
           sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/nightly'
       - uses: actions/upload-artifact@v4

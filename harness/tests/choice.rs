@@ -8,10 +8,12 @@ use tribunal_workloads::{CHOICES, Choice};
 use crate::common::{Run, text_of, tribunal};
 
 /// What `systems/server.py` calls the system of each workload, and how many nodes it has.
-const SYSTEMS: [(&str, &str, u32); 13] = [
+const SYSTEMS: [(&str, &str, u32); 15] = [
     ("register", "store", 1),
     ("{ type: convergence, may_lose_ms: 1000 }", "replicas", 3),
     ("cache", "cache", 1),
+    ("queue", "store", 1),
+    ("watch", "feed", 1),
     ("{ type: set, eventual: true }", "jobs", 1),
     ("{ type: counter, eventual: true }", "jobs", 1),
     ("counter", "store", 1),

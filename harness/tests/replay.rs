@@ -301,10 +301,7 @@ fn a_system_that_does_not_serve_when_all_is_healed_fails_in_liveness_alone() {
     let done = tribunal(&["run", &suite, "--out", &run.out()]);
     let text = text_of(&done);
     assert_eq!(done.status.code(), Some(1), "{text}");
-    assert!(
-        text.contains("liveness, not safety: all faults were healed"),
-        "{text}"
-    );
+    assert!(text.contains("liveness, not safety: none of "), "{text}");
     let verdict = std::fs::read(run.only_run("slow").join("verdict.json")).unwrap();
     let verdict: RunVerdict = serde_json::from_slice(&verdict).unwrap();
     assert_eq!(verdict.reason, "not-serving");

@@ -18,6 +18,7 @@ peers = [peer.split("=")[1] for peer in sys.argv[4].split(",") if "=" in peer]
 wrong = "--wrong" in sys.argv
 host, port = address.rsplit(":", 1)
 lock = threading.Lock()
+subscription = threading.local()  # Each connection has its own thread.
 LEASE_MS, PERMITS = 500, 5
 path = os.path.join(data, "log")
 objects = {}
@@ -61,6 +62,22 @@ def stream(logs, name, value):
     return {"offsets": {key: committed[key] for key in value["keys"] if key in committed}}, logs
 
 
+def feed(events, name, value):
+    """A position is the length of the feed after the write."""
+    if name in ("put", "delete"):
+        content = {"value": value["value"]} if name == "put" else {"deleted": True}
+        return len(events) + 1, events + [{"position": len(events) + 1, "key": value["key"], **content}]
+    if name == "subscribe":
+        subscription.cursor = len(events) if value["after"] is None else value["after"]
+    if name != "receive":
+        return None, events
+    if not hasattr(subscription, "cursor"):
+        return ["closed"], events
+    new = events[subscription.cursor :]
+    subscription.cursor += len(new)
+    return new, events
+
+
 def step(f, old, value, client):
     """The answer to an operation on an object, and what becomes of the object."""
     if f == "read":
@@ -78,6 +95,11 @@ def step(f, old, value, client):
         return None, (old or 0) + value
     if f == "count":
         return old or 0, old
+    if f == "enqueue":
+        # The wrong queue drops more elements than indeterminate dequeues can explain.
+        return None, old if wrong and value % 3 == 0 else (old or []) + [value]
+    if f == "dequeue":
+        return (old[0], old[1:]) if old else (None, old)
     if f == "generate":
         return (old or 0) + 1, (old or 0) + 1
     now = time.time()
@@ -113,6 +135,8 @@ def step(f, old, value, client):
         return transaction(old or {}, value)
     if f == "custom" and kind == "stream":
         return stream(old or {}, value["name"], value["value"])
+    if f == "custom" and kind == "feed":
+        return feed(old or [], value["name"], value["value"])
     if f == "custom" and value["name"] == "delete":
         # The wrong cache keeps some of what it deletes.
         return {}, old if wrong and random.random() < 0.5 else None
