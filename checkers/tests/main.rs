@@ -60,6 +60,7 @@ mod random;
 mod recovery;
 mod replica_model;
 mod replica_status;
+mod resources;
 mod serializable;
 #[path = "lock_model/service.rs"]
 mod service;

@@ -129,7 +129,7 @@ fn every_registered_anomaly_is_known_to_the_verifier() {
     }
     for checker in ALL
         .iter()
-        .filter(|c| !NO_CALLS.contains(&c.name()) && !custom::needs_program(**c))
+        .filter(|c| !NO_CALLS.contains(&c.name()) && !custom::needs_plan(**c))
     {
         for anomaly in checker.anomalies() {
             let pair = (checker.name().to_owned(), (*anomaly).to_owned());

@@ -28,7 +28,7 @@ const PROMISES_LESS: [(&str, &[&str]); 5] = [
 fn fits(workload: &str, target: &str) -> bool {
     let less = PROMISES_LESS.iter().find(|(name, _)| *name == target);
     match workload {
-        "echo" | "log" | "watch" | "test-template" | "custom" => false,
+        "echo" | "log" | "watch" | "test-template" | "resource" | "custom" => false,
         "cache" => target == "cache",
         _ => less.is_none_or(|(_, workloads)| !workloads.contains(&workload)),
     }
@@ -149,7 +149,7 @@ fn no_workload_sees_the_data_of_an_earlier_run() {
         .iter()
         .map(|workload| workload.name());
     let runs: Vec<&str> = all
-        .filter(|name| !["lock", "cache", "test-template", "custom"].contains(name))
+        .filter(|name| !["lock", "cache", "test-template", "resource", "custom"].contains(name))
         .collect();
     pass_twice(&runs, false);
 }

@@ -91,7 +91,7 @@ fn the_table_has_every_workload() {
         // Their operations and checks are the user's own.
         let name = workload.name();
         assert!(
-            ["test-template", "custom"].contains(&name) || documented.contains(name),
+            ["test-template", "resource", "custom"].contains(&name) || documented.contains(name),
             "{name}"
         );
     }

@@ -69,6 +69,7 @@ mod gates;
 #[cfg(feature = "http")]
 mod https;
 mod init;
+mod init_requests;
 mod isolation;
 mod kill;
 #[cfg(feature = "http")]
@@ -96,6 +97,7 @@ mod replay;
 mod replicas;
 mod reports;
 mod request_faults;
+mod resources;
 #[cfg(target_os = "linux")]
 mod running;
 mod saved_stores;

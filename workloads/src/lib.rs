@@ -26,6 +26,7 @@ pub mod generator;
 pub mod locks;
 pub mod read_back;
 pub mod register;
+mod resource;
 mod shape;
 pub mod test_template;
 pub mod transactions;
@@ -70,6 +71,7 @@ pub static ALL: &[&dyn Workload] = &[
     &collections::queue::QueueWorkload,
     &collections::watch::WatchWorkload,
     &test_template::TestTemplateWorkload,
+    &resource::ResourceWorkload,
     &custom::CustomWorkload,
 ];
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
+use tribunal_results::operation::resource::ResourceOperation;
 use tribunal_results::options::{DurationRange, OptionError, decode};
 use tribunal_results::{Assumptions, LockGrant, Nanos, NodeId, Operation, OperationKind, Scalar};
 
@@ -64,6 +65,9 @@ pub struct SystemFacts {
     /// Whether clients can delete a register.
     #[doc(hidden)]
     pub has_delete: bool,
+    /// The operations of the workload `resource` that the server supports.
+    #[doc(hidden)]
+    pub resource_operations: Vec<ResourceOperation>,
 }
 
 impl SystemFacts {
@@ -73,6 +77,7 @@ impl SystemFacts {
             knows_holders,
             names,
             test_commands: Vec::new(),
+            resource_operations: Vec::new(),
             overtime_max: 0,
             nodes: Vec::new(),
             client_nodes: Vec::new(),

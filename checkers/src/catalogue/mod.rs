@@ -75,6 +75,8 @@ pub static ALL: &[&dyn Checker] = &[
     &collections::watch::WatchChecker,
     &custom::MODEL_ENTRY,
     &custom::RULES_ENTRY,
+    &custom::RESOURCE_ENTRY,
+    &custom::RETENTION_ENTRY,
     &run::protocol::ProtocolChecker,
     &run::recovery::RecoveryChecker,
     &run::read_back::ReadBackChecker,

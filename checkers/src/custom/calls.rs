@@ -20,6 +20,9 @@ pub struct CustomSpec {
     /// The operations that concern no object, although there is a [`key`](Self::key). The model does
     /// not judge them.
     pub keyless: BTreeSet<String>,
+    /// The operations from which reads take the name of their object.
+    #[doc(hidden)]
+    pub creators: BTreeSet<String>,
     /// The operations that must have succeeded at least once, besides those that were invoked.
     pub declared: BTreeSet<String>,
     /// The operations that never change the state.
@@ -30,6 +33,8 @@ pub struct CustomSpec {
     pub mutating_finals: BTreeSet<String>,
     /// The final operations that should have been answered, but were not.
     pub unanswered: Vec<Operation>,
+    /// Whether all requests are known to be valid, so that only the declared operations must succeed.
+    pub(super) is_probed: bool,
 }
 
 /// How a call ended.
@@ -86,7 +91,9 @@ pub(super) fn find_unsuccessful<'a>(
     let mut calls: BTreeMap<&str, Vec<&Call>> = BTreeMap::new();
     calls.extend(spec.declared.iter().map(|name| (name.as_str(), Vec::new())));
     for call in history.calls() {
-        if let Operation::Custom { name, .. } = &call.operation {
+        if let Operation::Custom { name, .. } = &call.operation
+            && (!spec.is_probed || spec.declared.contains(name))
+        {
             calls.entry(name).or_default().push(call);
         }
     }

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tribunal_checkers::custom::{MODEL, RESOURCE};
 use tribunal_results::run::RunInfo;
 use tribunal_results::{Anomaly, RunVerdict, Signature};
 
 use crate::program::secrets::mask_secrets;
 
-const MODEL: &str = "custom-model";
 const NAMED_BY_USER: [&str; 2] = ["assertions", "custom-rules"];
 /// Separates the calls that a model rejects from its reason.
 const REJECTION: &str = "no order allows that: ";
@@ -29,7 +29,7 @@ pub(crate) struct Symptom {
 impl Symptom {
     fn of(checker: &str, anomaly: &Anomaly) -> Self {
         let pattern = match checker {
-            MODEL => model_pattern(&mask_secrets(&anomaly.sentence)),
+            MODEL | RESOURCE => model_pattern(&mask_secrets(&anomaly.sentence)),
             "crash-log" => group_pattern(&anomaly.sentence),
             _ => None,
         };

@@ -22,6 +22,7 @@ Examples:
   tribunal init --bin target/debug/kv -- --listen '{{node.addr}}' --data '{{data_dir}}'
                                                   set the arguments of your server; `{{…}}` are
                                                   variables (see docs/reference/command.md)
+  tribunal init --requests session.har            draft the tests from a HAR file or curl commands
   tribunal init --model                           add a model of your own operations
   tribunal init --ci github                       add a GitHub Actions workflow
 
@@ -43,6 +44,9 @@ pub(super) struct InitArgs {
     /// Test your own operations: write custom.yaml, an example model and its helper, too
     #[arg(long)]
     model: bool,
+    /// Draft the operations from a file of curl commands, or a HAR file; no request is sent
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["model", "lang"])]
+    requests: Option<PathBuf>,
     /// Write a CI configuration, too
     #[arg(long, value_enum, default_value = "none")]
     ci: CiProvider,
@@ -73,6 +77,25 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
         files.push(init::setup_file(&args.dir, &node, language));
     }
     let mut own_code = vec![Path::new(FOLDER).join(language.file())];
+    if let Some(path) = &args.requests {
+        let drafted = init::draft_suites(path, &files)
+            .map_err(|error| usage!("cannot use {}: {error:#}", path.display()))?;
+        for text in drafted.notes {
+            note!("{}, {text}", path.display());
+        }
+        let replaced = [
+            Some("suite.yaml"),
+            Some(language.file()),
+            language.helper().map(|(name, _)| name),
+        ];
+        files.retain(|file| {
+            !replaced
+                .iter()
+                .flatten()
+                .any(|name| file.path.ends_with(name))
+        });
+        files.splice(..0, drafted.files);
+    }
     if args.model {
         let model = init::model_files(language, &files);
         own_code.extend(model.own_code);
@@ -112,19 +135,19 @@ fn find_program(args: &InitArgs) -> Result<NodeProgram, CliError> {
     }
     // Arguments on the command line can only belong to a single program, so Compose files and
     // Procfiles are not considered if any are given.
-    let several = || NodeProgram::composed(&args.dir).or_else(|| NodeProgram::several(&args.dir));
-    let several = args.arguments.is_empty().then(several).flatten();
-    several
-        .or_else(|| NodeProgram::find(&args.dir))
-        .ok_or_else(|| {
-            if let Some(reason) = init::explain_missing_program(&args.dir) {
-                return usage!("{reason}. Or specify your server with `tribunal init --bin FILE`");
-            }
-            usage!(
-                "found no program in {dir}: looked for {LOOKED_FOR}. Specify your server with \
+    let found = match args.arguments.is_empty() {
+        true => init::find_in_checkout(&args.dir),
+        false => NodeProgram::find(&args.dir),
+    };
+    found.ok_or_else(|| {
+        if let Some(reason) = init::explain_missing_program(&args.dir) {
+            return usage!("{reason}. Or specify your server with `tribunal init --bin FILE`");
+        }
+        usage!(
+            "found no program in {dir}: looked for {LOOKED_FOR}. Specify your server with \
              `tribunal init --bin FILE`"
-            )
-        })
+        )
+    })
 }
 
 /// The services of a Compose project, with the likeliest one for clients first. A project that
@@ -167,7 +190,11 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
             file.about
         );
     }
-    let needed = language.starter().first().copied();
+    let needed = language
+        .starter()
+        .first()
+        .copied()
+        .filter(|_| args.requests.is_none());
     let needed = needed.into_iter().chain(interpreter.first().copied());
     let in_path = |name: &&str| !name.contains('/');
     for missing in needed
@@ -177,16 +204,28 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
         let style = output::UNSURE;
         say!("{style}needs{style:#}  {missing}, which is not in PATH; install it first");
     }
+    print_next_steps(args, node, language, files);
+}
+
+fn print_next_steps(
+    args: &InitArgs,
+    node: &NodeProgram,
+    language: Language,
+    files: &[GeneratedFile],
+) {
     if node.is_compose {
         say!(
-            "\nEach service of the Compose file is a group of nodes. The adapter sends GET, PUT and POST \
-             /KEY to the one\nthat `client.group` names: replace them with your requests."
+            "\nEach service of the Compose file is a group of nodes. Clients use the one that `client.group` names."
         );
     } else if args.arguments.is_empty() && node.processes.is_empty() {
         say!(
             "\nYour server is started with two arguments: its address and its data directory. If it \
-             takes others,\nedit `command` in the suite. The adapter sends GET, PUT and POST /KEY: \
-             replace them with your requests."
+             takes others,\nedit `command` in the suite."
+        );
+    }
+    if args.requests.is_none() {
+        say!(
+            "\nThe adapter sends GET, PUT and POST /KEY: replace them with your requests. A web application\nneeds no adapter: see --requests."
         );
     }
     say!("\nNext:");
@@ -196,9 +235,16 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
     if let Some(build) = &node.build {
         say!("  {build}");
     }
+    if args.requests.is_some() {
+        for suite in files.iter().filter(|file| file.text.contains("\nsuite: ")) {
+            say!("  tribunal search {}", suite.path.display());
+        }
+        return;
+    }
     let adapter = language.adapter_command(FOLDER);
     say!("  tribunal adapter test -- {}", adapter.join(" "));
     say!("  tribunal run {FOLDER}/suite.yaml");
+    say!("  tribunal search {FOLDER}/suite.yaml");
     if args.model {
         say!(
             "  tribunal run {FOLDER}/custom.yaml     # your own operations: see docs/how-to/models.md"

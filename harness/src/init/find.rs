@@ -317,7 +317,7 @@ fn is_go_program(folder: &Path) -> bool {
     })
 }
 
-/// Finds a Node package's script: the one that `start` runs, its `main`, or a conventional name. If
+/// Finds a Node package's script: the one that `start` runs, its `bin` or `main`, or a usual name. If
 /// the file does not exist yet, sets `npm run build` as the build command.
 fn find_node_script(project: &Path) -> Option<NodeProgram> {
     let text = fs::read_to_string(project.join("package.json")).ok()?;
@@ -334,7 +334,16 @@ fn find_node_script(project: &Path) -> Option<NodeProgram> {
             .is_some_and(|word| word == "node" || TYPESCRIPT_RUNNERS.contains(&word));
         runs_node.then(|| words.find(is_script))?
     });
-    let named = [started, text_at("/main")].into_iter().flatten();
+    // `main` is what other packages import.
+    let name = text_at("/name")
+        .and_then(|name| name.rsplit('/').next())
+        .unwrap_or_default();
+    let programs = package["bin"].as_object();
+    let program = programs.and_then(|all| all.get(name).or_else(|| all.values().next()));
+    let program = program.unwrap_or(&package["bin"]).as_str();
+    let named = [started, program.or_else(|| text_at("/main"))]
+        .into_iter()
+        .flatten();
     let named = named.map(|name| PathBuf::from(name.trim_start_matches("./")));
     let named = Vec::from_iter(named);
     let usual = |extension: &str| {
@@ -346,6 +355,12 @@ fn find_node_script(project: &Path) -> Option<NodeProgram> {
     let exists = |file: &&PathBuf| project.join(file).is_file();
     let is_built = text_at("/scripts/build").is_some();
     let file = (named.iter().find(exists).cloned())
+        .or_else(|| {
+            named
+                .first()
+                .filter(|_| is_built && program.is_some())
+                .cloned()
+        })
         .or_else(|| usual("js").iter().find(exists).cloned())
         .or_else(|| named.first().filter(|_| is_built).cloned())
         .or_else(|| usual("ts").iter().find(exists).cloned())?;

@@ -48,7 +48,7 @@ impl Language {
     }
 
     /// The name and the text of the file that adapters and models import.
-    pub(super) const fn helper(self) -> Option<(&'static str, &'static str)> {
+    pub(crate) const fn helper(self) -> Option<(&'static str, &'static str)> {
         Some(match self {
             Self::Python => (
                 "tribunal.py",

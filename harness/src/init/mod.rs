@@ -6,11 +6,13 @@
 // Rust need none of the generated files.
 #![doc(hidden)]
 
+mod checkout;
 mod files;
 mod find;
 mod language;
 mod model;
 mod procfile;
+mod requests;
 mod servers;
 mod setup;
 
@@ -20,6 +22,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+pub(crate) use checkout::find_in_checkout;
 pub(crate) use files::files_with_clients;
 pub use files::{CiProvider, InitOptions, files};
 pub(crate) use find::explain_missing_program;
@@ -27,6 +30,7 @@ pub use find::{LOOKED_FOR, NodeProgram};
 pub use language::Language;
 pub(crate) use model::model_files;
 pub use procfile::ProcfileEntry;
+pub(crate) use requests::draft_suites;
 pub(crate) use setup::setup_file;
 
 /// The folder of the test within a project.

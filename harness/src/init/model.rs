@@ -53,8 +53,7 @@ pub(crate) fn model_files(language: Language, others: &[GeneratedFile]) -> Model
         text: text.to_owned(),
         executable: false,
     };
-    let plain = others.iter().find(|file| file.path.ends_with("suite.yaml"));
-    let suite = render_suite(plain.map_or("", |file| &file.text)).replace("@MODEL@", command);
+    let suite = fill_target(SUITE, others).replace("@MODEL@", command);
     let mut files = vec![
         file(
             "custom.yaml",
@@ -71,8 +70,10 @@ pub(crate) fn model_files(language: Language, others: &[GeneratedFile]) -> Model
     ModelFiles { files, own_code }
 }
 
-/// Takes the target from the ordinary suite, and replaces its adapter by HTTP requests.
-fn render_suite(plain: &str) -> String {
+/// Fills a template with the target of the suite among `others`, up to its adapter.
+pub(super) fn fill_target(template: &str, others: &[GeneratedFile]) -> String {
+    let plain = others.iter().find(|file| file.path.ends_with("suite.yaml"));
+    let plain = plain.map_or("", |file| &file.text);
     let lines = plain.lines().skip_while(|line| *line != "  target:");
     let lines = lines.take_while(|line| !line.trim_start().starts_with("adapter:"));
     let target: Vec<&str> = lines
@@ -80,7 +81,7 @@ fn render_suite(plain: &str) -> String {
         .collect();
     let has_groups = !plain.contains("\n  nodes: 1");
     let nodes = if has_groups { "" } else { "  nodes: 1\n" };
-    SUITE
+    template
         .replace("@TARGET@", &target.join("\n"))
         .replace("@NODES@", nodes)
 }

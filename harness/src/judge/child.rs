@@ -382,12 +382,19 @@ pub(super) fn judge_and_report(
     let obligations = obligations::judge_obligations(&record, plan.recovery_policy());
     let checkers = checkers_of(plan).into_iter();
     for name in checkers.chain(has_assertions.then_some(ASSERTIONS_CHECKER)) {
+        let is_built_in = plan.parts.checkers.iter().all(|own| own.name() != name);
         let mut message = match plan.parts.checker(name) {
             Some(checker) if trust == Trust::Trusted && custom::needs_program(checker) => {
                 run_program(name, dir, plan, &record)
             }
+            Some(checker)
+                if is_built_in
+                    && custom::needs_plan(checker)
+                    && !custom::needs_program(checker) =>
+            {
+                JudgeMessage::Verdict(Box::new(judge_without_program(plan, &record)))
+            }
             Some(checker) => {
-                let is_built_in = plan.parts.checkers.iter().all(|own| own.name() != name);
                 match obligations
                     .iter()
                     .find(|verdict| is_built_in && verdict.checker == name)
@@ -432,6 +439,18 @@ fn judge_replicas(
         report(run_checker(checker, &record, search_budget(&plan.judge)))?;
     }
     Ok(())
+}
+
+/// Judges custom operations for which the user has written no code.
+fn judge_without_program(plan: &Plan, RunRecord { history, .. }: &RunRecord) -> Verdict {
+    match plan.custom_options() {
+        Some(options) => custom::check_retention(
+            history,
+            &options.spec(history),
+            plan.object_reads().as_deref(),
+        ),
+        None => custom::check_resources(history, search_budget(&plan.judge)),
+    }
 }
 
 /// Judges a run by the user's model or rules. Their failure is an error, never a verdict.

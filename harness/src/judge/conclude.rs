@@ -2,7 +2,7 @@
 //! the checkers' verdicts and from how the run ended.
 
 use serde::{Deserialize, Serialize};
-use tribunal_checkers::custom::RULES;
+use tribunal_checkers::custom::{RULES, SCOPE};
 use tribunal_results::record::FULL_COVERAGE;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify};
@@ -347,11 +347,14 @@ fn pass_claim(plan: &Plan, judgement: &Judgement) -> String {
         true => String::new(),
         false => format!(" ({})", properties.join(", ")),
     };
-    let coverage = judgement
-        .verdicts
-        .iter()
-        .find_map(|verdict| verdict.figures.get(FULL_COVERAGE)?.as_str());
-    let coverage = coverage.map_or(String::new(), |text| format!("; {text}"));
+    let find_clause = |figure: &str| {
+        let text = judgement
+            .verdicts
+            .iter()
+            .find_map(|verdict| verdict.figures.get(figure)?.as_str());
+        text.map_or(String::new(), |text| format!("; {text}"))
+    };
+    let coverage = [SCOPE, FULL_COVERAGE].map(find_clause).concat();
     format!(
         "{PASS_CLAIM_PREFIX} {operations} acknowledged operations of {subject} {under}{checked}{coverage}"
     )

@@ -27,6 +27,7 @@ use super::obligations::{
     ObligationMonitor, ReplicaMonitor, continue_until_recovered, ok_and_total_counts, read_back,
     repeat_finals_until_rules_hold, run_final_operations,
 };
+use super::probe::probe_resource_support;
 use super::report::judge_and_report;
 use super::requests::{self, ObservedRequests};
 use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
@@ -281,8 +282,19 @@ pub(super) async fn prepare_load(
             )
             .await;
     }
+    let mut facts = system_facts(plan, &system.target, run.key_suffix)?;
+    if plan.tests_resource() {
+        let probe = unless_stopped(
+            &mut stop,
+            probe_resource_support(run, system, &fault_context, &facts.names),
+        );
+        facts.resource_operations = phases
+            .measure("probe", probe)
+            .await
+            .transpose()?
+            .unwrap_or_default();
+    }
     let mut clients = open_clients(plan, system, &fault_context, sections)?;
-    let facts = system_facts(plan, &system.target, run.key_suffix)?;
     let progress = ObligationMonitor::new(plan, *system.recorder.clock());
     let mut generators = build_generators(plan, &facts)?;
     let monitor = Arc::clone(&progress);

@@ -17,6 +17,7 @@
 //! | `resources` | opens the record and the network, starts the nodes, and releases them all |
 //! | `network` | links between nodes and clients, and their addresses |
 //! | `load`, [`drive`] | clients and generators; invokes operations and records their completions |
+//! | `probe` | finds out what an HTTP resource supports |
 //! | `bursts` | idle periods in the workload |
 //! | `obligations` | waits until the system works again after a fault; the operations after the last one |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
@@ -53,6 +54,7 @@ pub mod messages;
 mod network;
 mod node_monitors;
 mod obligations;
+mod probe;
 pub mod recorder;
 mod redact;
 mod report;

@@ -1,10 +1,12 @@
 //! What a plan demands after each fault, and the option `liveness`, which every workload has.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value as Json;
-use tribunal_checkers::run::obligations::REPLICA_STUCK;
+use tribunal_checkers::custom::ResourceReads;
+use tribunal_checkers::run::obligations::{ObjectReads, REPLICA_STUCK};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_results::options::{OptionError, decode};
@@ -58,16 +60,18 @@ impl Plan {
         let has_operations = self.workload.workload != "test-template";
         let mut policy = RecoveryPolicy::new(nanos(self.recovery.0));
         policy.demands_progress = liveness.progress && has_operations;
-        policy.demands_returns = liveness.calls_return;
+        // Some faults swallow replies, so by default only a run without faults can show a hang.
+        let is_default = self.workload.options["liveness"]["calls_return"].is_null();
+        policy.demands_returns = liveness.calls_return
+            || (is_default
+                && self.workload.is_model_free()
+                && self.nemesis.kinds().next().is_none());
         policy.catch_up = workload.and_then(|workload| {
             workload.catch_up_time(&self.workload.own_options(), policy.limit)
         });
         policy.timeout = nanos(self.timeout.0);
         let (goal, assume) = (self.read_back_goal(), self.assume());
-        policy.object_reads = self
-            .custom_options()
-            .filter(|_| self.evidence.final_reads > 0)
-            .map(|options| options.object_reads());
+        policy.object_reads = self.object_reads();
         policy.has_read_back = goal.is_some() || policy.object_reads.is_some();
         policy.goal = goal.unwrap_or(ReadBackGoal::Readable);
         let checkers = workload.map_or(&[][..], |workload| {
@@ -90,6 +94,15 @@ impl Plan {
                 .insert(operation.to_owned(), nodes_of_group(self, group));
         }
         policy
+    }
+
+    /// How the objects of custom operations are read back, if they must be.
+    pub(crate) fn object_reads(&self) -> Option<Arc<dyn ObjectReads>> {
+        match self.evidence.final_reads {
+            0 => None,
+            _ if self.tests_resource() => Some(Arc::new(ResourceReads)),
+            _ => Some(self.custom_options()?.object_reads()),
+        }
     }
 
     /// The longest wait for recovery, however long this machine stalls.

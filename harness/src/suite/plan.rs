@@ -22,7 +22,7 @@ use tribunal_workloads::custom::CustomOptions;
 use super::catalogue::PlanParts;
 use super::name::NameFormat;
 use super::size::MemoryFormat;
-use super::strictness::Strictness;
+use super::strictness::{ErrorPolicy, Strictness};
 use super::topology::Topology;
 
 earlier_names!(suite::plan);
@@ -201,7 +201,18 @@ impl WorkloadPlan {
     }
 
     pub(crate) fn strictness(&self) -> Strictness {
-        Strictness::parse(&self.options).unwrap_or_default()
+        let mut strictness = Strictness::parse(&self.options).unwrap_or_default();
+        if self.is_model_free() && self.options["errors"].is_null() {
+            strictness.errors = ErrorPolicy::Violation;
+        }
+        strictness
+    }
+
+    /// Whether it has the user's own operations, but neither a model nor rules.
+    pub(super) fn is_model_free(&self) -> bool {
+        self.workload == tribunal_workloads::custom::NAME
+            && self.options["model"].is_null()
+            && self.options["rules"].is_null()
     }
 
     /// The options without those that all workloads have.
@@ -504,6 +515,15 @@ impl Plan {
             options.bind_nodes(&nodes, &client_nodes(self));
         }
         Some(options)
+    }
+
+    pub(crate) fn tests_resource(&self) -> bool {
+        self.workload.workload == "resource" && self.parts.workloads.is_empty()
+    }
+
+    /// Whether operations take their arguments from earlier calls, and a model may judge them.
+    pub(crate) fn has_linked_operations(&self) -> bool {
+        self.tests_resource() || self.custom_options().is_some()
     }
 
     /// What checkers may assume about the target and the workload.

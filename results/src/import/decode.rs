@@ -25,6 +25,14 @@ pub(super) struct DecodedFile<'a> {
     pub(super) content: Box<dyn BufRead + 'a>,
 }
 
+/// Reads text that may be compressed, in UTF-16, or have a byte-order mark.
+///
+/// # Errors
+/// If the input cannot be read or decompressed.
+pub fn decode_text<'a>(input: impl BufRead + 'a) -> Result<impl BufRead + 'a, ImportError> {
+    Ok(decode_file(input)?.content)
+}
+
 pub(super) fn decode_file<'a>(input: impl BufRead + 'a) -> Result<DecodedFile<'a>, ImportError> {
     let mut input: Box<dyn BufRead + 'a> = Box::new(input);
     // Each iteration removes one layer, such as gzip around UTF-16.

@@ -32,6 +32,9 @@ mod skipped;
 pub(crate) mod translate;
 pub(crate) mod value;
 
+#[doc(hidden)]
+pub use decode::decode_text;
+
 use std::fmt;
 use std::io::BufRead;
 

@@ -5,6 +5,8 @@
 
 pub mod micro;
 pub mod outcome;
+#[doc(hidden)]
+pub mod resource;
 pub mod scalar;
 pub mod table;
 pub mod test_command;

@@ -20,7 +20,7 @@ mod reads;
 
 use std::sync::{Arc, Mutex};
 
-use tribunal_checkers::custom::{MODEL, RULES};
+use tribunal_checkers::custom::{MODEL, RETENTION, RULES};
 use tribunal_results::{Assumptions, Nanos, OperationKind};
 
 use self::bursts::BurstGenerator;
@@ -46,16 +46,17 @@ impl TypedWorkload for CustomWorkload {
     type Options = CustomOptions;
 
     const NAME: &'static str = "custom";
-    const ABOUT: &'static str = "your own operations, judged by your own model or rules";
+    const ABOUT: &'static str = "your own operations, with or without your own model or rules";
     const NEEDS: &'static [OperationKind] = &[OperationKind::Custom];
-    const CHECKERS: &'static [&'static str] = &[MODEL, RULES];
+    const CHECKERS: &'static [&'static str] = &[MODEL, RULES, RETENTION];
     const CROSS_OBSERVATIONS: u64 = 0;
 
     fn judges(options: &CustomOptions) -> &'static [&'static str] {
         match (options.model(), options.rules()) {
             (Some(_), None) => &[MODEL],
             (None, Some(_)) => &[RULES],
-            _ => Self::CHECKERS,
+            (Some(_), Some(_)) => &[MODEL, RULES],
+            (None, None) => &[RETENTION],
         }
     }
 

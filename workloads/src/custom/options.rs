@@ -91,6 +91,12 @@ impl CustomOptions {
         self.rules.as_deref()
     }
 
+    /// Whether a model or rules judge the results.
+    #[doc(hidden)]
+    pub const fn has_programs(&self) -> bool {
+        self.model.is_some() || self.rules.is_some()
+    }
+
     /// The name of each operation, with those of its arguments.
     pub fn signatures(&self) -> BTreeMap<String, Vec<String>> {
         let operations = self.complete_operations().into_iter();
@@ -104,7 +110,7 @@ impl CustomOptions {
         operations.filter_map(|(name, spec)| Some((name.as_str(), spec.group.as_deref()?)))
     }
 
-    /// Whether each operation names an object that no earlier run can have used.
+    /// Whether only objects that no earlier run can have used are judged.
     #[doc(hidden)]
     pub fn uses_only_new_objects(&self) -> bool {
         let is_new = |(name, argument): (&String, &Argument)| match argument {
@@ -113,9 +119,12 @@ impl CustomOptions {
             _ => false,
         };
         let creators = self.key_pointers();
-        self.complete_operations()
-            .iter()
-            .all(|(name, spec)| creators.contains_key(name) || spec.args.iter().any(is_new))
+        // Without a model or rules, nothing depends on the initial state.
+        !self.has_programs()
+            || self
+                .complete_operations()
+                .iter()
+                .all(|(name, spec)| creators.contains_key(name) || spec.args.iter().any(is_new))
     }
 
     /// How clients read back the objects that they write.
@@ -162,6 +171,7 @@ impl CustomOptions {
         let mut spec = CustomSpec::default();
         spec.key.clone_from(&self.key);
         spec.key_pointers = self.key_pointers();
+        spec.creators = self.creators();
         spec.keyless = self.keyless_operations();
         spec.declared = names(|spec| spec.weight > 0.0);
         spec.read_only = names(OperationSpec::is_read_only);
@@ -208,6 +218,17 @@ impl CustomOptions {
             .or(background)
             .unwrap_or(0)
             .saturating_mul(1_000_000)
+    }
+
+    /// The operations from which reads take the name of their object.
+    fn creators(&self) -> BTreeSet<String> {
+        let reads = self.operations.values().filter(|spec| spec.is_read_only());
+        let references = reads
+            .flat_map(|spec| spec.args.values())
+            .filter_map(Argument::as_reference);
+        references
+            .flat_map(|reference| reference.from.clone())
+            .collect()
     }
 
     /// For each operation that creates an object: where its result has the object's key.
@@ -296,11 +317,6 @@ impl CustomOptions {
     }
 
     fn check_programs(&self) -> Result<(), OptionError> {
-        if self.model.is_none() && self.rules.is_none() {
-            let text = "nothing would judge the operations: set `model` or `rules` to a command, \
-                        such as [python3, \"{{suite.dir}}/model.py\"]";
-            return Err(OptionError::new("", text));
-        }
         for (path, command) in [("model", &self.model), ("rules", &self.rules)] {
             if command.as_ref().is_some_and(Vec::is_empty) {
                 let text = "a command needs a program: [program, argument, ...]";

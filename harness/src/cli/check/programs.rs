@@ -96,7 +96,10 @@ pub(super) fn check_with_programs(
 
 /// Says which programs of a run's plan were not executed. Returns whether there are any.
 pub(super) fn note_untrusted_programs(plan: &Plan) -> bool {
-    let Some(options) = plan.custom_options() else {
+    let Some(options) = plan
+        .custom_options()
+        .filter(|options| options.has_programs())
+    else {
         return false;
     };
     for command in options.model().into_iter().chain(options.rules()) {

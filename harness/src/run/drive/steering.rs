@@ -33,7 +33,7 @@ impl Steering {
                 .then(|| plan.recovery_wait_max().saturating_add(plan.time.0)),
             prober: Mutex::new(Prober::new(policy)),
             clock,
-            can_rewrite: plan.parts.workloads.is_empty() && plan.custom_options().is_none(),
+            can_rewrite: plan.parts.workloads.is_empty() && !plan.has_linked_operations(),
             is_halted: AtomicBool::new(false),
         }
     }

@@ -75,6 +75,20 @@ impl Resolver<'_> {
     /// Checks the names of operations, and returns whether the client has custom ones for the workload.
     pub(super) fn check_operation_names(&mut self, plan: &Plan) -> bool {
         let listed = listed_operations(plan);
+        let has_resource = !client_options(plan).0["http"]["resource"].is_null();
+        if has_resource != plan.tests_resource() {
+            let problem = SuiteProblem::new(
+                "`workload: resource` and `client.http.resource` need each other",
+            );
+            self.report_problem(
+                problem
+                    .help("see docs/how-to/web-apps.md")
+                    .at(field_path("workload")),
+            );
+        }
+        if plan.tests_resource() {
+            return true;
+        }
         if plan.workload.workload == tribunal_workloads::custom::NAME {
             // Invalid options are reported with those of other workloads.
             if let Some(options) = plan.custom_options() {

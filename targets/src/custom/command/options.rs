@@ -128,6 +128,7 @@ pub struct ClientOptions {
     #[serde(deserialize_with = "deserialize_operations")]
     pub operations: Option<Vec<OperationKind>>,
     /// Requests over HTTP.
+    #[serde(deserialize_with = "HttpApi::deserialize_subset")]
     pub http: Option<HttpApi>,
     /// The directory that contains the tested project's own test commands. If the node runs in a
     /// container, this is a path inside the container.
@@ -437,6 +438,8 @@ impl ClientOptions {
     fn check(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         let adapter = match (&self.adapter, &self.http, &self.test_template) {
             (Some(adapter), None, None) => adapter,
+            // The client may have a `resource` instead, which only the target knows.
+            (None, Some(api), None) if api.operations.is_empty() => return Ok(()),
             (None, Some(api), None) => {
                 return api
                     .check()
@@ -479,7 +482,7 @@ impl ClientOptions {
     }
 }
 
-fn prefix_error_path(prefix: &str, error: &OptionError) -> OptionError {
+pub(super) fn prefix_error_path(prefix: &str, error: &OptionError) -> OptionError {
     let path = match error.path.as_str() {
         "" => prefix.to_owned(),
         path => format!("{prefix}.{path}"),

@@ -1,26 +1,36 @@
 //! The client that sends the requests of the suite.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
+use super::config::{HttpConfig, RequestConfig};
 use super::events::{self, ServerEvents, receive_notices};
+use super::released::HttpApi;
+use super::resource::{ResourceLayout, perform_resource_call};
 use super::sender::{HttpEndpoint, REDIRECTS_MAX, RequestSender, RequestTemplate};
 use super::variables::{ResponseVariables, parse_body, select_value};
-use super::{HttpApi, HttpOperation};
 use crate::target::{
-    Client, ClientSpec, Failure, Pending, SharedLogin, lock_mutex, quote_start, too_deep_reason,
-    unknown,
+    Client, ClientSpec, Failure, Pending, SharedLogin, quote_start, too_deep_reason, unknown,
 };
 
 /// An operation that follows pages may take this multiple of the timeout.
 const PAGES_TIMEOUT_FACTOR: u32 = 10;
 
+/// What the clients of a run have learned about the system.
+#[derive(Debug, Default)]
+pub(crate) struct HttpRunState {
+    /// Whether a client has added text to a set. Built-in workloads add only numbers.
+    has_text_elements: AtomicBool,
+    resource_layout: OnceLock<ResourceLayout>,
+}
+
 struct HttpClient {
+    shared: Arc<HttpRunState>,
     sender: RequestSender,
     process: u64,
     timeout: Duration,
@@ -36,17 +46,17 @@ struct HttpClient {
 /// The connection or the TLS handshake failed.
 pub async fn open(api: Arc<HttpApi>, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
     let endpoint = HttpEndpoint {
-        api,
-        extensions: Arc::default(),
+        api: Arc::new(HttpConfig::from(Arc::unwrap_or_clone(api))),
         address: spec.address,
         authority: None,
         has_login: false,
     };
-    open_endpoint(endpoint, spec).await
+    open_endpoint(endpoint, Arc::default(), spec).await
 }
 
 pub(crate) async fn open_endpoint(
     endpoint: HttpEndpoint,
+    shared: Arc<HttpRunState>,
     spec: &ClientSpec,
 ) -> Result<Box<dyn Client>, Reason> {
     let no_connection = |e| {
@@ -56,6 +66,7 @@ pub(crate) async fn open_endpoint(
         )
     };
     Ok(Box::new(HttpClient {
+        shared,
         sender: RequestSender {
             connection: endpoint.connect().await.map_err(no_connection)?,
             endpoint: Arc::new(endpoint),
@@ -77,23 +88,6 @@ impl HttpEndpoint {
         }
     }
 
-    fn request_template<'a>(
-        &'a self,
-        call: &'a HttpOperation,
-        operation: &'a Operation,
-        process: u64,
-    ) -> RequestTemplate<'a> {
-        let method = self.extensions.methods.get(self.request_name(operation));
-        RequestTemplate {
-            method: method.map_or(call.method.name(), |method| &method.0),
-            path: &call.path,
-            body: call.body.as_deref(),
-            headers: self.extensions.headers.get(self.request_name(operation)),
-            operation: Some(operation),
-            process,
-        }
-    }
-
     /// Paths, forms and object keys have no types, so the system may return numbers as text.
     fn restore_numbers(&self, elements: &mut [Scalar]) {
         let body = self
@@ -105,9 +99,7 @@ impl HttpEndpoint {
         let lists_keys = members
             .and_then(|call| call.value.as_deref())
             .is_some_and(|pointer| pointer.ends_with("*~"));
-        if (body.is_some_and(|body| body.contains("json:value")) && !lists_keys)
-            || self.extensions.has_text_elements.load(Ordering::Relaxed)
-        {
+        if body.is_some_and(|body| body.contains("json:value")) && !lists_keys {
             return;
         }
         for element in elements {
@@ -121,16 +113,30 @@ impl HttpEndpoint {
     }
 
     fn next_page_path(&self, operation: &Operation) -> Option<&str> {
-        self.extensions
+        self.api
+            .operations
+            .get(self.request_name(operation))?
             .next
-            .get(self.request_name(operation))
-            .map(String::as_str)
+            .as_deref()
     }
 }
 
 impl HttpClient {
     async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
         let api = Arc::clone(&self.sender.endpoint.api);
+        if let Some(resource) = &api.resource {
+            let layout = &self.shared.resource_layout;
+            let result = perform_resource_call(
+                &mut self.sender,
+                (resource, layout),
+                operation,
+                self.process,
+            );
+            return match result.await {
+                Ok(result) => Outcome::Ok(Answer::Custom(result)),
+                Err(failure) => failure.outcome(operation),
+            };
+        }
         let own = match operation {
             Operation::Custom { name, .. } => api.operations.get(name),
             _ => None,
@@ -158,15 +164,12 @@ impl HttpClient {
                 ..
             }
         ) {
-            self.sender
-                .endpoint
-                .extensions
-                .has_text_elements
-                .store(true, Ordering::Relaxed);
+            self.shared.has_text_elements.store(true, Ordering::Relaxed);
         }
         let mut outcome = self.send_call(call, operation, own.is_some()).await;
         if let (Operation::Members { .. }, Ok(Outcome::Ok(Answer::Values(elements)))) =
             (operation, &mut outcome)
+            && !self.shared.has_text_elements.load(Ordering::Relaxed)
         {
             self.sender.endpoint.restore_numbers(elements);
         }
@@ -175,12 +178,12 @@ impl HttpClient {
 
     async fn send_call(
         &mut self,
-        call: &HttpOperation,
+        call: &RequestConfig,
         operation: &Operation,
         is_custom: bool,
     ) -> Result<Outcome, Failure> {
         let endpoint = Arc::clone(&self.sender.endpoint);
-        let template = endpoint.request_template(call, operation, self.process);
+        let template = call.request_template(operation, self.process);
         let request = self.sender.build_request(template, None)?;
         let (path, response) = self.sender.send_request(request).await?;
         let status = response.status;
@@ -215,34 +218,22 @@ impl HttpClient {
 
     /// Fails if the status says that the login has expired. That is no refusal by the application's
     /// logic, and the request "has not been applied" (RFC 9110, 15.5.2).
-    fn check_login(&self, call: &HttpOperation, status: u16) -> Result<(), Failure> {
+    fn check_login(&self, call: &RequestConfig, status: u16) -> Result<(), Failure> {
         let has_expired = match status {
             401 => !call.ok.contains(&status) && !call.absent.contains(&status),
             302 | 303 | 403 => call.fail.contains(&status),
             _ => false,
         };
-        if !has_expired
-            || self
-                .sender
-                .endpoint
-                .extensions
-                .login
-                .as_ref()
-                .is_none_or(Vec::is_empty)
-        {
-            return Ok(());
+        match has_expired {
+            true => self.sender.expire_login(status),
+            false => Ok(()),
         }
-        lock_mutex(&self.sender.login).is_valid = false;
-        Err(Failure::Refused(Reason::new(
-            format!("status-{status}"),
-            "the client logs in again",
-        )))
     }
 
     /// Requests server-sent events. A failure is definite, because it closes the stream's connection.
     async fn subscribe(
         &mut self,
-        call: &HttpOperation,
+        call: &RequestConfig,
         operation: &Operation,
         cursor: Option<&str>,
     ) -> Result<Outcome, Failure> {
@@ -255,7 +246,7 @@ impl HttpClient {
             value["after"] = cursor.unwrap_or_default().into();
         }
         let endpoint = Arc::clone(&self.sender.endpoint);
-        let template = endpoint.request_template(call, &filled, self.process);
+        let template = call.request_template(&filled, self.process);
         let mut request = self.sender.build_request(template, None)?;
         events::add_headers(request.headers_mut(), cursor)?;
         let mut redirects = 0..REDIRECTS_MAX;
@@ -312,7 +303,22 @@ impl Client for HttpClient {
     }
 }
 
-impl HttpOperation {
+impl RequestConfig {
+    fn request_template<'a>(
+        &'a self,
+        operation: &'a Operation,
+        process: u64,
+    ) -> RequestTemplate<'a> {
+        RequestTemplate {
+            method: &self.method.0,
+            path: &self.path,
+            body: self.body.as_deref(),
+            headers: Some(&self.headers),
+            operation: Some(operation),
+            process,
+        }
+    }
+
     /// Like [`response_to_outcome`](Self::response_to_outcome), for an operation that the suite
     /// defines. Its result is the whole body by default, and a client error is a refusal.
     pub(super) fn custom_outcome(

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 use tribunal_results::{Reason, template};
 
+use super::config::LoginRequest;
 use super::connection::HttpResponse;
-use super::extensions::LoginRequest;
 use super::fill::plain_name;
 use super::sender::{REDIRECTS_MAX, RequestSender, RequestTemplate};
 use super::variables::{RequestVariables, ResponseVariables, find_field, parse_body};
-use crate::target::{LoginState, lock_mutex, quote_start};
+use crate::target::{Failure, LoginState, lock_mutex, quote_start};
 
 /// Fields of a login that hold tokens, although their names are harmless elsewhere.
 const TOKEN_FIELDS: [&str; 5] = ["access", "refresh", "key", "sid", "session"];
@@ -37,16 +37,26 @@ fn is_identity_field(name: &str) -> bool {
 impl RequestSender {
     pub(super) fn needs_login(&self) -> bool {
         let endpoint = &self.endpoint;
-        endpoint.has_login
-            && endpoint.extensions.login.is_some()
-            && !lock_mutex(&self.login).is_valid
+        endpoint.has_login && endpoint.api.login.is_some() && !lock_mutex(&self.login).is_valid
+    }
+
+    /// If the suite has a login, discards it, and fails the request that got this status.
+    pub(super) fn expire_login(&self, status: u16) -> Result<(), Failure> {
+        if self.endpoint.api.login.as_ref().is_none_or(Vec::is_empty) {
+            return Ok(());
+        }
+        lock_mutex(&self.login).is_valid = false;
+        Err(Failure::Refused(Reason::new(
+            format!("status-{status}"),
+            "the client logs in again",
+        )))
     }
 
     pub(super) async fn perform_login(&mut self, process: u64) -> Result<(), Reason> {
         let endpoint = Arc::clone(&self.endpoint);
         let process = lock_mutex(&self.login).begin_login(process);
         let mut redirect_note = String::new();
-        for step in endpoint.extensions.login.iter().flatten() {
+        for step in endpoint.api.login.iter().flatten() {
             let response = self
                 .send_login_request(step, process, &mut redirect_note)
                 .await?;
@@ -71,7 +81,7 @@ impl RequestSender {
     /// Whether a response sets a cookie, or has a field that the suite uses.
     fn has_credentials(&self, response: &HttpResponse) -> bool {
         let body = parse_body(&response.body);
-        let templates = self.endpoint.extensions.all_templates(&self.endpoint.api);
+        let templates = self.endpoint.api.all_templates();
         let mut names = templates.flat_map(template::variables).map(plain_name);
         response.headers.contains_key("set-cookie")
             || names.any(|name| name.starts_with("login.") && find_field(&body, name).is_some())
@@ -153,10 +163,15 @@ impl RequestSender {
             login,
             response: None,
         };
-        let own = self.endpoint.extensions.headers.values().flatten();
+        let own = self
+            .endpoint
+            .api
+            .operations
+            .values()
+            .flat_map(|call| &call.headers);
         let headers = self.endpoint.api.headers.iter().chain(own);
         let headers = headers.map(|(name, text)| json!({ name: variables.fill_header(text).ok() }));
-        let templates = self.endpoint.extensions.all_templates(&self.endpoint.api);
+        let templates = self.endpoint.api.all_templates();
         let used = templates
             .flat_map(template::variables)
             .map(plain_name)
@@ -174,10 +189,7 @@ impl RequestSender {
     /// Fails if a field is missing. Its header would be left out, and the refusals taken for a bug.
     fn complete_login(&self, redirect_note: &str) -> Result<(), Reason> {
         let mut login = lock_mutex(&self.login);
-        let templates = self
-            .endpoint
-            .extensions
-            .operation_templates(&self.endpoint.api);
+        let templates = self.endpoint.api.operation_templates();
         let mut names = templates
             .iter()
             .flat_map(|(_, text)| template::variables(text))

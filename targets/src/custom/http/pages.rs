@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 use tribunal_results::{Operation, Reason, template};
 
-use super::HttpOperation;
+use super::config::RequestConfig;
 use super::connection::HttpResponse;
 use super::fill::{is_from_response, plain_name};
 use super::sender::{RequestSender, RequestTemplate};
@@ -19,7 +19,7 @@ impl RequestSender {
     /// Returns the items of the first page, which is given with its path, and of all later ones.
     pub(super) async fn read_list(
         &mut self,
-        call: &HttpOperation,
+        call: &RequestConfig,
         next: RequestTemplate<'_>,
         first_page: (String, HttpResponse),
     ) -> Result<Json, Reason> {
@@ -49,7 +49,7 @@ impl RequestSender {
 
     async fn read_pages(
         &mut self,
-        call: &HttpOperation,
+        call: &RequestConfig,
         next: RequestTemplate<'_>,
         (mut path, mut response): (String, HttpResponse),
     ) -> Result<Vec<Json>, Reason> {

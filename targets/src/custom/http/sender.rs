@@ -10,10 +10,9 @@ use hyper::body::Bytes;
 use hyper::{Request, header};
 use tribunal_results::Operation;
 
-use super::HttpApi;
 use super::coding::{content_type_of, keep_supported_codings};
+use super::config::{HeaderTemplates, HttpConfig};
 use super::connection::{HttpConnection, HttpResponse};
-use super::extensions::{HeaderTemplates, HttpExtensions};
 use super::variables::{RequestVariables, ResponseVariables, resolve_url};
 use crate::target::{Failure, SharedLogin, lock_mutex};
 
@@ -24,8 +23,7 @@ const COOKIES_MAX: usize = 200;
 
 /// A node, and how to talk to it.
 pub(crate) struct HttpEndpoint {
-    pub(crate) api: Arc<HttpApi>,
-    pub(crate) extensions: Arc<HttpExtensions>,
+    pub(crate) api: Arc<HttpConfig>,
     pub(crate) address: SocketAddr,
     /// `HOST:PORT`, if HTTPS must verify a name instead of the IP address.
     pub(crate) authority: Option<String>,
@@ -143,7 +141,7 @@ impl RequestSender {
 
     /// `None` if the client keeps no cookies.
     fn cookie_url(&self, path: &str) -> Option<url::Url> {
-        self.endpoint.extensions.login.as_ref()?;
+        self.endpoint.api.login.as_ref()?;
         resolve_url(path, "")
     }
 

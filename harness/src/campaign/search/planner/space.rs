@@ -147,7 +147,7 @@ impl<'a> ScenarioSpace<'a> {
         if !self.may_vary_load("clients") || plan.takes_locks() {
             return (plan.clients, plan.clients);
         }
-        let limit = if plan.custom_options().is_some() {
+        let limit = if plan.has_linked_operations() {
             CUSTOM_CLIENTS_MAX
         } else {
             CLIENTS_MAX

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use self::container::containerize;
@@ -39,11 +39,11 @@ use self::status::{parse_replica_report, parse_version};
 use self::test_template::ClientFiles;
 use super::groups::{NodeGroup, group_of};
 use super::image::Image;
-use super::options::{HttpQuery, Options, StopOption};
+use super::options::{HttpQuery, Options, StopOption, prefix_error_path};
 use super::short_command;
 use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
-use crate::custom::http::extensions::HttpExtensions;
+use crate::custom::http::config::HttpConfig;
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
@@ -86,8 +86,8 @@ pub struct CommandSystem {
     /// The addresses of already running nodes, resolved on first use.
     running: OnceLock<Vec<SocketAddr>>,
     #[cfg(feature = "http")]
-    api: Option<Arc<crate::custom::http::HttpApi>>,
-    http_extensions: Arc<HttpExtensions>,
+    http_state: Arc<crate::custom::http::client::HttpRunState>,
+    api: Option<Arc<HttpConfig>>,
 }
 
 fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result<Vec<String>> {
@@ -96,13 +96,13 @@ fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result
 }
 
 impl CommandSystem {
-    fn new(groups: Vec<NodeGroup>, common: Options, http_extensions: HttpExtensions) -> Self {
+    fn new(groups: Vec<NodeGroup>, common: Options, api: Option<Arc<HttpConfig>>) -> Self {
         let adapter = common.client.adapter.clone().unwrap_or_default();
         let env = common.client.env.clone().into_iter().collect();
         Self {
             #[cfg(feature = "http")]
-            api: common.client.http.clone().map(Arc::new),
-            http_extensions: Arc::new(http_extensions),
+            http_state: Arc::default(),
+            api,
             groups,
             common,
             nodes: Mutex::default(),
@@ -304,13 +304,12 @@ impl Configured for CommandSystem {
     };
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        let options = &mut options.clone();
-        let http_extensions = HttpExtensions::take_from(options)?;
-        let groups = NodeGroup::read_all(options).map_err(HttpExtensions::complete_error)?;
+        let groups = NodeGroup::read_all(options)?;
+        let http = Some(&options["client"]["http"]).filter(|http| !http.is_null());
         let first = groups.first().map(|group| group.options.clone());
         let common =
             first.ok_or_else(|| OptionError::new("groups", "there must be at least one group"))?;
-        Ok(Self::new(groups, common, http_extensions))
+        Ok(Self::new(groups, common, http.map(decode).transpose()?))
     }
 
     fn needs_own_address(&self) -> bool {
@@ -364,8 +363,9 @@ impl Configured for CommandSystem {
             .try_for_each(|group| group.check(nodes))?;
         self.check_client_group()?;
         self.check_test_template()?;
-        if let Some(api) = &self.common.client.http {
-            self.http_extensions.check(api)?;
+        if let Some(api) = &self.api {
+            api.check()
+                .map_err(|error| prefix_error_path("client.http", &error))?;
         }
         Ok(self.common.client.operations())
     }
@@ -517,12 +517,17 @@ impl Configured for CommandSystem {
         if let Some(api) = &self.api {
             let endpoint = crate::custom::http::sender::HttpEndpoint {
                 api: Arc::clone(api),
-                extensions: Arc::clone(&self.http_extensions),
+
                 address: spec.address,
                 authority: self.runs_at(&spec.node),
                 has_login: self.serves_clients(&spec.node),
             };
-            return crate::custom::http::client::open_endpoint(endpoint, spec).await;
+            return crate::custom::http::client::open_endpoint(
+                endpoint,
+                Arc::clone(&self.http_state),
+                spec,
+            )
+            .await;
         }
         if let Some(directory) = &self.common.client.test_template {
             return Ok(Box::new(self.new_test_client(directory, spec)?));

@@ -1,0 +1,119 @@
+//! What the model of one resource must know about the whole history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustc_hash::{FxHashMap, FxHashSet};
+use serde_json::Value as Json;
+use tribunal_results::History;
+use tribunal_results::operation::resource::ResourceOperation::{self, *};
+
+use crate::custom::calls::{Ending, arguments_of};
+
+/// An id, and an ETag.
+type VersionName = (Json, Json);
+
+#[derive(Default)]
+pub(super) struct ResourceFacts {
+    /// The values of indeterminate POSTs.
+    pub(super) uncertain_creations: FxHashSet<Json>,
+    /// For a value and the id that a POST of it returned: the id that another POST of it returned.
+    pub(super) copies: FxHashMap<(Json, Json), Json>,
+    /// A shorter list is complete, and not the first of several pages.
+    pub(super) longest_list: u64,
+    pub(super) may_have_pages: bool,
+    pub(super) has_listed_values: bool,
+    /// The ETags that stood for several values.
+    pub(super) reused_etags: FxHashSet<VersionName>,
+    /// The values of conditional updates whose ETag a later read still returned. Other ETags may have
+    /// changed with a field that the model ignores.
+    pub(super) current_conditions: FxHashSet<Json>,
+}
+
+impl ResourceFacts {
+    pub(super) fn new(history: &History) -> Self {
+        let mut facts = Self::default();
+        // The value of each ETag, and when the last read that returned it was invoked.
+        let mut versions: FxHashMap<VersionName, (Json, u64)> = FxHashMap::default();
+        let mut first_deletes: FxHashMap<Json, u64> = FxHashMap::default();
+        let (mut creations, mut conditions) = (Vec::new(), Vec::new());
+        let mut list_lengths: BTreeMap<u64, BTreeSet<usize>> = BTreeMap::new();
+        let mut known_ids = FxHashSet::default();
+        for call in history.calls() {
+            let Some(kind) = ResourceOperation::from_name(call.operation.name()) else {
+                continue;
+            };
+            let [id, value, etag] = {
+                let arguments = arguments_of(&call.operation);
+                ["id", "value", "etag"].map(|name| arguments[name].clone())
+            };
+            known_ids.insert(id.clone());
+            let end = call.returned().unwrap_or(u64::MAX);
+            match (kind, Ending::of(call)) {
+                (Create | RetryCreate, Ending::Unknown) => {
+                    facts.uncertain_creations.insert(value);
+                }
+                (Create | RetryCreate, Ending::Ok(result)) => {
+                    creations.push((end, value, result["id"].clone()))
+                }
+                (Delete | DeleteIfMatch, Ending::Ok(_) | Ending::Unknown) => {
+                    first_deletes.entry(id).or_insert(call.invoked.index);
+                }
+                (UpdateIfMatch, Ending::Refused(_)) => {
+                    conditions.push((
+                        call.completed.map_or(end, |stamp| stamp.index),
+                        (id, etag),
+                        value,
+                    ));
+                }
+                (List, Ending::Ok(result)) => {
+                    facts.has_listed_values |= !result["value"].is_null();
+                    list_lengths
+                        .entry(result["length"].as_u64().unwrap_or(0))
+                        .or_default()
+                        .insert(known_ids.len());
+                }
+                (_, Ending::Ok(result)) if result["etag"].is_string() => {
+                    let name = (id, result["etag"].clone());
+                    let version = versions
+                        .entry(name.clone())
+                        .or_insert((result["value"].clone(), 0));
+                    facts
+                        .reused_etags
+                        .extend((version.0 != result["value"]).then_some(name));
+                    if kind.is_read_only() {
+                        version.1 = call.invoked.index;
+                    }
+                }
+                _ => {}
+            }
+        }
+        if let Some((length, id_counts)) = list_lengths.last_key_value() {
+            // A full page keeps its length while resources are added.
+            (facts.longest_list, facts.may_have_pages) = (*length, id_counts.len() > 3);
+        }
+        conditions.retain(|(end, name, _)| versions.get(name).is_some_and(|(_, read)| read > end));
+        facts.current_conditions = conditions.into_iter().map(|(.., value)| value).collect();
+        facts.copies = find_copies(creations, &first_deletes);
+        facts
+    }
+}
+
+/// A server may forget an `Idempotency-Key` when its resource is deleted.
+fn find_copies(
+    mut creations: Vec<(u64, Json, Json)>,
+    first_deletes: &FxHashMap<Json, u64>,
+) -> FxHashMap<(Json, Json), Json> {
+    creations.sort_by_key(|(end, ..)| *end);
+    let (mut last_ids, mut copies) = (FxHashMap::default(), FxHashMap::default());
+    for (end, value, id) in creations {
+        let is_deleted = |id: &Json| first_deletes.get(id).is_some_and(|start| *start < end);
+        if let Some(other) = last_ids.insert(value.clone(), id.clone())
+            && other != id
+            && !is_deleted(&other)
+            && !is_deleted(&id)
+        {
+            copies.insert((value, id), other);
+        }
+    }
+    copies
+}

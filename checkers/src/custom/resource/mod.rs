@@ -1,0 +1,111 @@
+//! `http-resource`: each resource is linearizable under a built-in model, which is searched and
+//! explained like a user's.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `facts` | what the model must know about the whole history |
+//! | `specification` | what each operation may do |
+
+mod facts;
+mod specification;
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use tribunal_results::operation::resource::ResourceOperation::{self, *};
+use tribunal_results::text::join;
+use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::{Answer, History, Operation, Outcome, Verdict};
+
+use self::facts::ResourceFacts;
+use self::specification::ResourceModel;
+use super::calls::{CustomSpec, arguments_of};
+use super::model::check_model;
+use super::{RESOURCE, SCOPE};
+use crate::checker::Budget;
+use crate::run::obligations::ObjectReads;
+
+/// Judges a history of the workload `resource`.
+pub fn check_resources(history: &History, budget: Budget) -> Verdict {
+    let facts = ResourceFacts::new(history);
+    let succeeded = history.calls().iter().filter(|call| call.is_ok());
+    let checked: BTreeSet<_> = succeeded
+        .filter_map(|call| ResourceOperation::from_name(call.operation.name()))
+        .collect();
+    let is_posted = history
+        .calls()
+        .iter()
+        .any(|call| ResourceOperation::from_name(call.operation.name()) == Some(Create));
+    let spec = CustomSpec {
+        key: Some("id".into()),
+        declared: [Read, if is_posted { Create } else { Put }]
+            .map(|kind| kind.to_string())
+            .into(),
+        read_only: [Read, ReadIfChanged, List]
+            .map(|kind| kind.to_string())
+            .into(),
+        is_probed: true,
+        ..CustomSpec::default()
+    };
+    let mut verdict = check_model(&mut ResourceModel(&facts), history, &spec, budget)
+        .unwrap_or_else(|error| Verdict::unknown(RESOURCE, "unsupported", error.0));
+    verdict.checker = RESOURCE.into();
+    verdict
+        .figure(SCOPE, format!("checked {}", join(&checked, ", ")))
+        .with_gaps(find_gaps(&checked, &facts))
+}
+
+fn find_gaps(checked: &BTreeSet<ResourceOperation>, facts: &ResourceFacts) -> Vec<Gap> {
+    let mut unchecked = vec![UpdateIfMatch, Delete, DeleteIfMatch, ReadIfChanged, List];
+    unchecked.extend((!checked.contains(&Put)).then_some(Update));
+    unchecked.extend((!checked.contains(&Create)).then_some(PutIfAbsent));
+    unchecked.retain(|kind| !checked.contains(kind));
+    let gap = |subject: &str, text: &str| Gap::new(GapKind::Unchecked, text).with_subject(subject);
+    let mut gaps = Vec::new();
+    if !unchecked.is_empty() {
+        gaps.push(gap(
+            "operations",
+            &format!("did not check {}", join(unchecked, ", ")),
+        ));
+    }
+    if facts.may_have_pages {
+        gaps.push(
+            gap(
+                "pages",
+                "the list seems to have pages, so resources may be missing from it",
+            )
+            .with_remedy("raise the page size in `list`"),
+        );
+    }
+    if checked.contains(&RetryCreate) && (facts.may_have_pages || !facts.has_listed_values) {
+        gaps.push(gap(
+            "copies",
+            "without a complete list of values, a copy from an unanswered POST is not found",
+        ));
+    }
+    gaps
+}
+
+/// Reads back the resource of each write.
+#[derive(Debug)]
+pub struct ResourceReads;
+
+impl ObjectReads for ResourceReads {
+    fn reads_after(&self, operation: &Operation, outcome: &Outcome) -> Vec<Operation> {
+        let arguments = arguments_of(operation);
+        let id = match outcome {
+            _ if self.is_read(operation) => None,
+            Outcome::Ok(Answer::Custom(result)) => arguments.get("id").or_else(|| result.get("id")),
+            _ => arguments.get("id"),
+        };
+        Vec::from_iter(id.map(|id| Operation::custom(Read.to_string(), json!({ "id": id }))))
+    }
+
+    fn is_read(&self, operation: &Operation) -> bool {
+        ResourceOperation::from_name(operation.name()).is_some_and(ResourceOperation::is_read_only)
+    }
+
+    fn gaps(&self) -> Vec<Gap> {
+        Vec::new()
+    }
+}

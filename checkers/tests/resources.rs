@@ -1,0 +1,164 @@
+//! `http-resource` on histories with known verdicts, and on those of a simulated server.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
+use serde_json::{Value as Json, json};
+use tribunal_checkers::Budget;
+use tribunal_checkers::custom::check_resources;
+use tribunal_results::{Validity, Verdict, journal};
+
+/// Judges calls that run one after another. A result is a status for a refusal, and null if unknown.
+fn judge(calls: &[(&str, Json, Json)]) -> Verdict {
+    let mut lines = vec![json!({ "format": "tribunal-history", "version": 1 }).to_string()];
+    for (process, (name, arguments, result)) in calls.iter().enumerate() {
+        let end = match result {
+            Json::Null => json!({ "type": "info" }),
+            Json::Number(_) => {
+                json!({ "type": "fail", "error": { "code": "refusal", "text": json!({ "status": result }).to_string() } })
+            }
+            _ => json!({ "type": "ok", "value": result }),
+        };
+        for mut event in [
+            json!({ "type": "invoke", "value": { "name": name, "value": arguments } }),
+            end,
+        ] {
+            (event["index"], event["time"]) = (json!(lines.len() - 1), json!(lines.len()));
+            (event["process"], event["f"]) = (json!(process), json!("custom"));
+            lines.push(event.to_string());
+        }
+    }
+    let text = lines.join("\n") + "\n";
+    check_resources(
+        &journal::read(text.as_bytes()).unwrap().history,
+        Budget::default(),
+    )
+}
+
+#[test]
+fn each_rule_of_the_model_has_its_reason() {
+    let table = r#"
+        update {"value":2} {}; read {} {"value":1} | the current value is 2
+        read {} {"value":null} | the resource exists
+        read {} {"value":""} | no client has written
+        update {"value":2} 404 | expects it to succeed
+        delete {} {}; read {} {"value":1} | does not exist
+        delete {} {}; update-if-match {"old":1,"value":2} {} | does not exist
+        update {"value":2} {}; update-if-match {"old":1,"value":3} {} | If-Match is not
+        update {"value":2} {}; delete-if-match {"old":1} {} | If-Match is not
+        update {"value":2} {"etag":"e","value":2}; delete-if-match {"etag":"e","old":1} {} | had this ETag
+        put-if-absent {"value":2} {} | If-None-Match is false
+        update-if-match {"etag":"e","old":1,"value":2} 412; read {} {"etag":"e","value":1} | expects it to succeed
+        update-if-match {"etag":"e","old":1,"value":2} 412; read {} {"etag":"f","value":1} | allows
+        update {"value":2} {}; read-if-changed {"etag":"e"} {"status":304,"value":1} | has been modified
+        update {"value":2} {}; read-if-changed {"etag":"W/e"} {"status":304,"value":1} | allows
+        retry-create {"value":1} {"id":"b"} | Idempotency-Key
+        delete {} {}; retry-create {"value":1} {"id":"b"} | allows
+        create {"value":2} {"id":"a"} | another resource has this id
+        list {} {"listed":true,"length":2,"value":1,"copy":"b"} | two resources
+        list {} {"listed":true,"length":9}; list {} {"listed":false,"length":8} | the list lacks
+        list {} {"listed":true,"length":9}; list {} {"listed":false,"length":9} | allows"#;
+    for row in table.trim().lines() {
+        let (calls, expected) = row.trim().split_once(" | ").unwrap();
+        let start = [
+            r#"create {"value":1} {"id":"a"}"#,
+            r#"read {} {"etag":"e","value":1}"#,
+        ];
+        let calls = start.into_iter().chain(calls.split("; ")).map(|call| {
+            let parts = Vec::from_iter(call.split(' '));
+            let mut arguments: Json = parts[1].parse().unwrap();
+            if !parts[0].ends_with("create") {
+                arguments["id"] = json!("a");
+            }
+            (parts[0], arguments, parts[2].parse().unwrap())
+        });
+        let verdict = judge(&Vec::from_iter(calls));
+        let text = verdict
+            .anomalies
+            .first()
+            .map_or(&verdict.summary, |anomaly| &anomaly.sentence);
+        assert!(text.contains(expected), "{row}: {text}");
+        assert_eq!(
+            verdict.validity == Validity::Valid,
+            expected == "allows",
+            "{row}: {text}"
+        );
+    }
+}
+
+/// The calls of a correct server that reuses ids. A step has a kind, a choice, and whether its reply is lost.
+fn simulate(steps: &[(u8, usize, bool)]) -> Vec<(&'static str, Json, Json)> {
+    let (mut stored, mut seen, mut calls) =
+        (BTreeMap::<usize, usize>::new(), Vec::new(), Vec::new());
+    for (value, (kind, choice, is_lost)) in [(0, 0, false), (1, 0, false)]
+        .iter()
+        .chain(steps)
+        .enumerate()
+    {
+        let (key, old): (usize, usize) = seen
+            .iter()
+            .rev()
+            .cycle()
+            .nth(*choice)
+            .copied()
+            .unwrap_or_default();
+        let (id, current) = (key.to_string(), stored.get(&key).copied());
+        let (name, arguments, result) = match kind {
+            0 => {
+                let key = stored.keys().max().unwrap_or(&0) + 1;
+                stored.insert(key, value);
+                seen.extend((!is_lost).then_some((key, value)));
+                (
+                    "create",
+                    json!({ "value": value }),
+                    json!({ "id": key.to_string() }),
+                )
+            }
+            1 => {
+                seen.extend(current.map(|current| (key, current)));
+                ("read", json!({ "id": id }), json!({ "value": current }))
+            }
+            2 => (
+                "delete",
+                json!({ "id": id }),
+                stored.remove(&key).map_or(json!(404), |_| json!({})),
+            ),
+            3 => {
+                stored.extend(current.map(|_| (key, value)));
+                (
+                    "update",
+                    json!({ "id": id, "value": value }),
+                    current.map_or(json!(404), |_| json!({})),
+                )
+            }
+            _ => {
+                let matched = current.filter(|current| *current == old);
+                stored.extend(matched.map(|_| (key, value)));
+                (
+                    "update-if-match",
+                    json!({ "id": id, "old": old, "value": value }),
+                    matched.map_or(json!(412), |_| json!({})),
+                )
+            }
+        };
+        calls.push((name, arguments, if *is_lost { Json::Null } else { result }));
+    }
+    calls
+}
+
+#[test]
+fn a_correct_server_passes_until_a_read_is_changed() {
+    let steps = prop::collection::vec((0..5_u8, 0..4_usize, prop::bool::weighted(0.2)), 0..25);
+    let property = |mut steps: Vec<(u8, usize, bool)>| {
+        let verdict = judge(&simulate(&steps));
+        prop_assert_eq!(verdict.validity, Validity::Valid, "{:?}", verdict);
+        steps.iter_mut().for_each(|step| step.2 = false);
+        let mut calls = simulate(&steps);
+        let value = &mut calls.iter_mut().rfind(|call| call.0 == "read").unwrap().2["value"];
+        *value = if *value == 0 { Json::Null } else { json!(0) };
+        prop_assert_eq!(judge(&calls).validity, Validity::Invalid);
+        Ok(())
+    };
+    TestRunner::deterministic().run(&steps, property).unwrap();
+}

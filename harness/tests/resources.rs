@@ -1,0 +1,142 @@
+//! The workload `resource`, and operations without a model, against `resources.py`.
+
+use std::process::Output;
+
+use crate::common::{Run, assert_output, tribunal};
+
+pub(crate) const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resources.py");
+const POSTED: &str = "path: /notes, body: { title: 'a{{value}}' }";
+const NAMED: &str = "path: '/files/{{id}}', body: { title: '{{value}}' }";
+const KILL: &str = "{ faults: [kill], quiet: 1s, hold: 100ms }";
+
+fn run_server(run: &Run, variants: &str, http: &str, workload: &str, nemesis: &str) -> Output {
+    run.run_yaml(&format!(
+        "suite: s
+runs:
+  - target:
+      type: command
+      options:
+        command: [python3, {SERVER}, '{{{{node.addr}}}}', '{{{{data_dir}}}}', {variants}]
+        client: {{ http: {{ {http} }} }}
+    workload: {workload}
+    nemesis: {nemesis}
+    nodes: 1
+    rate: 300
+    time: 4s"
+    ))
+}
+
+fn run_resource(variants: &str, resource: &str, nemesis: &str) -> Output {
+    run_server(
+        &Run::new(),
+        variants,
+        &format!("resource: {{ {resource} }}"),
+        "resource",
+        nemesis,
+    )
+}
+
+fn run_operations(run: &Run, variants: &str, nemesis: &str) -> Output {
+    let http = r#"operations: { create: { method: POST, path: /notes, body: '{"title": "a"}' },
+          get: { method: GET, path: '/notes/{{args.id}}' }, drop: { method: DELETE, path: '/notes/{{args.id}}' } }"#;
+    let workload = "{ type: custom, operations: { create: {}, drop: { args: &id { id: { from: create, value: /id } }, weight: 0.3 },
+      get: { args: *id, read_only: true } } }";
+    run_server(run, variants, http, workload, nemesis)
+}
+
+#[test]
+fn a_correct_server_passes_and_the_claim_lists_the_operations() {
+    let posted = run_resource("", &format!("{POSTED}, idempotency_key: true"), KILL);
+    assert_output(&posted, 0, &["checked create, retry-create, read"]);
+    assert_output(
+        &run_resource("", NAMED, KILL),
+        0,
+        &["checked put, put-if-absent, read"],
+    );
+}
+
+#[test]
+fn races_and_lost_writes_are_violations() {
+    for (bug, resource, nemesis, text) in [
+        (
+            "lost-update",
+            format!("{NAMED}, except: [put-if-absent, delete, delete-if-match]"),
+            "none",
+            "If-Match is not",
+        ),
+        (
+            "duplicates",
+            format!("{POSTED}, idempotency_key: true, except: [list]"),
+            "none",
+            "Idempotency-Key",
+        ),
+        ("no-commit", NAMED.into(), KILL, "not-linearizable"),
+    ] {
+        assert_output(&run_resource(bug, &resource, nemesis), 1, &[text]);
+    }
+}
+
+#[test]
+fn an_unsupported_operation_is_a_gap_unless_it_is_required() {
+    assert_output(
+        &run_resource("unconditional", POSTED, "none"),
+        0,
+        &["did not check update-if-match"],
+    );
+    let required = run_resource(
+        "unconditional",
+        &format!("{POSTED}, require: [update-if-match]"),
+        "none",
+    );
+    assert_output(&required, 70, &["ignores the precondition"]);
+}
+
+#[test]
+fn a_disagreement_in_the_probe_shows_request_and_response() {
+    let rejected = run_resource("", &POSTED.replace("title", "name"), "none");
+    assert_output(
+        &rejected,
+        70,
+        &[
+            "set-up error",
+            "> POST /notes",
+            "< 422",
+            "title is required",
+        ],
+    );
+    assert_output(
+        &run_resource("soft-delete", POSTED, "none"),
+        70,
+        &["> DELETE /notes/", "except: [delete]"],
+    );
+    assert_output(
+        &run_resource("", "path: /notes, body: a", "none"),
+        64,
+        &["mark one field"],
+    );
+}
+
+#[test]
+fn operations_without_a_model_must_keep_objects_and_cause_no_server_error() {
+    let run = Run::new();
+    assert_output(
+        &run_operations(&run, "", KILL),
+        0,
+        &["without a model, this shows only"],
+    );
+    assert_output(
+        &tribunal(&["check", run.latest("s").to_str().unwrap()]),
+        0,
+        &["can still be read"],
+    );
+    assert_output(
+        &run_operations(&Run::new(), "no-commit", KILL),
+        1,
+        &["its object is gone"],
+    );
+    assert_output(
+        &run_operations(&Run::new(), "errors", "none"),
+        1,
+        &["status-500"],
+    );
+}

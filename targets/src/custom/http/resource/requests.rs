@@ -1,0 +1,225 @@
+//! The request of each operation on a resource, and what its response means.
+
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use tribunal_results::operation::resource::ResourceOperation::{self, *};
+use tribunal_results::text::unquoted;
+use tribunal_results::{Operation, Reason, template};
+
+use super::layout::{IdSource, ResourceLayout, VALUE_MAX, split_location, text_at};
+use crate::custom::http::config::HeaderTemplates;
+use crate::custom::http::resource_config::{ID, ResourceConfig};
+use crate::custom::http::sender::{RequestSender, RequestTemplate};
+use crate::custom::http::variables::ResponseVariables;
+use crate::target::{Failure, quote_start};
+
+/// The maximum length of a body in an error.
+const QUOTED_MAX: usize = 300;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ResourceArguments {
+    pub(super) id: String,
+    pub(super) value: u64,
+    pub(super) etag: Option<String>,
+    pub(super) old: Json,
+}
+
+/// A request with its response.
+pub(super) struct ResourceExchange {
+    /// For messages. Variables of the login are not filled in.
+    pub(super) request: String,
+    pub(super) status: u16,
+    pub(super) etag: Option<String>,
+    pub(super) location: Option<String>,
+    pub(super) body: Json,
+}
+
+pub(super) struct ResourceSender<'a> {
+    pub(super) sender: &'a mut RequestSender,
+    pub(super) config: &'a ResourceConfig,
+    pub(super) process: u64,
+}
+
+impl ResourceConfig {
+    /// The method, path and body of an operation.
+    fn request_parts<'a>(
+        &'a self,
+        layout: &'a ResourceLayout,
+        kind: ResourceOperation,
+    ) -> (&'a str, &'a str, Option<&'a str>) {
+        let (path, body) = (self.path.0.as_str(), Some(self.body.0.as_str()));
+        match kind {
+            Create | RetryCreate => ("POST", path, body),
+            Put | PutIfAbsent if self.creation() == Put => ("PUT", path, body),
+            Put | PutIfAbsent | Update | UpdateIfMatch => {
+                let body = self.update_body.as_ref().unwrap_or(&self.body);
+                (layout.update_method, &layout.item, Some(&body.0))
+            }
+            Read | ReadIfChanged => ("GET", &layout.item, None),
+            Delete | DeleteIfMatch => ("DELETE", &layout.item, None),
+            List => {
+                let parent = path.split_once(ID).and_then(|(start, _)| start.rfind('/'));
+                let parent = parent.map_or(path, |end| &path[..end.max(1)]);
+                (
+                    "GET",
+                    self.list.as_ref().map_or(parent, |list| &list.0),
+                    None,
+                )
+            }
+        }
+    }
+
+    const fn condition_header(
+        &self,
+        kind: ResourceOperation,
+    ) -> Option<(&'static str, &'static str)> {
+        match kind {
+            // Some servers accept only a UUID.
+            Create | RetryCreate if self.idempotency_key => Some((
+                "Idempotency-Key",
+                "00000000-0000-4000-8000-000{{args.value}}",
+            )),
+            PutIfAbsent => Some(("If-None-Match", "*")),
+            ReadIfChanged => Some(("If-None-Match", "{{args.etag}}")),
+            UpdateIfMatch | DeleteIfMatch => Some(("If-Match", "{{args.etag}}")),
+            _ => None,
+        }
+    }
+}
+
+impl ResourceSender<'_> {
+    pub(super) async fn send_operation(
+        &mut self,
+        layout: &ResourceLayout,
+        kind: ResourceOperation,
+        arguments: &ResourceArguments,
+    ) -> Result<ResourceExchange, Failure> {
+        if arguments.value > VALUE_MAX {
+            return Err(Failure::not_sent(format!(
+                "{}a run can write at most {VALUE_MAX} values",
+                Reason::INVALID_REQUEST
+            )));
+        }
+        let (method, path, body) = self.config.request_parts(layout, kind);
+        let (mut headers, mut shown) = (HeaderTemplates::new(), format!("{method} {path}"));
+        if let Some((name, text)) = self.config.condition_header(kind) {
+            headers.insert(name.into(), text.into());
+            shown += &format!(" ({name}: {text})");
+        }
+        if let Some(body) = body {
+            let mut common = self.sender.endpoint.api.headers.keys();
+            if !common.any(|name| name.eq_ignore_ascii_case("content-type")) {
+                let is_json = body.trim_start().starts_with(['{', '[']) && !body.starts_with("{{");
+                let media_type = if is_json {
+                    "application/json"
+                } else {
+                    "text/plain"
+                };
+                headers.insert("Content-Type".into(), media_type.into());
+            }
+            shown += &format!(" {}", quote_start(body, QUOTED_MAX));
+        }
+        let values = json!({ "id": arguments.id, "value": layout.offset + arguments.value, "etag": arguments.etag });
+        let shown =
+            template::substitute(&shown, |name| text_at(&values, &name.replace("args.", "/")));
+        let operation = Operation::custom(kind.to_string(), values);
+        let template = RequestTemplate {
+            method,
+            path,
+            body,
+            headers: Some(&headers),
+            operation: Some(&operation),
+            process: self.process,
+        };
+        let request = self.sender.build_request(template, None)?;
+        let (path, response) = self.sender.send_request(request).await?;
+        if response.status == 401 {
+            self.sender.expire_login(response.status)?;
+        }
+        let parts = ResponseVariables::new(&path, &response);
+        let header = |name: &str| text_at(&parts.find_value(name)?, "");
+        Ok(ResourceExchange {
+            request: shown,
+            status: response.status,
+            etag: header("header.ETag"),
+            location: header("header.Location"),
+            body: parts.body,
+        })
+    }
+}
+
+impl ResourceExchange {
+    /// Status 202 promises nothing.
+    pub(super) const fn is_success(&self) -> bool {
+        matches!(self.status, 200 | 201 | 204)
+    }
+
+    pub(super) fn excerpt(&self) -> String {
+        match &self.body {
+            Json::Null => String::new(),
+            body => quote_start(&unquoted(body), QUOTED_MAX),
+        }
+    }
+
+    pub(super) fn created_id(&self, source: &IdSource) -> Option<String> {
+        match source {
+            IdSource::Location => Some(split_location(self.location.as_ref()?)?.1),
+            IdSource::Field(pointer) => text_at(&self.body, pointer),
+        }
+    }
+
+    pub(super) fn to_result(
+        &self,
+        layout: &ResourceLayout,
+        kind: ResourceOperation,
+        arguments: &ResourceArguments,
+    ) -> Result<Json, Failure> {
+        let lacks = |part: &str| {
+            Failure::bad_answer(format!("the response has no {part}: {}", self.excerpt()))
+        };
+        let mut result = match (kind, self.status) {
+            (Read | ReadIfChanged, status)
+                if [404, 410, layout.absent_status].contains(&status) =>
+            {
+                return Ok(json!({ "value": null }));
+            }
+            (ReadIfChanged, 304) => return Ok(json!({ "status": 304, "value": arguments.old })),
+            _ if !self.is_success() => return Err(self.to_failure(kind)),
+            (Read | ReadIfChanged, _) => {
+                json!({ "value": layout.read_value(&layout.value, &self.body) })
+            }
+            (List, _) => {
+                return layout
+                    .read_list(&self.body, &arguments.id)
+                    .ok_or_else(|| lacks("list"));
+            }
+            (Create | RetryCreate, _) => {
+                return Ok(
+                    json!({ "id": self.created_id(&layout.id).ok_or_else(|| lacks("id"))? }),
+                );
+            }
+            (Put | PutIfAbsent | Update | UpdateIfMatch, _) if layout.has_write_etags => {
+                json!({ "value": arguments.value })
+            }
+            _ => return Ok(json!({})),
+        };
+        if let Some(etag) = &self.etag {
+            result["etag"] = etag.as_str().into();
+        }
+        Ok(result)
+    }
+
+    /// Only a refusal says something about the resource. A conflict may be one between transactions.
+    fn to_failure(&self, kind: ResourceOperation) -> Failure {
+        let refusal = |status: u16| Failure::Refused(Reason::refusal(&json!({ "status": status })));
+        let reason = Reason::new(format!("status-{}", self.status), self.excerpt());
+        match (kind, self.status) {
+            (Update | UpdateIfMatch | Delete | DeleteIfMatch, 404 | 410) => refusal(404),
+            (PutIfAbsent | UpdateIfMatch | DeleteIfMatch, 412) => refusal(412),
+            (_, 401 | 409 | 412 | 423 | 428 | 429) => Failure::Refused(reason),
+            // Some servers answer any exception with 400, even after the write.
+            _ => Failure::Unknown(reason),
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Sends the requests of the probe one by one, and quotes the last ones if a response is wrong.
+
+use tribunal_results::Reason;
+use tribunal_results::operation::resource::ResourceOperation::{self, Create, Put, Read};
+use tribunal_results::text::join;
+
+use super::layout::{IdSource, ResourceLayout, VALUE_MAX, find_id_fields, split_location};
+use super::requests::{ResourceArguments, ResourceExchange, ResourceSender};
+use crate::custom::http::resource_config::ID;
+use crate::target::Failure;
+
+/// How many requests an error quotes.
+const QUOTED_EXCHANGES: usize = 3;
+/// How many fields of a response are tried as the id.
+const ID_FIELDS_MAX: usize = 8;
+
+/// A resource as a GET has shown it.
+pub(super) type ResourceVersion = ResourceArguments;
+
+pub(super) struct ProbeScript<'a> {
+    pub(super) sender: ResourceSender<'a>,
+    pub(super) layout: ResourceLayout,
+    /// The optional operation that is being tried.
+    pub(super) subject: Option<ResourceOperation>,
+    name: &'a str,
+    value_count: u64,
+    transcript: Vec<String>,
+}
+
+impl<'a> ProbeScript<'a> {
+    pub(super) fn new(sender: ResourceSender<'a>, name: &'a str) -> Self {
+        Self {
+            layout: ResourceLayout::new(sender.config, name),
+            sender,
+            subject: None,
+            name,
+            value_count: 0,
+            transcript: Vec::new(),
+        }
+    }
+
+    pub(super) fn disagreement(&self, problem: &str) -> Failure {
+        let last = &self.transcript[self.transcript.len().saturating_sub(QUOTED_EXCHANGES)..];
+        let remedy = match self.subject {
+            Some(operation) => format!(
+                "if that is intended, add `except: [{operation}]` to `client.http.resource`"
+            ),
+            None => "check the options of `client.http`".into(),
+        };
+        Failure::Refused(Reason::new(
+            ResourceOperation::PROBE,
+            format!("{problem}\n{}\n{remedy}", last.join("\n")),
+        ))
+    }
+
+    pub(super) async fn send_step(
+        &mut self,
+        kind: ResourceOperation,
+        arguments: &ResourceArguments,
+    ) -> Result<ResourceExchange, Failure> {
+        let exchange = self
+            .sender
+            .send_operation(&self.layout, kind, arguments)
+            .await?;
+        let one_line = |text: &str| join(text.split_whitespace(), " ");
+        let etag = exchange
+            .etag
+            .as_ref()
+            .map(|etag| format!(" (ETag: {etag})"))
+            .unwrap_or_default();
+        let response = format!("{}{etag} {}", exchange.status, exchange.excerpt());
+        let quoted = format!(
+            "  > {}\n  < {}",
+            one_line(&exchange.request),
+            one_line(&response)
+        );
+        if matches!(exchange.status, 429 | 502..=504) {
+            return Err(Failure::Unknown(Reason::new(
+                "unavailable",
+                format!("\n{quoted}"),
+            )));
+        }
+        self.transcript.push(quoted);
+        Ok(exchange)
+    }
+
+    /// Arguments that write a new value to this version.
+    pub(super) fn next_version(&mut self, version: &ResourceVersion) -> ResourceArguments {
+        self.value_count += 1;
+        ResourceArguments {
+            value: VALUE_MAX - self.value_count,
+            ..version.clone()
+        }
+    }
+
+    pub(super) fn unused_resource(&mut self) -> ResourceArguments {
+        let id = format!("p{}{}", self.value_count, self.name);
+        self.next_version(&ResourceVersion {
+            id,
+            ..ResourceVersion::default()
+        })
+    }
+
+    /// Fails unless a GET returns this value.
+    pub(super) async fn expect_value(
+        &mut self,
+        expected: &ResourceArguments,
+    ) -> Result<ResourceVersion, Failure> {
+        let read = self.send_step(Read, expected).await?;
+        if !read.is_success()
+            || self.layout.read_value(&self.layout.value, &read.body) != expected.value
+        {
+            let sent = self.layout.offset + expected.value;
+            return Err(self.disagreement(&format!(
+                "GET does not return {sent}, the last value that was accepted"
+            )));
+        }
+        Ok(ResourceVersion {
+            etag: read.etag,
+            ..expected.clone()
+        })
+    }
+
+    pub(super) async fn expect_absence(
+        &mut self,
+        resource: &ResourceArguments,
+    ) -> Result<(), Failure> {
+        match self.send_step(Read, resource).await?.status {
+            status @ (400 | 403 | 404 | 410) => {
+                self.layout.absent_status = status;
+                Ok(())
+            }
+            _ => Err(self.disagreement("GET does not report a deleted resource as missing")),
+        }
+    }
+
+    /// Looks for the value in the response to a GET, and returns whether it is there.
+    pub(super) async fn locate_value(
+        &mut self,
+        written: &ResourceArguments,
+    ) -> Result<bool, Failure> {
+        let read = self.send_step(Read, written).await?;
+        let field = self
+            .layout
+            .find_value_field(&read.body, written.value)
+            .filter(|_| read.is_success());
+        Ok(field.map(|field| self.layout.value = field).is_some())
+    }
+
+    async fn send_creation(&mut self) -> Result<(ResourceArguments, ResourceExchange), Failure> {
+        let arguments = self.unused_resource();
+        let exchange = self
+            .send_step(self.sender.config.creation(), &arguments)
+            .await?;
+        match exchange.is_success() {
+            true => Ok((arguments, exchange)),
+            false => {
+                Err(self.disagreement("creating a resource must return status 200, 201 or 204"))
+            }
+        }
+    }
+
+    pub(super) async fn create_resource(&mut self) -> Result<ResourceVersion, Failure> {
+        let (mut created, exchange) = self.send_creation().await?;
+        if self.sender.config.creation() == Create {
+            created.id = exchange
+                .created_id(&self.layout.id)
+                .ok_or_else(|| self.disagreement("the response has no id"))?;
+        }
+        self.expect_value(&created).await
+    }
+
+    /// Finds the path of a new resource, and its value in the response to a GET.
+    pub(super) async fn locate_resources(&mut self) -> Result<(), Failure> {
+        let first = self.send_creation().await?;
+        if self.sender.config.creation() == Put {
+            self.locate_value(&first.0).await?;
+            return self.expect_value(&first.0).await.map(drop);
+        }
+        // The id of one resource may be equal to another field by chance.
+        let second = self.send_creation().await?;
+        let mut error = None;
+        'candidates: for (source, item) in self.list_item_candidates(&first.1) {
+            (self.layout.id, self.layout.item) = (source, item);
+            for (arguments, exchange) in [&second, &first] {
+                let id = exchange.created_id(&self.layout.id).unwrap_or_default();
+                if id.is_empty()
+                    || !self
+                        .locate_value(&ResourceArguments {
+                            id,
+                            ..arguments.clone()
+                        })
+                        .await?
+                {
+                    error.get_or_insert_with(|| {
+                        self.disagreement(
+                            "GET does not return a new resource; if its path is wrong, set `item`",
+                        )
+                    });
+                    continue 'candidates;
+                }
+            }
+            return Ok(());
+        }
+        Err(error
+            .unwrap_or_else(|| self.disagreement("the response has neither `Location` nor an id")))
+    }
+
+    fn list_item_candidates(&self, created: &ResourceExchange) -> Vec<(IdSource, String)> {
+        let config = self.sender.config;
+        let stated = config.item.as_ref().map(|item| item.0.clone());
+        let (path, query) = config
+            .path
+            .0
+            .split_at(config.path.0.find('?').unwrap_or(config.path.0.len()));
+        let paths = match &stated {
+            Some(item) => vec![item.clone()],
+            None if path.ends_with('/') => {
+                vec![format!("{path}{ID}/{query}"), format!("{path}{ID}{query}")]
+            }
+            None => vec![format!("{path}/{ID}{query}")],
+        };
+        let location = created.location.as_deref().and_then(split_location);
+        let mut candidates =
+            Vec::from_iter(location.map(|(item, _)| (IdSource::Location, stated.unwrap_or(item))));
+        for pointer in find_id_fields(&created.body)
+            .into_iter()
+            .take(ID_FIELDS_MAX)
+        {
+            candidates.extend(
+                paths
+                    .iter()
+                    .map(|item| (IdSource::Field(pointer.clone()), item.clone())),
+            );
+        }
+        candidates
+    }
+}
