@@ -23,6 +23,20 @@ fn help_teaches_and_lists_name_everything() {
     let help = tribunal(&["--help"]);
     assert_eq!(help.status.code(), Some(0));
     assert!(text_of(&help).contains("Exit codes"));
+    let text = text_of(&help);
+    let position = |name: &str| text.find(&format!("\n  {name} ")).expect(name);
+    assert!(
+        ["init", "search", "run", "replay", "doctor"]
+            .map(position)
+            .is_sorted(),
+        "{text}"
+    );
+    for command in tribunal::cli::definition().get_subcommands() {
+        let rows = text
+            .matches(&format!("\n  {} ", command.get_name()))
+            .count();
+        assert_eq!(rows, usize::from(!command.is_hide_set()), "{command}");
+    }
     let list = tribunal(&["list"]);
     assert_eq!(list.status.code(), Some(0));
     for name in [

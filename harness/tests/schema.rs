@@ -1,4 +1,9 @@
-//! The published schema of verdicts says all that verdicts can say.
+//! The published schemas and the generated reference agree with the code.
+
+mod cli_reference;
+mod markdown;
+mod reference;
+mod suite;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -34,11 +39,12 @@ fn each_schema_is_printed_as_it_is_published() {
         ("message", "messages-event"),
         ("messages-header", "messages-header"),
         ("run", "run"),
+        ("suite", "suite"),
         ("verdict", "verdict"),
     ] {
         assert!(listed.contains(&format!("{name} ")), "{listed}");
         let stored = root().join(format!("results/schema/{file}.json"));
-        if std::env::var_os("UPDATE_SCHEMAS").is_some() && name == "verdict" {
+        if std::env::var_os("UPDATE_SCHEMAS").is_some() && ["suite", "verdict"].contains(&name) {
             std::fs::write(&stored, printed(name)).unwrap();
         }
         let stored = std::fs::read_to_string(stored).unwrap_or_default();

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
 use crate::context::FaultContext;
@@ -69,7 +70,7 @@ impl Requirement {
 }
 
 /// A fault with all random choices resolved. The history records it, so that `replay` can repeat it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Injection {
     /// The fault's name.
     pub fault: String,
@@ -154,6 +155,12 @@ pub trait Fault: Send + Sync {
     #[doc(hidden)]
     fn profile(&self) -> FaultProfile {
         FaultProfile::UNKNOWN
+    }
+
+    /// Describes the options for editors and the reference. Every built-in fault must do so.
+    #[doc(hidden)]
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        None
     }
 
     /// Parses the options once for a run, and returns a function that chooses injections. Returns

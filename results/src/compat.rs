@@ -229,6 +229,8 @@ macro_rules! earlier_names {
         pub type Miss = UnexpectedTrial;
     };
     (verdict) => {
+        /// Two of the checkers for liveness. [`RunVerdict::liveness`] combines all of them.
+        pub const LIVENESS: [&str; 2] = ["recovery", "read-back"];
         #[doc(hidden)]
         #[deprecated = "use `AnswerCounts`"]
         pub type Answered = AnswerCounts;

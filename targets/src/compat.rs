@@ -47,6 +47,12 @@ macro_rules! earlier_names {
         #[doc(hidden)]
         pub use self::short_command as errand;
     };
+    (custom::command::groups) => {
+        pub use super::compat::NodeGroup;
+    };
+    (custom::command::options) => {
+        pub use super::compat::{ClientOptions, Options};
+    };
     (custom::maelstrom) => {
         #[doc(hidden)]
         pub mod neighbours {

@@ -5,6 +5,7 @@
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::{Assumptions, Operation, OperationKind};
@@ -17,7 +18,7 @@ use crate::workload::{
 
 earlier_names!(echo);
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
     /// Whether to send any JSON value, not only strings.

@@ -12,6 +12,7 @@
 mod checked_writes;
 
 use rand::RngExt;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::{DurationRange, OptionError};
@@ -41,30 +42,33 @@ const FINAL_READERS: usize = 3;
 /// long to check.
 const OPERATIONS_PER_KEY_MAX: u64 = 100_000;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// The number of keys in use at once.
+    /// The number of keys in use at once, as an alternative to `group`.
     keys: Option<usize>,
-    /// How many threads work on one key.
+    /// The number of clients per key, by default 5.
     group: Option<usize>,
-    /// Makes the groups unequal in size.
+    /// Gives some keys more clients than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
     /// The approximate number of operations per key.
     operations_per_key: u64,
-    /// The fraction of all operations that are reads. The actual fraction can be higher, because
-    /// some threads only read.
+    /// The fraction of operations that are reads. The actual fraction can be higher, because some
+    /// clients only read.
     read_share: f64,
     /// The fraction of updates that are compare-and-sets instead of writes, if the target supports
     /// compare-and-set.
     cas_share: f64,
     /// The number of distinct values, starting at 0. By default every value is unique.
     values: Option<u64>,
-    /// How long a retired key rests before clients use it again.
+    /// If set, clients return to a key after it has been unused for this long. This tests eviction
+    /// and compaction.
     idle: Option<DurationRange>,
-    /// The fraction of writes that are deletes, on the registers that get any.
+    /// The fraction of writes that are deletes, on half of the registers. The default is 0.3 if the
+    /// client supports `delete`.
     delete_share: Option<f64>,
-    /// The size of the largest value of a register.
+    /// The size of the largest value of a register, from 32 to 500000 bytes. If set, all values are
+    /// strings.
     value_bytes: Option<usize>,
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The operations are those that the probe has found. The generator of `custom` schedules them.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_checkers::custom::RESOURCE;
@@ -17,7 +18,7 @@ use crate::workload::{
 };
 
 /// The options of the workload `resource`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ResourceOptions {
     /// Operations that are chosen more often than usual.

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::operation::test_command::{TestCommand, TestCommandKind};
 use tribunal_results::options::HumanDuration;
@@ -26,7 +27,7 @@ use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators, WorkloadOp
 /// this time has a definite result, unlike one that is killed.
 const DRIVER_GRACE_PERIOD: Nanos = 2_000_000_000;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
     /// How long a command may take.

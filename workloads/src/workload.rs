@@ -4,10 +4,11 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use tribunal_results::operation::resource::ResourceOperation;
-use tribunal_results::options::{DurationRange, OptionError, decode};
+use tribunal_results::options::{DurationRange, OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, LockGrant, Nanos, NodeId, Operation, OperationKind, Scalar};
 
 use crate::ReadBackGoal;
@@ -360,6 +361,12 @@ pub trait Workload: Send + Sync {
         None
     }
 
+    /// Describes the options for editors and the reference. Every built-in workload must do so.
+    #[doc(hidden)]
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        None
+    }
+
     /// Builds the generators. Also called before anything starts, to check the options.
     ///
     /// # Errors
@@ -384,7 +391,7 @@ pub trait Workload: Send + Sync {
     }
 }
 
-pub(crate) trait WorkloadOptions: DeserializeOwned {
+pub(crate) trait WorkloadOptions: DeserializeOwned + JsonSchema {
     fn check(&self, _context: &WorkloadContext) -> Result<(), OptionError> {
         Ok(())
     }
@@ -511,6 +518,10 @@ impl<L: TypedWorkload> Workload for L {
 
     fn extra_finale_time(&self, options: &Json) -> Nanos {
         decode(options).map_or(0, |options| L::extra_finale_time(&options))
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<L::Options>())
     }
 
     fn program(

@@ -11,7 +11,6 @@
 
 mod convergence;
 mod custom;
-mod documented;
 mod generators;
 mod jobs;
 mod lock;

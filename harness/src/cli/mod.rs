@@ -20,6 +20,7 @@ mod explain;
 mod export;
 mod futures;
 mod github;
+mod help;
 mod history_input;
 mod init;
 mod isolation;
@@ -48,7 +49,7 @@ mod triage;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tribunal_results::ResultClass;
 pub(crate) use tribunal_results::run::quoted;
 
@@ -59,13 +60,11 @@ use crate::suite::SuiteError;
 const AFTER_HELP: &str = "\
 Examples:
   tribunal                          run the demo: a correct system passes, a planted bug is found
-  tribunal run lock                 test the built-in lock manager under every fault
   tribunal init                     create a test for your own system
-  tribunal run my-suite.yaml        run your own suite
-  tribunal run my-suite.yaml --dry-run
-                                    validate a suite without running it
-  tribunal check results/runs/demo/latest
-                                    check a recorded run again
+  tribunal search tribunal/suite.yaml
+                                    search for failures in it
+  tribunal run tribunal/suite.yaml  run the suite once, as in CI
+  tribunal help search              show the options of a command
 
 Exit codes:
   0    pass
@@ -94,14 +93,14 @@ struct Cli {
 enum Command {
     /// Create a test for your own system: a suite, an adapter and a CI file
     Init(init::InitArgs),
+    /// Search for a failing run by varying the faults of a suite, guided by coverage
+    Search(search::SearchArgs),
     /// Run a test suite: a YAML file or a built-in suite
     Run(Box<run_args::RunArgs>),
     /// Measure how reliably and how fast the checkers find planted bugs
     Prove(prove::ProveArgs),
     /// Replay a recorded run with the same faults, and count how often it fails
     Replay(replay::ReplayArgs),
-    /// Search for a failing run by varying the faults of a suite, guided by coverage
-    Search(search::SearchArgs),
     /// Shrink a failing run to a minimal suite that still fails
     Shrink(shrink::ShrinkArgs),
     /// Check a recorded run or a history file
@@ -183,7 +182,17 @@ fn parse_command() -> Result<Option<Command>, clap::Error> {
     {
         return Ok(Some(Command::Node(node)));
     }
-    Cli::try_parse_from(run_args::attach_round_limit(std::env::args_os())).map(|cli| cli.command)
+    let mut parser = definition();
+    let mut matches =
+        parser.try_get_matches_from_mut(run_args::attach_round_limit(std::env::args_os()))?;
+    let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut parser))?;
+    Ok(cli.command)
+}
+
+/// The definition of the command line. A test generates the reference from it.
+#[doc(hidden)]
+pub fn definition() -> clap::Command {
+    help::group_commands(Cli::command())
 }
 
 /// Runs the command line, and returns the documented [exit code](exit).

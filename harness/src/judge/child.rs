@@ -28,8 +28,8 @@ use super::replicas::{read_replica_log, replica_checkers};
 use crate::program::child::die_with_parent;
 use crate::record::{self, client_log};
 use crate::suite::catalogue::ALWAYS;
+use crate::suite::common_options::ErrorPolicy;
 use crate::suite::plan::{JudgePlan, Plan};
-use crate::suite::strictness::ErrorPolicy;
 
 earlier_names!(judge::child);
 
@@ -105,7 +105,9 @@ pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
         .chain(has_protocol.then_some("protocol"))
         .chain(ALWAYS)
         .chain(plan.recovery_policy().has_read_back.then_some("read-back"))
-        .chain((plan.workload.strictness().errors == ErrorPolicy::Violation).then_some("errors"))
+        .chain(
+            (plan.workload.common_options().errors == ErrorPolicy::Violation).then_some("errors"),
+        )
         .collect()
 }
 

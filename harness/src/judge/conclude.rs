@@ -163,7 +163,7 @@ fn add_run_gaps(plan: &Plan, judgement: &mut Judgement, gates: &[GateOutcome]) {
         None if added.is_empty() => {}
         None => verdicts.push(blank.with_gaps(added)),
     }
-    let forbidden = plan.workload.strictness().forbid_gaps;
+    let forbidden = plan.workload.common_options().forbid_gaps;
     for verdict in verdicts {
         verdict.edit_gaps(|gaps| {
             for gap in gaps {

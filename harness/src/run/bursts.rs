@@ -6,7 +6,7 @@ use tribunal_results::{Nanos, Operation, OperationKind};
 use tribunal_workloads::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
 use crate::program::clock::nanos;
-use crate::suite::bursts::Bursts;
+use crate::suite::common_options::Bursts;
 use crate::suite::plan::Plan;
 
 /// A workload whose clock stands still while it is idle, so that it has nothing to catch up on.
@@ -24,7 +24,7 @@ pub(super) struct BurstyLoad<F> {
 
 impl<F: Fn() -> bool> BurstyLoad<F> {
     pub(super) fn new(workload: Box<dyn Generator>, plan: &Plan, is_needed: F) -> Self {
-        let bursts = Bursts::parse(&plan.workload.options).ok().flatten();
+        let bursts = plan.workload.common_options().bursts;
         let periods = bursts.map(|Bursts { busy, idle }| {
             // A failure before and one after an idle period must not add up to an outage.
             let policy = plan.recovery_policy();

@@ -163,7 +163,7 @@ impl Plan {
         }
         if !origin.stated.contains("time")
             && self.deterministic.is_none()
-            && self.workload.strictness().overtime.is_none()
+            && self.workload.common_options().overtime.is_none()
         {
             self.workload.options["overtime"] =
                 json!(HumanDuration(self.recovery.0.saturating_mul(3)));

@@ -1,15 +1,12 @@
-//! What a plan demands after each fault, and the option `liveness`, which every workload has.
+//! What a plan demands after each fault.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::Value as Json;
 use tribunal_checkers::custom::ResourceReads;
 use tribunal_checkers::run::obligations::{ObjectReads, REPLICA_STUCK};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
-use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::custom::embedded::holds_client_locks;
 use tribunal_workloads::ReadBackGoal;
 use tribunal_workloads::custom::CustomOptions;
@@ -17,44 +14,10 @@ use tribunal_workloads::custom::CustomOptions;
 use super::plan::{Plan, client_nodes, node_names, nodes_of_group};
 use crate::program::clock::nanos;
 
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(
-    default,
-    deny_unknown_fields,
-    expecting = "a mapping with `progress` or `calls_return`"
-)]
-pub(crate) struct Liveness {
-    /// Whether everything that worked before a fault must work again after it.
-    pub(crate) progress: bool,
-    /// Whether every call must return.
-    pub(crate) calls_return: bool,
-}
-
-impl Default for Liveness {
-    fn default() -> Self {
-        Self {
-            progress: true,
-            calls_return: false,
-        }
-    }
-}
-
-impl Liveness {
-    /// Finds the option among those of a workload.
-    pub(crate) fn parse(options: &Json) -> Result<Self, OptionError> {
-        #[derive(Deserialize)]
-        struct CommonOptions {
-            #[serde(default)]
-            liveness: Liveness,
-        }
-        decode(options).map(|options: CommonOptions| options.liveness)
-    }
-}
-
 impl Plan {
     /// What the system must do after each fault.
     pub(crate) fn recovery_policy(&self) -> RecoveryPolicy {
-        let liveness = Liveness::parse(&self.workload.options).unwrap_or_default();
+        let liveness = self.workload.common_options().liveness;
         let workload = self.parts.workload(&self.workload.workload);
         // Test commands have their own time limits, and their own checker judges their failures.
         let has_operations = self.workload.workload != "test-template";
@@ -127,7 +90,7 @@ impl Plan {
     /// Whether replicas must catch up. If the run expects another anomaly, a replica that the same bug
     /// has stopped must not hold back the faults which that anomaly needs.
     pub(crate) fn demands_replica_progress(&self) -> bool {
-        let liveness = Liveness::parse(&self.workload.options).unwrap_or_default();
+        let liveness = self.workload.common_options().liveness;
         liveness.progress
             && (self.expect.is_empty() || self.expect.iter().any(|name| name == REPLICA_STUCK))
     }

@@ -175,7 +175,6 @@ fn read_suite(
 /// The top level of a suite file.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(title = "Tribunal suite")]
 pub(super) struct SuiteFile {
     /// The name of the suite; by default that of the file.
     #[serde(default, deserialize_with = "As::<NameFormat>::deserialize")]

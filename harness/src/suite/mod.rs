@@ -29,7 +29,8 @@
 //! | `origin` | which fields of a plan the user stated |
 //! | `baseline`, `derive` | what was measured of a system, and the open fields that follow from it |
 //! | `overrides` | options of the command line that replace those of the suite |
-//! | [`plan`], [`topology`], `liveness`, `bursts`, `strictness` | the fields of a run |
+//! | [`plan`], [`topology`], `liveness`, `common_options` | the fields of a run |
+//! | `fields` | the keys that a struct parses |
 //! | [`catalogue`] | the names that suites may use |
 //! | `compose` | the Compose project of a plan, without its secrets |
 //! | `versions` | two versions of the system |
@@ -40,14 +41,15 @@
 //! | [`profiles`], [`known`] | other files: options of `tribunal run`, and known issues |
 
 pub(crate) mod baseline;
-pub(crate) mod bursts;
 pub mod catalogue;
+pub(crate) mod common_options;
 pub(crate) mod compose;
 mod derive;
 mod document;
 mod environment;
 mod error;
 mod expand;
+mod fields;
 pub mod known;
 mod liveness;
 mod load;
@@ -62,7 +64,6 @@ mod resolve;
 mod schema;
 pub mod seed;
 pub(crate) mod size;
-pub(crate) mod strictness;
 pub mod topology;
 mod versions;
 mod write;

@@ -20,9 +20,10 @@ use tribunal_workloads::WorkloadContext;
 use tribunal_workloads::custom::CustomOptions;
 
 use super::catalogue::PlanParts;
+use super::common_options::{CommonOptions, ErrorPolicy};
+use super::fields::field_names;
 use super::name::NameFormat;
 use super::size::MemoryFormat;
-use super::strictness::{ErrorPolicy, Strictness};
 use super::topology::Topology;
 
 earlier_names!(suite::plan);
@@ -77,20 +78,20 @@ pub struct Plan {
     pub evidence: EvidenceFloor,
     /// The limits and assumptions of the checkers.
     pub judge: JudgePlan,
-    /// The seed of every random choice.
+    /// The seed of every random choice. By default, it is derived from the names of the suite and
+    /// the run.
     pub seed: u64,
-    /// The network between the nodes while no fault is in force.
+    /// The network between the nodes while no fault is active.
     pub topology: Topology,
-    /// How messages travel: through proxies, or through a virtual switch.
-    #[schemars(with = "String", extend("enum" = ["proxy", "switch"]))]
+    /// How traffic travels between nodes.
     pub fabric: FabricKind,
     /// Whether messages between nodes are recorded, with logical clocks.
     pub messages: bool,
     /// Whether the nodes' own assertions are collected and judged.
     #[serde(skip_serializing_if = "is_true")]
+    #[schemars(!skip_serializing_if)]
     pub assertions: bool,
-    /// Whether it runs in the deterministic machine, where the same seed gives the same history: `true`, or
-    /// a mapping that adds files to the machine.
+    /// Whether to run in the deterministic machine, where the same seed gives the same history.
     #[serde(
         skip_serializing_if = "Option::is_none",
         serialize_with = "machine::write",
@@ -149,7 +150,7 @@ pub struct TargetPlan {
     /// The name of the target.
     #[serde(rename = "type")]
     pub target: String,
-    /// The planted bug that its nodes have.
+    /// The planted bug to enable. Only reference targets have any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
     /// The options of the target, as a mapping.
@@ -168,7 +169,7 @@ pub struct TargetPlan {
 pub struct SystemVersions {
     /// The version with which all nodes start.
     pub old: String,
-    /// The version to which they change.
+    /// The version to which nodes are upgraded.
     pub new: String,
 }
 
@@ -200,12 +201,12 @@ impl WorkloadPlan {
             .filter(|name| !self.options[name].is_null())
     }
 
-    pub(crate) fn strictness(&self) -> Strictness {
-        let mut strictness = Strictness::parse(&self.options).unwrap_or_default();
+    pub(crate) fn common_options(&self) -> CommonOptions {
+        let mut common = CommonOptions::parse(&self.options).unwrap_or_default();
         if self.is_model_free() && self.options["errors"].is_null() {
-            strictness.errors = ErrorPolicy::Violation;
+            common.errors = ErrorPolicy::Violation;
         }
-        strictness
+        common
     }
 
     /// Whether it has the user's own operations, but neither a model nor rules.
@@ -219,17 +220,8 @@ impl WorkloadPlan {
     pub(crate) fn own_options(&self) -> Json {
         let mut options = self.options.clone();
         if let Some(options) = options.as_object_mut() {
-            options.retain(|name, _| {
-                ![
-                    "liveness",
-                    "bursts",
-                    "errors",
-                    "forbid_gaps",
-                    "overtime",
-                    DRAWN_OPTIONS,
-                ]
-                .contains(&name.as_str())
-            });
+            let common = field_names::<CommonOptions>();
+            options.retain(|name, _| !common.contains(&name.as_str()));
         }
         options
     }
@@ -242,7 +234,7 @@ pub struct PublishedAnomaly {
     /// The sentence with which the report describes the finding. `{version}` is replaced by the
     /// name and version of the system.
     pub says: String,
-    /// Where it was published.
+    /// Where the finding was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
 }
@@ -267,8 +259,9 @@ pub struct MachinePlan {
     /// secrets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<PathBuf>,
-    /// How fast its processor is. Bugs may show at one speed and not at another.
+    /// The speed of the machine's processor. Bugs may show at one speed and not at another.
     #[serde(skip_serializing_if = "ProcessorSpeed::is_default")]
+    #[schemars(!skip_serializing_if)]
     pub speed: ProcessorSpeed,
     /// Instants at which the run continues with another seed. `search` writes them.
     #[serde(skip_serializing_if = "Vec::is_empty")]

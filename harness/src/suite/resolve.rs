@@ -13,16 +13,15 @@ use tribunal_results::text::join;
 use tribunal_results::{NodeId, OperationKind, options};
 use tribunal_targets::custom::command::template::stray_variable;
 
-use super::bursts::Bursts;
+pub(super) use self::auto::AutoOptions;
 use super::catalogue::{Catalogue, PlanParts, TargetEntry, WorkloadEntry};
+use super::common_options::CommonOptions;
 use super::error::{SuiteProblem, SuiteProblems};
 use super::expand::{self, PlanDraft};
-use super::liveness::Liveness;
 use super::locate::{PathSegment, ValuePath};
 use super::origin::{LoadedPlan, PlanOrigin, stated_fields};
 use super::overrides::LoadSettings;
 use super::plan::{Plan, node_names, workload_context};
-use super::strictness::Strictness;
 
 /// Parses a draft, and validates the plan unless it `is_recorded`. Name and seed may still be unset.
 pub(super) fn resolve_plan(
@@ -310,9 +309,7 @@ impl<'a> Resolver<'a> {
             &plan.workload.own_options(),
             &workload_context(plan, supported),
         );
-        let checked = checked.and(Strictness::parse(&plan.workload.options));
-        let checked = checked.and(Bursts::parse(&plan.workload.options));
-        if let Err(error) = checked.and(Liveness::parse(&plan.workload.options)) {
+        if let Err(error) = checked.and(CommonOptions::parse(&plan.workload.options)) {
             self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
         let faults = plan.nemesis.faults.iter().enumerate();

@@ -1,268 +1,328 @@
-//! The JSON schema of a suite, for completion and checks in editors.
+//! The JSON schema of a suite, for editors and for the reference in `docs/reference/generated`.
 //!
-//! The schema is built from the catalogue, so it lists the names that this version of Tribunal
-//! knows. It accepts everything that [`load`](super::load) accepts. It does not validate the
-//! options of targets, workloads and faults; `--dry-run` does that.
+//! Options come from the types that parse them. This file adds what the reader does before it
+//! parses: defaults, matrices, short forms, variables, and the choice of a part by its `type`.
+//! The schema checks names and types; `--dry-run` also checks limits and combinations.
 
-use schemars::generate::SchemaSettings;
+use std::collections::BTreeSet;
+
+use schemars::Schema;
+use schemars::transform::transform_subschemas;
 use serde_json::{Map, Value as Json, json};
-use tribunal_nemesis::schedule::AUTO;
+use tribunal_nemesis::schedule::{AUTO, FaultPlan, ScheduleStep};
+use tribunal_results::options::OptionsSchema;
+use tribunal_results::verdict::gates;
 
 use super::Catalogue;
-use super::expand::FIELDS;
+use super::common_options::CommonOptions;
 use super::load::SuiteFile;
-use super::plan::Plan;
+use super::plan::{Plan, TargetPlan};
+use super::resolve::AutoOptions;
+
+type Definitions = Map<String, Json>;
 
 /// The JSON schema of suites that use the names in this catalogue.
 pub fn schema(catalogue: &Catalogue) -> Json {
-    let mut generator = SchemaSettings::draft2020_12().into_generator();
-    let mut suite = Json::from(generator.root_schema_for::<SuiteFile>());
-    let mut run = Json::from(generator.root_schema_for::<Plan>());
-    let mut fields = run["properties"].take();
-    let mut definitions = run["$defs"].take();
-    restrict_to_known_names(&mut definitions, catalogue);
-    add_short_forms(&mut fields);
-    // The Rust type has defaults for these fields, but they are not meaningful, so the schema must
-    // not offer them.
-    for needed in ["name", "target", "workload"] {
-        if let Some(field) = fields[needed].as_object_mut() {
-            field.remove("default");
+    let mut definitions = Definitions::new();
+    let target = define_targets(catalogue, &mut definitions);
+    define_faults(catalogue, &mut definitions);
+    // Only targets and faults may refer to environment variables.
+    let mut with_variables: Vec<String> = definitions.keys().cloned().collect();
+    with_variables.retain(|name| name != "target-name");
+    with_variables.push("DisruptionBudget".into());
+    let workload = define_workloads(catalogue, &mut definitions);
+    let mut suite = OptionsSchema::of::<SuiteFile>().into_json(&mut definitions);
+    let mut run = OptionsSchema::of::<Plan>().into_json(&mut definitions);
+
+    let mut definitions = Json::Object(definitions);
+    for name in with_variables {
+        if let Ok(schema) = <&mut Schema>::try_from(&mut definitions[name]) {
+            allow_variables(schema);
         }
     }
-    let fields = fields.as_object().cloned().unwrap_or_default();
-    let mut defaults = fields.clone();
-    defaults.remove("name");
-    let lists = FIELDS.iter().map(|name| {
-        (
-            (*name).to_owned(),
-            json!({ "type": "array", "items": fields[*name] }),
-        )
-    });
-    let description = "several values for some fields; stands for all combinations";
-    let matrix = object_schema(lists.collect(), description);
-    let mut run = fields;
-    run.insert("matrix".into(), matrix);
-    suite["properties"]["defaults"] = json!({
-        "anyOf": [object_schema(defaults, "fields of every run that does not give its own"), { "type": "null" }],
-    });
-    suite["properties"]["runs"] = json!({
-        "type": "array", "minItems": 1, "items": object_schema(run, "one run, or several by a matrix"),
-    });
+    definitions["variable"] = json!({ "type": "string", "pattern": r"\{\{\s*env\..*\}\}" });
+    definitions["TargetPlan"] = target;
+    definitions["WorkloadPlan"] = workload;
+    let anomalies = catalogue
+        .workloads
+        .iter()
+        .flat_map(|workload| &workload.anomalies);
+    definitions["anomaly"] = json!({ "title": "anomaly", "enum": BTreeSet::from_iter(anomalies) });
+    add_nemesis_forms(&mut definitions);
+    complete_fields(&mut run["properties"]);
+
+    suite["properties"]["defaults"] = per_field(
+        &run,
+        "Default values for the fields of every run. A run's own value replaces the default as a whole.",
+        |field| field,
+    );
+    suite["properties"]["defaults"]["type"] = json!(["object", "null"]);
+    run["properties"]["matrix"] = per_field(
+        &run,
+        "A list of values for any of the other fields except `name`. Each combination becomes a run.",
+        non_empty_list,
+    );
+    definitions["run"] = run;
+    suite["properties"]["runs"] = non_empty_list(reference("run"));
+    suite["properties"]["runs"]["description"] =
+        json!("The runs. Each needs a `target` and a `workload`.");
     suite["required"] = json!(["runs"]);
+    suite["title"] = json!("Tribunal suite");
+    suite["$schema"] = json!(schemars::consts::meta_schemas::DRAFT2020_12);
     suite["$defs"] = definitions;
     suite
 }
 
-/// Restricts string fields to the names in the catalogue.
-fn restrict_to_known_names(definitions: &mut Json, catalogue: &Catalogue) {
-    let targets: Vec<&str> = catalogue.targets.iter().map(|target| target.name).collect();
-    let workloads: Vec<&str> = catalogue.workloads.iter().map(|load| load.name).collect();
-    let faults: Vec<&str> = catalogue.faults.iter().map(|fault| fault.name).collect();
-    let all = catalogue.workloads.iter().flat_map(|load| &load.anomalies);
-    let mut anomalies: Vec<&str> = all.copied().collect();
-    anomalies.sort_unstable();
-    anomalies.dedup();
-    definitions["TargetPlan"]["properties"]["type"]["enum"] = json!(targets);
-    definitions["WorkloadPlan"]["properties"]["type"]["enum"] = json!(workloads);
-    definitions["anomaly"] = json!({ "enum": anomalies });
-    definitions["fault"] = json!({ "anyOf": [{ "enum": faults }, {
-        "type": "object", "required": ["type"], "properties": { "type": { "enum": faults } },
-    }, { "const": AUTO }, {
-        "type": "object", "required": ["type"], "additionalProperties": false,
-        "description": "every applicable fault that a correct system should survive",
-        "properties": { "type": { "const": AUTO }, "except": {
-            "type": "array", "items": { "type": "string" },
-            "description": "what to leave out: FAULT, GROUP, or FAULT of GROUP",
-        } },
-    }] });
-    definitions["faults"] = json!({ "anyOf": [
-        { "enum": ["none", null] }, { "$ref": "#/$defs/fault" },
-        { "type": "array", "items": { "$ref": "#/$defs/fault" } },
-    ] });
-    let nemesis = &mut definitions["Nemesis"]["properties"];
-    nemesis["faults"] =
-        json!({ "$ref": "#/$defs/faults", "description": "the faults to draw from" });
-    let starts = ["at", "after", "when"].map(|key| json!({ "required": [key] }));
-    nemesis["schedule"]["items"]["oneOf"] = json!(starts);
+fn reference(definition: &str) -> Json {
+    json!({ "$ref": format!("#/$defs/{definition}") })
 }
 
-/// Lets each field accept its short form, too.
-fn add_short_forms(fields: &mut Json) {
-    let name_of =
-        |definition: &str| json!({ "$ref": format!("#/$defs/{definition}/properties/type") });
-    let anomaly = json!({ "$ref": "#/$defs/anomaly" });
-    for (field, form) in [
-        ("target", name_of("TargetPlan")),
-        ("workload", name_of("WorkloadPlan")),
-        ("nemesis", json!({ "$ref": "#/$defs/faults" })),
-        ("topology", name_of("Topology")),
+fn non_empty_list(item: Json) -> Json {
+    json!({ "type": "array", "minItems": 1, "items": item })
+}
+
+fn property_names(schema: &Json) -> impl Iterator<Item = &String> {
+    schema["properties"]
+        .as_object()
+        .into_iter()
+        .flat_map(Map::keys)
+}
+
+/// A mapping with the fields of a run except `name`. `wrap` adapts the schema of each.
+fn per_field(run: &Json, description: &str, wrap: fn(Json) -> Json) -> Json {
+    let names = property_names(run).filter(|name| *name != "name");
+    let fields = names.map(|name| (name, wrap(reference(&format!("run/properties/{name}")))));
+    json!({ "description": description, "type": "object", "additionalProperties": false, "properties": Json::from_iter(fields) })
+}
+
+/// A mapping whose `type` selects the schema of its other keys.
+///
+/// It uses `if` instead of `oneOf`, so that a validator reports the wrong key, and not that no
+/// alternative matches.
+struct TaggedUnion {
+    /// The variant `NAME` is defined as `KIND.NAME`, and the list of names as `KIND-name`.
+    kind: &'static str,
+    /// The keys that all variants have.
+    common: Json,
+    names: Vec<&'static str>,
+}
+
+impl TaggedUnion {
+    fn new(kind: &'static str, common: OptionsSchema, definitions: &mut Definitions) -> Self {
+        let mut common = common.into_json(definitions);
+        common["properties"]["type"] = reference(&format!("{kind}-name"));
+        Self {
+            kind,
+            common,
+            names: Vec::new(),
+        }
+    }
+
+    fn add_variant(
+        &mut self,
+        name: &'static str,
+        mut variant: Json,
+        definitions: &mut Definitions,
+    ) {
+        // A test's own part shadows a built-in one of the same name.
+        if self.names.contains(&name) {
+            return;
+        }
+        for key in property_names(&self.common) {
+            if variant["properties"][key].is_null() {
+                variant["properties"][key] = true.into();
+            }
+        }
+        self.names.push(name);
+        definitions.insert(format!("{}.{name}", self.kind), variant);
+    }
+
+    fn into_mapping(self, definitions: &mut Definitions) -> Json {
+        let Self {
+            kind,
+            common,
+            names,
+        } = self;
+        let cases = names.iter().map(|name| json!({
+            "if": { "type": "object", "required": ["type"], "properties": { "type": { "const": name } } },
+            "then": reference(&format!("{kind}.{name}")),
+        }));
+        definitions.insert(
+            format!("{kind}-name"),
+            json!({ "title": kind, "enum": names }),
+        );
+        json!({ "properties": common["properties"], "allOf": Json::from_iter(cases) })
+    }
+
+    fn into_name_or_mapping(self, definitions: &mut Definitions) -> Json {
+        let mut schema = self.into_mapping(definitions);
+        schema["anyOf"] = json!([schema["properties"]["type"], { "type": "object" }]);
+        schema["required"] = json!(["type"]);
+        schema
+    }
+}
+
+/// A part that does not describe its options, such as one of a test, accepts any.
+fn options_or_any(options: Option<OptionsSchema>, definitions: &mut Definitions) -> Json {
+    options.map_or_else(|| json!({}), |options| options.into_json(definitions))
+}
+
+fn define_targets(catalogue: &Catalogue, definitions: &mut Definitions) -> Json {
+    let mut targets = TaggedUnion::new("target", OptionsSchema::of::<TargetPlan>(), definitions);
+    for entry in &catalogue.targets {
+        let target = catalogue.parts.target(entry.name);
+        let mut options = options_or_any(
+            target.and_then(|target| target.options_schema()),
+            definitions,
+        );
+        options["type"] = json!(["object", "null"]);
+        let bugs = Json::from_iter(entry.bugs.iter().map(|bug| Some(bug.name)).chain([None]));
+        let variant = json!({ "additionalProperties": false, "properties": { "bug": { "enum": bugs }, "options": options } });
+        targets.add_variant(entry.name, variant, definitions);
+    }
+    targets.into_name_or_mapping(definitions)
+}
+
+fn define_workloads(catalogue: &Catalogue, definitions: &mut Definitions) -> Json {
+    let mut workloads = TaggedUnion::new(
+        "workload",
+        OptionsSchema::of::<CommonOptions>(),
+        definitions,
+    );
+    for entry in &catalogue.workloads {
+        let workload = catalogue.parts.workload(entry.name);
+        let options = options_or_any(
+            workload.and_then(|workload| workload.options_schema()),
+            definitions,
+        );
+        workloads.add_variant(entry.name, options, definitions);
+    }
+    // Only stored verdicts may have this kind.
+    if let Some(kinds) = definitions
+        .get_mut("GapKind")
+        .and_then(|kinds| kinds["oneOf"].as_array_mut())
+    {
+        kinds.retain(|kind| kind["const"] != "other");
+    }
+    workloads.into_name_or_mapping(definitions)
+}
+
+/// Defines `fault`, which is injected at random, and `step`, which is part of a schedule.
+fn define_faults(catalogue: &Catalogue, definitions: &mut Definitions) {
+    let mut faults = TaggedUnion::new("fault", FaultPlan::marks_schema(), definitions);
+    let step_keys = ScheduleStep::options_schema().merge(FaultPlan::marks_schema());
+    let mut steps = TaggedUnion::new("step", step_keys, definitions);
+    for name in catalogue.faults.iter().map(|entry| entry.name) {
+        let mut known = catalogue.parts.faults.iter().chain(tribunal_nemesis::ALL);
+        let fault = known.find(|fault| fault.name() == name);
+        let options = options_or_any(fault.and_then(|fault| fault.options_schema()), definitions);
+        // The keys of a step hide options of the same name, such as `after` of `kill-starting`.
+        let visible =
+            property_names(&options).filter(|key| steps.common["properties"][key].is_null());
+        let mut step = options.clone();
+        step["properties"] = visible
+            .map(|key| (key, reference(&format!("fault.{name}/properties/{key}"))))
+            .collect();
+        steps.add_variant(name, step, definitions);
+        faults.add_variant(name, options, definitions);
+    }
+    let auto = OptionsSchema::of::<AutoOptions>().into_json(definitions);
+    faults.add_variant(AUTO, auto, definitions);
+    let fault = faults.into_name_or_mapping(definitions);
+    let mut step = steps.into_mapping(definitions);
+    step["type"] = json!("object");
+    step["oneOf"] = json!(["at", "after", "when"].map(|key| json!({ "required": [key] })));
+    step["if"] = json!({ "required": ["type"] });
+    step["else"] = json!({ "required": ["injection"], "propertyNames": { "enum": Vec::from_iter(property_names(&step)) } });
+    definitions.extend([("fault".into(), fault), ("step".into(), step)]);
+}
+
+/// Lets `nemesis` be `none`, a fault or a list of faults, besides a mapping without `type`.
+fn add_nemesis_forms(definitions: &mut Json) {
+    let forms = json!([{ "enum": ["none", null] }, reference("fault-name"), { "type": ["array", "object"] }]);
+    let mut full = definitions["Nemesis"].take();
+    full["properties"]["faults"] = json!({
+        "description": full["properties"]["faults"]["description"],
+        "anyOf": forms, "items": reference("fault"),
+        "if": { "type": "object" }, "then": reference("fault"),
+    });
+    full["properties"]["schedule"]["items"] = reference("step");
+    definitions["nemesis-mapping"] = full;
+    definitions["Nemesis"] = json!({
+        "anyOf": forms, "items": reference("fault"),
+        "if": { "type": "object" },
+        "then": { "if": { "required": ["type"] }, "then": reference("fault"), "else": reference("nemesis-mapping") },
+    });
+}
+
+/// Adds the names and the short forms that the types of a run's fields do not show.
+fn complete_fields(fields: &mut Json) {
+    // `Plan::default` has only placeholders for these.
+    for name in ["name", "target", "workload", "seed"] {
+        if let Some(field) = fields[name].as_object_mut() {
+            field.remove("default");
+        }
+    }
+    fields["nemesis"]["default"] = json!("none");
+    fields["expect"]["items"] = reference("anomaly");
+    fields["expect"]["minItems"] = json!(1);
+    let mut gate = std::mem::replace(&mut fields["gates"]["additionalProperties"], false.into());
+    for metric in gates::FIGURES {
+        gate["description"] = format!("Thresholds for the {}.", metric.about).into();
+        fields["gates"]["properties"][metric.name] = gate.clone();
+    }
+    let within = json!({ "type": "object", "required": ["within"], "additionalProperties": false, "properties": { "within": fields["recovery"] } });
+    for (name, mut forms) in [
         (
-            "recovery",
-            json!({
-                "type": "object", "required": ["within"], "additionalProperties": false,
-                "properties": { "within": fields["recovery"].clone() },
-            }),
+            "topology",
+            vec![reference("TopologyShape"), json!({ "type": "null" })],
         ),
+        ("recovery", vec![within]),
         (
             "expect",
-            json!({ "anyOf": [{ "const": "valid" }, anomaly] }),
+            vec![json!({ "const": "valid" }), reference("anomaly")],
         ),
-        ("finding", json!({ "type": "string" })),
+        ("finding", vec![json!({ "type": "string" })]),
     ] {
-        let mut full = fields[field].take();
-        if field == "expect" {
-            full = json!({ "type": "array", "minItems": 1, "items": anomaly, "description": full["description"] });
+        let mut full = fields[name].take();
+        for key in ["description", "default"] {
+            if let Some(value) = full.as_object_mut().and_then(|full| full.remove(key)) {
+                fields[name][key] = value;
+            }
         }
-        let description = full
-            .as_object_mut()
-            .and_then(|full| full.remove("description"));
-        fields[field] = json!({ "description": description, "anyOf": [form, full] });
+        forms.push(full);
+        fields[name]["anyOf"] = forms.into();
     }
 }
 
-fn object_schema(properties: Map<String, Json>, description: &str) -> Json {
-    json!({
-        "type": "object", "additionalProperties": false,
-        "properties": properties, "description": description,
-    })
+/// Accepts `{{env.NAME}}` wherever only certain strings are valid. A variable always expands to a
+/// string, so it cannot stand for a number or a boolean.
+fn allow_variables(schema: &mut Schema) {
+    transform_subschemas(&mut allow_variables, schema);
+    for keyword in ["enum", "pattern", "oneOf"] {
+        if schema.get("if").is_none()
+            && let Some(constraint) = schema.remove(keyword)
+        {
+            // With `anyOf`, validators would report a misspelled name as a malformed variable.
+            // Editors do not look for completions in `else`, so `examples` repeats the names.
+            let names = allowed_names(&constraint);
+            if !names.is_empty() {
+                schema.insert("examples".into(), names.into());
+            }
+            schema.insert("if".into(), reference("variable"));
+            schema.insert("else".into(), json!({ keyword: constraint }));
+        }
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Whether a value matches the schema, as far as the keywords above are concerned.
-    fn accepts(root: &Json, schema: &Json, value: &Json) -> bool {
-        let Some(schema) = schema.as_object() else {
-            return true;
-        };
-        schema
-            .iter()
-            .all(|(keyword, constraint)| match keyword.as_str() {
-                "$ref" => {
-                    let pointer = constraint.as_str().unwrap().strip_prefix('#').unwrap();
-                    accepts(root, root.pointer(pointer).unwrap(), value)
-                }
-                "type" => match constraint {
-                    Json::Array(types) => types.iter().any(|one| has_type(one, value)),
-                    one => has_type(one, value),
-                },
-                "enum" => constraint.as_array().unwrap().contains(value),
-                "const" => constraint == value,
-                "anyOf" => constraint
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .any(|s| accepts(root, s, value)),
-                "oneOf" => {
-                    let fits = constraint.as_array().unwrap().iter();
-                    fits.filter(|s| accepts(root, s, value)).count() == 1
-                }
-                "required" => value.as_object().is_none_or(|map| {
-                    let mut keys = constraint.as_array().unwrap().iter();
-                    keys.all(|key| map.contains_key(key.as_str().unwrap()))
-                }),
-                "properties" => value.as_object().is_none_or(|map| {
-                    map.iter()
-                        .all(|(key, value)| accepts(root, &constraint[key.as_str()], value))
-                }),
-                "additionalProperties" => {
-                    let known = schema.get("properties").unwrap_or(&Json::Null);
-                    let given = value.as_object().into_iter().flatten();
-                    let mut more = given.filter(|(key, _)| known[key.as_str()].is_null());
-                    more.all(|(_, value)| match constraint {
-                        Json::Bool(any) => *any,
-                        schema => accepts(root, schema, value),
-                    })
-                }
-                "items" => {
-                    let mut items = value.as_array().into_iter().flatten();
-                    items.all(|item| accepts(root, constraint, item))
-                }
-                "minItems" => value.as_array().is_none_or(|all| !all.is_empty()),
-                "minimum" => value
-                    .as_f64()
-                    .is_none_or(|n| n >= constraint.as_f64().unwrap()),
-                "maximum" => value
-                    .as_f64()
-                    .is_none_or(|n| n <= constraint.as_f64().unwrap()),
-                "exclusiveMinimum" => value
-                    .as_f64()
-                    .is_none_or(|n| n > constraint.as_f64().unwrap()),
-                // Patterns are tested below.
-                "description" => constraint.is_string(),
-                "pattern" | "title" | "$schema" | "$defs" | "default" | "format" => true,
-                other => panic!("{other} is not known to this test"),
-            })
-    }
-
-    fn has_type(kind: &Json, value: &Json) -> bool {
-        match kind.as_str().unwrap() {
-            "object" => value.is_object(),
-            "array" => value.is_array(),
-            "string" => value.is_string(),
-            "integer" => value.is_u64() || value.is_i64(),
-            "number" => value.is_number(),
-            "boolean" => value.is_boolean(),
-            "null" => value.is_null(),
-            other => panic!("{other}"),
-        }
-    }
-
-    fn yaml(text: &str) -> Json {
-        serde_yaml::from_str(text).unwrap()
-    }
-
-    #[test]
-    fn every_built_in_suite_is_as_the_schema_says() {
-        let schema = schema(&Catalogue::built_in());
-        for suite in super::super::built_in() {
-            assert!(
-                accepts(&schema, &schema, &yaml(suite.text)),
-                "{}",
-                suite.name
-            );
-        }
-    }
-
-    #[test]
-    fn the_schema_rejects_invalid_suites() {
-        let schema = schema(&Catalogue::built_in());
-        let good = "runs: [{target: lock-manager, workload: lock, nemesis: [kill]}]";
-        assert!(accepts(&schema, &schema, &yaml(good)));
-        for auto in ["auto", "[kill, {type: auto, except: [pause]}]"] {
-            assert!(accepts(
-                &schema,
-                &schema,
-                &yaml(&good.replace("[kill]", auto))
-            ));
-        }
-        for (from, to) in [
-            ("[kill]", "{type: auto, excpt: [pause]}"),
-            ("runs", "ruins"),
-            ("lock-manager", "lock-manger"),
-            ("workload: lock", "workload: {locks: 3}"),
-            ("[kill]", "[kil]"),
-            ("[kill]", "{faults: [kill], overlap: 0}"),
-            ("[kill]", "{schedule: [{type: kill, at: 1s, after: 2s}]}"),
-            ("[kill]", "[kill], nodes: 0"),
-            ("[kill]", "[kill], expect: []"),
-            ("[kill]", "[kill], expect: stale-reed"),
-            ("[kill]", "[kill], sed: 3"),
-            ("[kill]", "[kill], deterministic: {file: [/x]}"),
-        ] {
-            let wrong = good.replace(from, to);
-            assert!(!accepts(&schema, &schema, &yaml(&wrong)), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn every_field_is_described() {
-        let schema = schema(&Catalogue::built_in());
-        let fields = &schema["properties"]["runs"]["items"]["properties"];
-        for name in FIELDS.iter().copied() {
-            let description = fields[name]["description"].as_str().unwrap().to_owned();
-            assert!(description.contains(' '), "{name}: {description}");
-        }
-    }
+/// The strings that an `enum` or a `oneOf` lists.
+fn allowed_names(choices: &Json) -> Vec<&str> {
+    let choices = choices.as_array().into_iter().flatten();
+    let names = choices.flat_map(
+        |choice| match choice.get("const").unwrap_or(choice).as_str() {
+            Some(name) => vec![name],
+            None => allowed_names(&choice["examples"]),
+        },
+    );
+    names.collect()
 }

@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_nemesis::fabric::{Bandwidth, DelayDistribution, DelayRule, LinkRule};
 use tribunal_results::NodeId;
-use tribunal_results::options::forms::{As, DurationFormat};
 use tribunal_results::options::{ByteRate, HumanDuration};
 use tribunal_targets::TopologyShape;
 
@@ -16,24 +15,22 @@ use tribunal_targets::TopologyShape;
 pub struct Topology {
     /// Which nodes are linked. Connections between other nodes are refused.
     #[serde(rename = "type", default)]
-    #[schemars(with = "String", extend("enum" = ["mesh", "ring", "star", "tree"]))]
     pub shape: TopologyShape,
     /// The one-way latency of each link.
     #[serde(default, skip_serializing_if = "is_zero")]
-    #[schemars(with = "As<DurationFormat>")]
+    #[schemars(!skip_serializing_if)]
     pub latency: HumanDuration,
     /// The maximum random delay that is added to the latency. A new delay is drawn for each chunk
     /// of data that the link forwards.
     #[serde(default, skip_serializing_if = "is_zero")]
-    #[schemars(with = "As<DurationFormat>")]
+    #[schemars(!skip_serializing_if)]
     pub jitter: HumanDuration,
     /// The distribution of the jitter.
     #[serde(default, skip_serializing_if = "is_uniform")]
-    #[schemars(with = "String")]
+    #[schemars(!skip_serializing_if)]
     pub distribution: DelayDistribution,
     /// The one-way bandwidth of each link; unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
     pub bandwidth: Option<ByteRate>,
     /// Links with another latency or bandwidth.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -45,18 +42,14 @@ pub struct Topology {
 #[serde(deny_unknown_fields)]
 pub struct LinkLatency {
     /// The sending node.
-    #[schemars(with = "String")]
     pub from: NodeId,
     /// The receiving node.
-    #[schemars(with = "String")]
     pub to: NodeId,
     /// The one-way latency; by default that of the topology.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<As<DurationFormat>>")]
     pub latency: Option<HumanDuration>,
     /// The bandwidth; by default that of the topology.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
     pub bandwidth: Option<ByteRate>,
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tribunal_results::options::{DurationRange, HumanDuration};
@@ -15,7 +16,7 @@ use tribunal_results::options::{DurationRange, HumanDuration};
 pub const MOVED_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
 /// An operating-system clock to which a skew can be applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ClockKind {
     /// The wall clock: `CLOCK_REALTIME` and its coarse variant, `gettimeofday`, `time`.
@@ -73,7 +74,8 @@ pub struct ClockCoverage {
 }
 
 /// A range of clock offsets with a direction: `10s..60s` is ahead, `-10s` behind, `±10s` either.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", title = "clock offset")]
 pub struct ClockOffsetRange {
     /// The range of the offset's absolute value.
     pub by: DurationRange,

@@ -5,6 +5,7 @@ use std::fmt;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use tribunal_results::{NodeId, NodeState};
@@ -16,7 +17,8 @@ use crate::context::FaultContext;
 /// a node group such as `store`, a selector within a group such as `one of store`, or a list of
 /// nodes and groups. A selector's name keeps its meaning even if a group has that name; such a group
 /// is written `all of leader` or `[leader]`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(schema_with = "selector_schema", title = "node selector", description = SELECTOR_HELP)]
 pub enum NodeSelector {
     /// One node.
     One,
@@ -71,7 +73,30 @@ static NAMED: [(&str, NodeSelector); 8] = [
     ("random", NodeSelector::Random),
 ];
 
+const SELECTOR_HELP: &str = "Selects nodes when a fault is injected: `one`, `minority` (the largest), \
+    `majority` (the smallest), `all`, `random` (from one node up to a minority), `leader`, \
+    `followers`, or `holder` (the nodes through which a lock is held). `one of store` selects within \
+    the group `store`, and `store` alone means `random of store`. A list such as `[n1, store]` \
+    selects all of these nodes and groups.";
+
+fn selector_schema(_: &mut SchemaGenerator) -> Schema {
+    let names = NAMED.each_ref().map(|(name, _)| *name);
+    let in_group = format!("^(({}) of )?[A-Za-z0-9_.-]+$", names.join("|"));
+    json_schema!({ "anyOf": [
+        { "enum": names },
+        { "type": "string", "pattern": in_group },
+        { "type": "array", "minItems": 1, "items": { "type": "string" } },
+    ] })
+}
+
 impl NodeSelector {
+    /// The selector's name in suites, unless it refers to particular nodes or groups.
+    pub(super) fn keyword(&self) -> Option<&'static str> {
+        NAMED
+            .iter()
+            .find_map(|(name, selector)| (selector == self).then_some(*name))
+    }
+
     /// Chooses nodes among `candidates`, and returns them in cluster order. The result is empty if
     /// no candidate is eligible. Sizes such as `majority` are computed from the whole cluster, and
     /// roles such as `leader` are taken from [`FaultContext::roles`].

@@ -1,7 +1,8 @@
 //! All built-in faults, grouped by what they break.
 //!
 //! To add a fault, put a file in the folder of its kind, declare its `mod` there, and add a row to
-//! [`ALL`] and to `docs/reference/faults.md`. Give the fault's type a doc comment of the form
+//! [`ALL`] and to `docs/reference/faults.md`. Implement `options_schema`, from which the suite
+//! schema and the reference are generated. Give the fault's type a doc comment of the form
 //! ``/// The fault `NAME`.``: a test searches for these comments to find unregistered faults.
 //! `harness/tests/faults.rs` runs every fault on real nodes. Its `FaultProfile` says whether
 //! `nemesis: auto` chooses it, and how a search varies it.
@@ -32,6 +33,7 @@ earlier_names!(faults);
 
 use clock::ClockFaultWrapper;
 use network::LinkFaultWrapper;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
@@ -160,7 +162,7 @@ pub async fn heal_all(context: &FaultContext) -> Vec<String> {
 }
 
 /// The options of a fault that has none of its own.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NoOptions {}
 

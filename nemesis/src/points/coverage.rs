@@ -5,6 +5,7 @@
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::history::points::{PointCoverage, PowerOutcome};
 use tribunal_results::options::HumanDuration;
@@ -17,16 +18,20 @@ use crate::rng::stream;
 const RANDOM_SHARE: f64 = 0.2;
 
 /// The option `coverage`.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(
     default,
     deny_unknown_fields,
     expecting = "a mapping with `required` or `within`"
 )]
 pub(crate) struct CoverageOptions {
+    /// Whether the run is *insufficient* unless all recurring points are covered.
     pub(crate) required: bool,
+    /// The run continues after its `time` until all recurring points are covered, up to this total.
+    /// Without `time`, the default is 60s if coverage is required or all random faults are aimed.
     pub(crate) within: Option<HumanDuration>,
-    /// What the earlier runs of a search have covered.
+    /// The points that earlier runs have covered. `tribunal search` writes this option.
+    #[schemars(with = "Vec<serde_json::Value>")]
     earlier: Vec<(String, PointCoverage)>,
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::sync::{Notify, oneshot};
@@ -50,9 +51,10 @@ impl Site {
 }
 
 /// Where a point lies in relation to its file call or request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Moment {
+    /// The call or request has not taken effect yet.
     Before,
     /// It has taken effect, but its caller does not know that yet.
     After,

@@ -32,10 +32,10 @@ pub struct NemesisPlan {
     /// The faults to inject at random.
     #[schemars(with = "Vec<Json>")]
     pub faults: Vec<FaultPlan>,
-    /// The fault-free time between two faults.
+    /// The fault-free time between two faults. The default is shorter if all faults are aimed.
     #[serde(with = "As::<DurationRangeFormat>")]
     pub quiet: DurationRange,
-    /// How long a fault lasts.
+    /// How long a fault lasts. The default is shorter if all faults are aimed.
     #[serde(with = "As::<DurationRangeFormat>")]
     pub hold: DurationRange,
     /// The minimum time from the start of one fault to the start of the next.
@@ -49,12 +49,15 @@ pub struct NemesisPlan {
         with = "As::<IntegerFormat<1, { OVERLAP_MAX as u64 }>>",
         skip_serializing_if = "is_one"
     )]
+    #[schemars(!skip_serializing_if)]
     pub overlap: usize,
     /// The probability that a fault is injected when it is due.
     #[serde(with = "As::<ShareFormat>", skip_serializing_if = "is_one")]
+    #[schemars(!skip_serializing_if)]
     pub probability: f64,
     /// How many nodes may be unavailable at once.
     #[serde(skip_serializing_if = "DisruptionBudget::is_default")]
+    #[schemars(!skip_serializing_if)]
     pub budget: DisruptionBudget,
     /// Faults that start at given times or on triggers.
     #[serde(

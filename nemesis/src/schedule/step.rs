@@ -1,12 +1,13 @@
 //! The steps of a schedule, written by hand or recorded by an earlier run. A step starts at a given
 //! time or when a [`StepTrigger`] fires: on an operation, a new leader, a status or a log line.
 
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_results::OperationKind;
-use tribunal_results::options::HumanDuration;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
+use tribunal_results::options::{HumanDuration, OptionsSchema};
 use wildmatch::WildMatchPattern;
 
 use crate::fault::Injection;
@@ -32,6 +33,23 @@ const CHOSEN_BY: &str = "chosen_by";
 pub const AUTO_LACKS: &str = "auto_lacks";
 
 impl FaultPlan {
+    /// Describes the marks of `auto`, which every fault may have.
+    #[doc(hidden)]
+    pub fn marks_schema() -> OptionsSchema {
+        let chosen_by = serde_json::json!({
+            "enum": [AUTO],
+            "description": "Marks a fault that `auto` chose. Tribunal writes this in stored plans.",
+        });
+        let lacks = serde_json::json!({
+            "description": "The faults that `auto` could not use on the machine. Tribunal writes this in stored plans.",
+        });
+        let mut schema = OptionsSchema::default();
+        schema
+            .properties
+            .extend([(CHOSEN_BY.into(), chosen_by), (AUTO_LACKS.into(), lacks)]);
+        schema
+    }
+
     /// A fault with its default options, marked as chosen by `auto`.
     #[doc(hidden)]
     pub fn from_auto(fault: &str) -> Self {
@@ -109,24 +127,38 @@ impl StepAction {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct StepFields {
+    /// When the fault starts, measured from the start of the workload.
     #[serde(default, deserialize_with = "As::<DurationFormat>::deserialize")]
     at: Option<HumanDuration>,
+    /// The event that starts the fault, instead of `at`.
     #[serde(default, alias = "after", deserialize_with = "deserialize_trigger")]
     when: Option<StepTrigger>,
+    /// How long the fault lasts.
     #[serde(
         default = "default_hold",
         deserialize_with = "As::<PositiveDurationFormat>::deserialize"
     )]
     hold: HumanDuration,
+    /// A recorded fault with all its choices, instead of `type` and options. `tribunal shrink`
+    /// writes it.
     injection: Option<Injection>,
     #[serde(flatten)]
+    #[schemars(skip)]
     fault: Map<String, Json>,
 }
 
 const fn default_hold() -> HumanDuration {
     HumanDuration::millis(500)
+}
+
+impl ScheduleStep {
+    /// Describes the keys of a step, besides the type and the options of its fault.
+    #[doc(hidden)]
+    pub fn options_schema() -> OptionsSchema {
+        OptionsSchema::of::<StepFields>().with_alias("when", "after")
+    }
 }
 
 impl TryFrom<StepFields> for ScheduleStep {
@@ -162,26 +194,26 @@ impl TryFrom<StepFields> for ScheduleStep {
 }
 
 /// An event that a step waits for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, deny_unknown_fields)]
 pub enum StepTrigger {
     /// Fires when `count` operations of one kind have been acknowledged.
     Ok {
-        /// The operation's name.
+        /// Waits until operations of this kind, such as `write`, have been acknowledged.
         ok: String,
-        /// The number of operations.
+        /// The number of operations or log lines to wait for.
         #[serde(default = "default_count")]
         count: u64,
     },
     /// Fires when a node becomes the leader: the node reports that role, but did not at the
     /// previous status poll.
     Leader {
-        /// The node.
+        /// Waits until this node becomes the leader.
         leader: String,
     },
     /// Fires when a node's status, formatted as `role: detail`, changes so that it matches a pattern.
     Status {
-        /// The text that the status must contain. `*` matches any characters.
+        /// Waits until a node's status contains this text. `*` matches any characters.
         status: String,
         /// The node to watch. If it is not given, all nodes are watched.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -189,7 +221,7 @@ pub enum StepTrigger {
     },
     /// A node prints a line that matches a pattern.
     Log {
-        /// The text that the log line must contain. `*` matches any characters.
+        /// Waits for a log line that contains this text. `*` matches any characters.
         log: String,
         /// The node to watch. If it is not given, all nodes are watched.
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -161,7 +161,7 @@ impl ValueFormat for DurationFormat {
         let unit = "(h|hrs?|hours?|m|mins?|minutes?|[muµn]?(s|secs?)|(milli|micro|nano)?seconds?|(milli|micro|nano)s?)";
         let clock = r"[0-9]+:[0-9]+:[0-9]+(\.[0-9]+)?\s*";
         let pattern = format!(r"^\s*\+?(({number}\s*{unit}\s*)+|{clock})$");
-        json_schema!({ "anyOf": [{ "type": "string", "pattern": pattern }, { "const": 0 }] })
+        json_schema!({ "title": "duration", "anyOf": [{ "type": "string", "pattern": pattern }, { "const": 0 }] })
     }
 }
 
@@ -205,7 +205,7 @@ impl ValueFormat for DurationRangeFormat {
     }
 
     fn schema() -> Schema {
-        json_schema!({ "type": "string" })
+        json_schema!({ "title": "duration range", "type": "string" })
     }
 }
 

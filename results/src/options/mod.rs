@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use jiff::fmt::friendly::SpanParser;
+use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
@@ -11,6 +12,10 @@ use serde_json::Value as Json;
 earlier_names!(options);
 
 pub mod forms;
+mod schema;
+
+#[doc(hidden)]
+pub use schema::OptionsSchema;
 
 /// A missing, unknown or invalid field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +54,8 @@ pub fn decode<T: DeserializeOwned>(options: &Json) -> Result<T, OptionError> {
 }
 
 /// A duration, written with its unit: `250ms`, `1.5s`, `2min`, `1m30s`, `1h 5m`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "forms::As<forms::DurationFormat>")]
 pub struct HumanDuration(pub Duration);
 
 impl HumanDuration {
@@ -120,7 +126,8 @@ impl<'de> Deserialize<'de> for HumanDuration {
 }
 
 /// A rate in bytes per second, written with its unit: `64kB/s`, `1MB/s`, `10Mbit/s`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", title = "byte rate")]
 pub struct ByteRate(pub u64);
 
 impl ByteRate {
@@ -180,7 +187,8 @@ impl<'de> Deserialize<'de> for ByteRate {
 }
 
 /// An inclusive range of durations, such as `500ms..2s`, or a single duration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "forms::As<forms::DurationRangeFormat>")]
 pub struct DurationRange {
     /// The shortest duration.
     pub from: HumanDuration,

@@ -522,14 +522,13 @@ pub struct RunVerdict {
     pub known: Vec<String>,
 }
 
-/// The checkers for liveness, besides `replica-progress` and `errors`. All others check safety.
-pub const LIVENESS: [&str; 2] = ["recovery", "read-back"];
+/// The checkers for liveness. All others check safety.
+const LIVENESS_CHECKERS: &[&str] = &["recovery", "read-back", "replica-progress", "errors"];
 
 /// Whether the checker with this name judges liveness.
 #[doc(hidden)]
 pub fn is_liveness_checker(name: &str) -> bool {
-    // The length of `LIVENESS` is part of its public type.
-    LIVENESS.contains(&name) || ["replica-progress", "errors"].contains(&name)
+    LIVENESS_CHECKERS.contains(&name)
 }
 
 impl RunVerdict {

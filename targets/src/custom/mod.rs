@@ -20,6 +20,8 @@ pub mod maelstrom;
 pub mod running;
 pub mod translated;
 
+use tribunal_results::options::OptionsSchema;
+
 use crate::target::Target;
 
 /// Every target that a suite describes.
@@ -30,3 +32,12 @@ pub static ALL: &[&dyn Target] = &[
     &running::TARGET,
     &maelstrom::TARGET,
 ];
+
+/// Describes the options of a translated target in [`ALL`].
+fn translated_options_schema(name: &str) -> Option<OptionsSchema> {
+    match name {
+        "compose" => Some(compose::options_schema()),
+        "running" => Some(running::options_schema()),
+        _ => None,
+    }
+}

@@ -3,10 +3,12 @@
 //! Clients and status probes connect to the given addresses. The process that a run starts for each
 //! node is only a placeholder.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
+use super::command::groups;
 use super::translated::TranslatedTarget;
 
 /// The target `running`.
@@ -16,13 +18,25 @@ pub static TARGET: TranslatedTarget = TranslatedTarget {
     as_options,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct RunningOptions {
-    /// `HOST:PORT` of each node.
+    /// The address of each node, as `HOST:PORT`.
     nodes: Vec<String>,
     /// Options of the target `command`.
     #[serde(flatten)]
     others: Map<String, Json>,
+}
+
+/// The options of `command` that are refused, because no node is started.
+const LAUNCH_OPTIONS: &[&str] = &[
+    "command", "image", "env", "files", "stop", "volumes", "groups", "members",
+];
+
+pub(super) fn options_schema() -> OptionsSchema {
+    let inherited = groups::options_schema().without(LAUNCH_OPTIONS);
+    // `nodes` replaces the first of these, and the others require `image`.
+    let inherited = inherited.without(&["running", "aliases", "entrypoint", "user", "working_dir"]);
+    inherited.merge(OptionsSchema::of::<RunningOptions>())
 }
 
 /// Translates the options to those of the target `command`.
@@ -42,10 +56,7 @@ fn as_options(options: &Json) -> Result<Json, OptionError> {
         let message = "an address must have the form `HOST:PORT`";
         return Err(OptionError::new(format!("nodes[{index}]"), message));
     }
-    let launch_options = [
-        "command", "image", "env", "files", "stop", "volumes", "groups", "members",
-    ];
-    if let Some(unsupported) = launch_options
+    if let Some(unsupported) = LAUNCH_OPTIONS
         .iter()
         .find(|option| others.contains_key(**option))
     {

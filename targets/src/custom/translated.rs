@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::command;
@@ -52,6 +52,10 @@ impl Target for TranslatedTarget {
 
     fn operations(&self) -> &'static [OperationKind] {
         &OperationKind::ALL
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        super::translated_options_schema(self.name)
     }
 
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {

@@ -5,7 +5,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, OperationKind};
 
 use super::wire::{Message, MessageBody, WireError};
@@ -211,6 +211,18 @@ pub struct ReferenceTarget {
 pub trait NodeOptions {
     /// Records in `assume` the guarantees that checkers may rely on with these options.
     fn assume(&self, _assume: &mut Assumptions) {}
+
+    /// Whether nodes report their log position and the hash of their state.
+    #[doc(hidden)]
+    fn has_replica_report(&self) -> bool {
+        false
+    }
+
+    /// Describes the options for editors and the reference. Every built-in target must do so.
+    #[doc(hidden)]
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        None
+    }
 
     /// Creates the state machine of the node that `spec` describes. The caller has already checked
     /// that `spec.bug`, if set, names a planted bug of this target.

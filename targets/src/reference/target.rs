@@ -9,7 +9,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::text::join;
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
@@ -47,6 +47,10 @@ impl Target for ReferenceTarget {
 
     fn bugs(&self) -> &'static [PlantedBug] {
         self.bugs
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        (self.configure)(&Json::Null).ok()?.options_schema()
     }
 
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {
@@ -100,7 +104,7 @@ impl Target for ReferenceTarget {
     }
 
     fn has_replica_report(&self, _: &NodeId) -> bool {
-        matches!(self.name, "paxos-kv" | "raft-kv")
+        (self.configure)(&Json::Null).is_ok_and(|options| options.has_replica_report())
     }
 
     fn replica_report<'a>(

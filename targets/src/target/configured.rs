@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::interface::replace_program;
@@ -58,6 +58,12 @@ impl Facts {
 )]
 pub trait Configured: Send + Sync + Sized + 'static {
     const FACTS: Facts;
+
+    /// Describes the options for editors and the reference. Every built-in target must do so.
+    #[doc(hidden)]
+    fn options_schema() -> Option<OptionsSchema> {
+        None
+    }
 
     /// Creates the system with these options.
     ///
@@ -263,6 +269,10 @@ impl<T: Configured> Target for Typed<T> {
     fn installed(&self, options: &Json) -> Result<Option<String>, String> {
         // Invalid options are reported by `check_options`.
         self.with_system(options, T::installed).unwrap_or(Ok(None))
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        T::options_schema()
     }
 
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::network::Network;
@@ -57,6 +57,12 @@ pub trait Target: Send + Sync {
     /// Its planted bugs; only reference targets have any.
     fn bugs(&self) -> &'static [PlantedBug] {
         &[]
+    }
+
+    /// Describes the options for editors and the reference. Every built-in target must do so.
+    #[doc(hidden)]
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        None
     }
 
     /// Checks its options before anything starts.

@@ -6,6 +6,7 @@
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
@@ -26,10 +27,12 @@ const KEYS_INSPECTED: u64 = 2_000;
 /// Maximum padding of a value, in characters.
 const PADDING_MAX: usize = 60;
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    /// The number of keys in use.
     keys: u64,
+    /// Makes some keys busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use rand::RngExt;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
@@ -28,12 +29,14 @@ const SETTLE_TIME: u64 = 500_000_000;
 /// At the end of the run, a thread stops polling after this many polls have returned no messages.
 const FINAL_EMPTY_MAX: u32 = 3;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// How many logs there are.
+    /// The number of logs.
     keys: usize,
+    /// Makes some logs busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
+    /// The fraction of operations that send a message.
     send_share: f64,
 }
 

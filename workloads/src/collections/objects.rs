@@ -4,6 +4,7 @@
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::{DurationRange, OptionError};
@@ -45,14 +46,14 @@ pub(crate) enum ObjectLoadKind {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum JobDelivery {
     AtLeastOnce,
     ExactlyOnce,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
     /// The approximate number of operations per object during the main phase.
@@ -62,6 +63,7 @@ pub(crate) struct Options {
     /// The number of objects. By default it is computed from `operations_per_key` and the run's
     /// rate and duration.
     objects: Option<u64>,
+    /// Makes some objects busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
     /// Whether counters are also decremented. By default, every second counter is decremented.
     falls: Option<bool>,
@@ -70,20 +72,24 @@ pub(crate) struct Options {
     /// How long the final reads of eventual objects wait for all updates to become
     /// visible, in milliseconds.
     catch_up_ms: u64,
-    /// How often a job of an eventual set may run.
+    /// How often a job may run. Only for `set` with `eventual`, where the default is
+    /// `at-least-once`.
     delivery: Option<JobDelivery>,
     /// A fault may lose updates that were acknowledged at most this many milliseconds before it.
     may_lose_ms: Option<u64>,
     /// Whether reads at one node must be monotonic, never returning older state than before.
     /// Defaults to what the target claims.
     monotone: Option<bool>,
-    /// The fraction of threads that only read.
+    /// The fraction of clients that only read.
     readers_share: f64,
-    /// How long a retired key rests before clients use it again.
+    /// If set, clients return to a key after it has been unused for this long. This tests eviction
+    /// and compaction.
     idle: Option<DurationRange>,
-    /// The fraction of writes that are deletes, on the registers that get any.
+    /// The fraction of writes that are deletes, on half of the registers. The default is 0.3 if the
+    /// client supports `delete`.
     delete_share: Option<f64>,
-    /// The size of the largest value of a register.
+    /// The size of the largest value of a register, from 32 to 500000 bytes. If set, all values are
+    /// strings.
     value_bytes: Option<usize>,
 }
 

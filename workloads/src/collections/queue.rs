@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::RngExt as _;
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
 use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
@@ -33,7 +34,7 @@ const BACKLOG_MAX: usize = 16;
 /// bugs need an empty queue.
 const STRETCH: u64 = 100;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum QueueDelivery {
     AtLeastOnce,
@@ -42,13 +43,19 @@ enum QueueDelivery {
     Fifo,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    /// The number of queues.
     keys: usize,
+    /// Makes some queues busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
+    /// The fraction of operations that are enqueues.
     enqueue_share: f64,
+    /// The delivery guarantee to check.
     delivery: QueueDelivery,
+    /// How long the queues must stay empty at the end before a missing element counts as lost, in
+    /// milliseconds.
     catch_up_ms: u64,
 }
 

@@ -6,6 +6,7 @@
 //! With the option `eventual`, the elements are jobs: `add` submits one, and `members` lists those
 //! that ran.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options::OptionError;
@@ -20,7 +21,7 @@ use crate::workload::{
 
 earlier_names!(collections::set);
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub(crate) struct SetOptions(Options);
 

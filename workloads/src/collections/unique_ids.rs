@@ -3,6 +3,7 @@
 //! All clients request identifiers throughout the run, and each thread once more after all faults
 //! are healed.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::{Assumptions, Operation, OperationKind};
 
@@ -14,7 +15,7 @@ use crate::workload::{
 
 earlier_names!(collections::unique_ids);
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Options {}
 

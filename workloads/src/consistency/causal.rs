@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::{DurationRange, OptionError};
@@ -30,23 +31,28 @@ earlier_names!(consistency::causal);
 /// The number of most recent keys that are read at the end.
 const FINAL_KEYS: u64 = 12;
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
     /// The number of keys in use at once.
     keys: u64,
     /// The approximate number of operations per key.
     operations_per_key: u64,
-    /// With a skew, all keys are in use throughout the run.
+    /// Makes some keys busier than others: the nth has the weight `1/n^skew`. With a skew, all keys
+    /// are in use throughout the run.
     skew: KeySkew,
+    /// The fraction of operations that are reads.
     read_share: f64,
     /// The number of operations after which a client moves to the next node; 0 for never.
     moves_after: u64,
-    /// How long a retired key rests before clients use it again.
+    /// If set, clients return to a key after it has been unused for this long. This tests eviction
+    /// and compaction.
     idle: Option<DurationRange>,
-    /// The fraction of writes that are deletes, on the registers that get any.
+    /// The fraction of writes that are deletes, on half of the registers. The default is 0.3 if the
+    /// client supports `delete`.
     delete_share: Option<f64>,
-    /// The size of the largest value of a register.
+    /// The size of the largest value of a register, from 32 to 500000 bytes. If set, all values are
+    /// strings.
     value_bytes: Option<usize>,
 }
 

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
 const FORMS: &str = "an argument is a constant, a range (1..5), a list of choices, $key, $client, $node, \
     $id, $unique, {from: OPERATION, value: POINTER}, {from: OPERATION, arg: NAME} or {const: VALUE}";
 
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
 #[serde(try_from = "Json")]
+#[schemars(schema_with = "argument_schema")]
 pub(super) enum Argument {
     Constant(Json),
     /// An integer between these two, inclusive.
@@ -26,6 +28,25 @@ pub(super) enum Argument {
     /// An integer that no other call has.
     Unique,
     Earlier(Reference),
+}
+
+fn argument_schema(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "items": generator.subschema_for::<Argument>(),
+        "additionalProperties": false,
+        "properties": {
+            "const": { "description": "A value that is passed unchanged, even if it is a list or a mapping." },
+            "from": {
+                "description": "Takes the argument from an earlier call of these operations.",
+                "type": ["string", "array"], "items": { "type": "string" },
+            },
+            "value": {
+                "description": "A JSON pointer into the earlier call's result, such as `/id`. By default, the whole result is used.",
+                "type": "string",
+            },
+            "arg": { "description": "The argument of the earlier call to use, instead of its result.", "type": "string" },
+        },
+    })
 }
 
 /// A value from an earlier call.

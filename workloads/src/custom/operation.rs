@@ -2,23 +2,27 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::NodeId;
 
 use super::argument::Argument;
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct OperationSpec {
+    /// The arguments, by name. Each is a constant, a range such as `1..5`, a list of choices,
+    /// `$key`, `$client`, `$node`, `$id`, `$unique`, or a mapping.
     pub(super) args: BTreeMap<String, Argument>,
     /// How often the operation is chosen, relative to the others.
     pub(super) weight: f64,
-    /// If absent, a final operation is assumed to be safe to repeat, but a model may change its state.
+    /// Whether the operation changes nothing. If absent, a final operation is assumed to be safe to
+    /// repeat, but a model may change its state.
     read_only: Option<bool>,
-    /// Whether it runs only after all faults are healed.
+    /// Whether the operation runs only after all faults are healed.
     #[serde(rename = "final")]
     pub(super) is_final: bool,
-    /// The group of nodes that receives it, if not that of the clients.
+    /// The group of nodes that receives the operation, instead of `client.group`.
     pub(super) group: Option<String>,
     /// The values of `$node`, which only the harness knows.
     #[serde(skip)]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value as Json, json};
 use tribunal_checkers::custom::CustomSpec;
@@ -30,26 +31,29 @@ const CATCH_UP_MS: u64 = 30_000;
 const FAVOR_FACTOR: f64 = 5.0;
 
 /// The options of the workload `custom`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CustomOptions {
+    /// The operations that clients invoke, by name.
     #[serde(deserialize_with = "deserialize_operations")]
+    #[schemars(with = "BTreeMap<String, Option<OperationSpec>>")]
     operations: BTreeMap<String, OperationSpec>,
-    /// Operations that are chosen more often than their weights say.
+    /// Operations whose weight counts five times.
     favor: BTreeSet<String>,
-    /// The command that runs the sequential specification.
+    /// The command that runs the model: a sequential specification of the operations.
     model: Option<Vec<String>>,
     /// The command that runs the rules.
     rules: Option<Vec<String>>,
-    /// The argument that partitions the history.
+    /// The argument that identifies an object. Each object is checked separately.
     key: Option<String>,
     /// The number of values of `$key` that are in use at once.
     pub(super) keys: usize,
     /// The approximate number of operations after which a value of `$key` is replaced.
     pub(super) operations_per_key: u64,
-    /// The pause before the final operations, in milliseconds.
+    /// The pause before the final operations, in milliseconds. With `rules`, it defaults to
+    /// `catch_up_ms` if that is set. Otherwise there is no pause.
     settle_ms: Option<u64>,
-    /// How long background work may take, in milliseconds.
+    /// With `rules`: how long background work may take, in milliseconds. The default is 30000.
     catch_up_ms: Option<u64>,
 }
 

@@ -15,9 +15,10 @@ mod rounds;
 
 use round::LockRoundParameters;
 use rounds::{LockRounds, SharedLockRounds};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tribunal_results::options::{DurationRange, OptionError, decode};
+use tribunal_results::options::{DurationRange, OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, Nanos, OperationKind};
 
 use super::stall::can_vary_stalls;
@@ -43,17 +44,19 @@ const GUARDED_WRITES_MAX: usize = 100;
 /// locks. This constant caps the length of that period, in nanoseconds.
 const WRAP_UP_MAX: Nanos = 500_000_000;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    /// The number of locks.
     locks: usize,
+    /// Makes some locks busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
-    /// Adds a few locks, which rest this long between two rounds.
+    /// Adds four locks that stay unused for this long between two acquisitions.
     idle: Option<DurationRange>,
     /// How long a critical section lasts, between acquire and release.
     hold: DurationRange,
-    /// The pause after a critical section. Without it, a thread that immediately requests an unfair
-    /// lock again may starve all other threads.
+    /// The pause after a critical section. Without it, one client may starve the others of an
+    /// unfair lock.
     rest: DurationRange,
     /// The number of writes, each guarded by the fencing token, in each critical section.
     guarded_writes: usize,
@@ -61,10 +64,11 @@ pub(crate) struct Options {
     renew_share: f64,
     /// The fraction of critical sections that re-enter the lock.
     reenter_share: f64,
-    /// The fraction of rounds that use `try-acquire` instead of queueing, if the target supports it.
+    /// The fraction of attempts that use `try-acquire` instead of queueing, if the target supports
+    /// it.
     try_share: f64,
-    /// The fraction of rounds in which a thread without a lock tries to release another thread's
-    /// lock.
+    /// The fraction of rounds in which a client tries to release another client's lock. The default
+    /// is 0 for locks without tokens, and for the target `command`.
     stranger_share: f64,
     /// The fraction of critical sections that renew their lease and last longer than one lease
     /// period. Only the last lock in the list is held this long.
@@ -287,6 +291,10 @@ impl Workload for LockWorkload {
             });
         }
         vec![locks, holds]
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
     }
 
     fn program(

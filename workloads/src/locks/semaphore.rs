@@ -14,6 +14,7 @@
 mod rounds;
 
 use rounds::{SemaphoreRounds, is_not_held};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::options::{DurationRange, OptionError};
@@ -44,27 +45,30 @@ const STRANGER_SHARE: f64 = 0.05;
 /// The default fraction of grants that are never released.
 const ABANDON_SHARE: f64 = 0.01;
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// The number of permits per semaphore. Defaults to the target's value.
+    /// The number of permits per semaphore. Defaults to the target's value, or else 1.
     permits: Option<u32>,
     /// Whether the system grants waiting requests in FIFO order. If it does, the order is checked
     /// too.
     queue: bool,
-    /// How many threads share one semaphore.
+    /// The number of clients per semaphore, by default 5.
     group: Option<usize>,
     /// The approximate number of operations per semaphore.
     operations_per_key: u64,
+    /// The maximum number of permits in one request.
     permits_at_once: u32,
+    /// How long permits are held.
     hold: DurationRange,
     /// The fraction of multi-permit acquisitions that are released one permit at a time.
     split_share: f64,
-    /// The fraction of rounds in which a thread tries to release another thread's permits.
+    /// The fraction of rounds in which a client tries to release another client's permits. The
+    /// default is 0.05 if the target is known to reject that.
     stranger_share: Option<f64>,
-    /// The fraction of acquisitions whose permits are never released, so that their lease expires.
+    /// The fraction of acquisitions whose permits are left to expire, by default 0.01.
     abandon_share: Option<f64>,
-    /// The fraction of one thread's acquisitions that are held for up to 1.3 leases.
+    /// The fraction of one client's acquisitions that are held for up to 1.3 leases.
     stall_share: f64,
     /// The longest lease with which a holder stalls, in milliseconds.
     #[serde(skip)]

@@ -6,7 +6,16 @@ use rand_pcg::Pcg64Mcg;
 
 /// How unevenly a workload uses its keys: the key with index `i` has the weight `(i + 1)^-exponent`,
 /// as in Zipf's law. With 0, all keys are equally likely.
-#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    serde::Serialize,
+    serde::Deserialize,
+    schemars::JsonSchema,
+)]
 #[serde(try_from = "f64")]
 pub(crate) struct KeySkew(f64);
 

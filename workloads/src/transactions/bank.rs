@@ -10,6 +10,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::RngExt;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_checkers::transactions::bank::TransferLedger;
@@ -36,20 +37,23 @@ const FAILURES_MAX: u32 = 20;
 /// Maximum number of accounts, since one read returns all of them.
 const ACCOUNTS_MAX: i64 = 1_000;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
     /// Number of accounts between which money is moved.
     accounts: i64,
+    /// Makes some accounts busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
     /// The maximum amount of one transfer.
     amount: i64,
-    /// The fraction of operations that are reads, on the threads that both read and transfer.
+    /// The fraction of operations that are reads, for clients that also transfer.
     read_share: f64,
+    /// The fraction of clients that only read.
     readers_share: f64,
-    /// How long the final reads may lag behind the transfers.
+    /// How long the final reads may lag behind the transfers, in milliseconds.
     catch_up_ms: u64,
-    /// Whether the system may lose whole transfers, or moves money by itself.
+    /// Whether to check only the total, for a system that may lose whole transfers or moves money
+    /// by itself.
     total_only: bool,
 }
 

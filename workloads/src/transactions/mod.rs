@@ -13,6 +13,7 @@ pub mod rw_register;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value as Json, json};
 use tribunal_results::options::OptionError;
@@ -38,17 +39,20 @@ const KEYS_MAX: usize = 1_000;
 const WRITES_PER_KEY_MAX: u64 = 10_000;
 const STEPS_MAX: usize = 64;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// The number of keys in use at once.
+    /// The number of keys in use at once; for `phantoms`, the number of row classes.
     pub(crate) keys: usize,
+    /// Makes some keys busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
     /// The number of writes after which a key is retired.
     pub(crate) writes_per_key: u64,
+    /// The maximum number of reads and writes in a transaction.
     pub(crate) steps: usize,
-    /// The fraction of a transaction's steps that are reads, on the threads that both read and write.
+    /// The fraction of a transaction's steps that are reads, for clients that also write.
     pub(crate) read_share: f64,
+    /// The fraction of clients that only read.
     pub(crate) readers_share: f64,
     /// The isolation level to check. Defaults to the level that the target claims.
     pub(crate) level: Option<IsolationLevelEntry>,
@@ -180,7 +184,8 @@ fn final_reads(
 }
 
 /// An isolation level and its checkers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("enum" = Vec::from_iter(LEVELS.iter().map(|level| level.name))))]
 pub(crate) struct IsolationLevelEntry {
     pub(crate) name: &'static str,
     /// The checkers that judge transactions on registers at this level.

@@ -196,7 +196,7 @@ impl SearchSummary {
             .find_map(|plan| coverage.points.describe_missing_coverage(plan));
         for plan in &options.plans {
             let gaps = self.gaps.entry(plan.name.clone()).or_default();
-            gaps.forbidden = plan.workload.strictness().forbid_gaps;
+            gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.of_plan.extend(find_unavailable_faults(plan, |fault| {
                 gaps.of_runs.has_tested(fault)

@@ -82,7 +82,7 @@ impl EvidenceTracker {
                 .collect(),
             calls: Vec::new(),
             next_check: Some(0),
-            overtime: plan.workload.strictness().overtime.map(|time| time.0),
+            overtime: plan.workload.common_options().overtime.map(|time| time.0),
             goal: WorkGoal::of(plan).zip(can_make_up.then_some(make_up_time)),
             stalled: 0,
             is_starved: None,

@@ -9,6 +9,7 @@
 mod candidates;
 mod support;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::FaultRequirement;
@@ -30,10 +31,11 @@ pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
 /// The default `ready` with `auto`. The layer for disk faults slows down a setup such as `initdb`.
 pub(super) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct AutoOptions {
-    /// Each is `FAULT`, `GROUP` or `FAULT of GROUP`.
+pub(crate) struct AutoOptions {
+    /// The faults and groups of nodes to leave out. Each entry is `FAULT`, `GROUP` or `FAULT of
+    /// GROUP`.
     except: Vec<String>,
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use procfs_core::FromRead as _;
 use procfs_core::process::Status;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tribunal_results::NodeId;
@@ -27,7 +28,7 @@ const CACHE_TIME: Duration = Duration::from_secs(1);
 pub(crate) type HoldPoints = PointTable<io::Result<HeldProcess>>;
 
 /// A family of system calls on files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum SystemCall {
     Create,

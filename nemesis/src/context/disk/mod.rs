@@ -65,6 +65,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tribunal_results::NodeId;
@@ -78,7 +79,9 @@ use crate::points::UnsyncedState;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A kind of call that a rule can make fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum DiskCall {
     /// Reading from a file.
@@ -116,7 +119,7 @@ pub struct DiskCounters {
 }
 
 /// The promises of a file system about a power failure.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Guarantees {
     /// Those that ext4, xfs and btrfs have in common.

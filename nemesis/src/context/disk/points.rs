@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_results::NodeId;
 use tribunal_results::history::request::RequestKind;
@@ -30,7 +31,7 @@ pub(super) const ANCESTORS_MAX: usize = 32;
 pub(crate) type FilePoints = PointTable<HeldCall>;
 
 /// A kind of call that changes files or makes them durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum FileCall {
     Create,

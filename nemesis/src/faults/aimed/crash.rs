@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 use tribunal_results::history::points::PowerOutcome;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
-use super::requests::RequestPatterns;
+use super::crash_options::{CrashOptions, CrashSelection};
 use super::{aim_and_strike, check_paths, crash_at_requests, first_start};
-use crate::context::disk::points::{FileCall, HeldCall};
-use crate::context::disk::{Guarantees, PowerFailure, PowerLosses};
+use crate::context::disk::points::HeldCall;
+use crate::context::disk::{PowerFailure, PowerLosses};
 use crate::context::{FaultContext, Processes, on_each, revive};
 use crate::fault::{
     AimedFault, Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser,
@@ -25,9 +25,7 @@ use crate::fault::{
 use crate::faults::aim::{NodeSelector, restrict_to_writing_groups};
 use crate::faults::process::{choose_running_nodes, proof_of, refreshed, replaced};
 use crate::faults::split_options;
-use crate::points::{
-    AimSettings, CoverageOptions, Hit, Moment, PointFilter, Site, TrapScope, UnsyncedState,
-};
+use crate::points::{AimSettings, Hit, Moment, PointFilter, Site, TrapScope, UnsyncedState};
 use crate::profile::{FaultPriority, FaultProfile};
 use crate::rng::stream;
 
@@ -68,36 +66,6 @@ pub(crate) static POWER_FAILURE: Crash = Crash {
     name: "power-failure",
     loses_power: true,
 };
-
-/// The options that an injection does not record.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct CrashSelection {
-    nodes: Option<NodeSelector>,
-    coverage: CoverageOptions,
-}
-
-/// The other options.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct CrashOptions {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    calls: Vec<FileCall>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    paths: Vec<String>,
-    /// If this is given, the points are requests instead of file calls.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    requests: Option<RequestPatterns>,
-    /// Not `when`, which is the trigger of a step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    moment: Option<Moment>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    guarantees: Option<Guarantees>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zeros: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    first_start: Option<bool>,
-}
 
 /// The `detail` of an injection.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -206,6 +174,16 @@ impl Fault for Crash {
 
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        let refused: &[&str] = if self.loses_power {
+            &["requests"]
+        } else {
+            &["guarantees", "zeros"]
+        };
+        let own = OptionsSchema::of::<CrashOptions>().without(refused);
+        Some(OptionsSchema::of::<CrashSelection>().merge(own))
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

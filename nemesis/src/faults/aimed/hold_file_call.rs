@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::NodeId;
 use tribunal_results::history::request::RequestKind;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError, decode};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
 use super::hold_request::BURST;
@@ -30,13 +31,20 @@ const NAME: &str = "hold-file-call";
 #[derive(Debug)]
 pub(crate) struct HoldFileCall;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct HoldFileCallOptions {
+    /// The nodes to watch. Only the process that reaches a point is held.
+    #[schemars(extend("default" = "one"))]
     nodes: Option<NodeSelector>,
+    /// The file calls after which a process is held. By default, all are included.
     calls: Vec<SystemCall>,
+    /// Patterns of paths in the data directory, such as `["wal/*"]`. By default, all files are
+    /// included.
     paths: Vec<String>,
+    /// How long the process is held, at most 7s.
     delay: DurationRange,
+    /// How completely the fault must cover its points.
     coverage: CoverageOptions,
 }
 
@@ -128,6 +136,10 @@ impl Fault for HoldFileCall {
 
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<HoldFileCallOptions>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

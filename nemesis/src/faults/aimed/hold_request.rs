@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::history::request::RequestKind;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError, decode};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 use tribunal_targets::target::network::CLIENTS;
 
@@ -54,12 +55,18 @@ fn is_between_check_and_act(occurrence: &Occurrence) -> bool {
 #[derive(Debug)]
 pub(crate) struct HoldRequest;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct HoldRequestOptions {
+    /// Two nodes or groups, such as `[api, db]` or `[clients, api]`. By default, all links are
+    /// included.
     between: Option<(String, String)>,
+    /// The requests to hold: `all`, or patterns such as `["POST /charges*", COMMIT]`. By default,
+    /// all are included.
     requests: RequestPatterns,
+    /// How long a request or its reply is held, at most 7s.
     delay: DurationRange,
+    /// How completely the fault must cover its points.
     coverage: CoverageOptions,
 }
 
@@ -131,6 +138,10 @@ impl Fault for HoldRequest {
 
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<HoldRequestOptions>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

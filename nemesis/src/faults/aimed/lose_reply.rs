@@ -2,9 +2,10 @@
 
 use rand::seq::SliceRandom as _;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError, decode};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
 use super::aim_and_strike;
@@ -31,14 +32,20 @@ const POINTS: RequestPoints = RequestPoints {
 #[derive(Debug)]
 pub(crate) struct LoseReply;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct LoseReplyOptions {
-    /// Two nodes or groups. Without them, all links are candidates, including those of clients.
+    /// Two nodes or groups, such as `[api, db]` or `[clients, api]`. By default, all links are
+    /// included.
     between: Option<(String, String)>,
+    /// The requests whose replies are lost: `all`, or patterns such as `["POST /charges*",
+    /// COMMIT]`. By default, all are included.
     requests: RequestPatterns,
+    /// The ways in which a reply is lost.
     how: Vec<ReplyLoss>,
+    /// The delay of `late-close` and `resend`, at most 7s.
     delay: DurationRange,
+    /// How completely the fault must cover its points.
     coverage: CoverageOptions,
 }
 
@@ -139,6 +146,10 @@ impl Fault for LoseReply {
 
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<LoseReplyOptions>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

@@ -2,7 +2,7 @@
 //!
 //! | module | faults |
 //! |---|---|
-//! | `crash` | `crash-point` and `power-failure`, at file calls |
+//! | `crash`, `crash_options` | `crash-point` and `power-failure`, at file calls |
 //! | `crash_at_requests` | `crash-point`, at requests |
 //! | `lose_reply`, `hold_request` | `lose-reply` and `hold-request` |
 //! | `hold_file_call` | `hold-file-call` |
@@ -12,6 +12,7 @@
 
 pub(super) mod crash;
 mod crash_at_requests;
+mod crash_options;
 mod first_start;
 pub(super) mod hold_file_call;
 pub(super) mod hold_request;

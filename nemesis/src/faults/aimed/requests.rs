@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand_pcg::Pcg64Mcg;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
@@ -25,8 +26,13 @@ use crate::points::{AimSettings, Hit, Moment, Occurrence, PointFilter, Site, Tra
 pub(super) const DELAY_MAX: Duration = Duration::from_secs(7);
 
 /// The option `requests`: `all`, or a list of patterns. An empty list selects all requests, too.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+#[schemars(schema_with = "patterns_schema")]
 pub(super) struct RequestPatterns(pub(super) Vec<String>);
+
+fn patterns_schema(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "anyOf": [{ "enum": ["all"] }, generator.subschema_for::<Vec<String>>()] })
+}
 
 impl<'de> Deserialize<'de> for RequestPatterns {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {

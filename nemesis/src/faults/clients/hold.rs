@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 use tribunal_results::options::forms::{As, IntegerFormat};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
 use crate::context::FaultContext;
@@ -36,13 +37,14 @@ const TAKEOVER_TIME_MAX: Duration = Duration::from_secs(4);
 #[derive(Debug)]
 pub struct Hold;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
     /// The number of clients to pause, each when it enters its critical section.
     #[serde(deserialize_with = "As::<IntegerFormat<1, CLIENTS_MAX>>::deserialize")]
     clients: usize,
-    /// Whether the pause lasts at least as long as the lease. A suite without a duration sets this.
+    /// Whether the pause lasts at least as long as the lease. This is enabled automatically unless
+    /// the suite gives a duration.
     outlast_lease: bool,
 }
 
@@ -112,6 +114,10 @@ impl Fault for Hold {
 
     fn works_elsewhere(&self) -> bool {
         true
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

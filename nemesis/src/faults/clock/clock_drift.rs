@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
-use tribunal_results::options::{DurationRange, OptionError};
+use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
 
 use super::ClockFault;
 use crate::context::clocks::{ClockOffsetRange, Skew, signed};
@@ -18,10 +19,10 @@ use crate::context::clocks::{ClockOffsetRange, Skew, signed};
 pub struct ClockDrift;
 
 /// Options besides `nodes` and `clocks`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// The time gained or lost per second, sampled for each node.
+    /// The time gained or lost per second, sampled for each node: `100ms` is 10 % fast.
     #[serde(deserialize_with = "deserialize_rate")]
     rate: ClockOffsetRange,
 }
@@ -54,6 +55,10 @@ impl ClockFault for ClockDrift {
         "makes the clocks of nodes run fast or slow; the host's clock is not changed";
     const COLOUR: &'static str = "#6ec6bf";
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.rate.ahead != Some(true) && options.rate.by.to.0 >= Duration::from_secs(1) {

@@ -2,8 +2,9 @@
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use tribunal_results::options::{DurationRange, OptionError};
+use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
 
 use super::ClockFault;
 use crate::context::clocks::{ClockOffsetRange, Skew, signed};
@@ -13,7 +14,7 @@ use crate::context::clocks::{ClockOffsetRange, Skew, signed};
 pub struct ClockJump;
 
 /// Options besides `nodes` and `clocks`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The offset, sampled for each node.
@@ -37,6 +38,10 @@ impl ClockFault for ClockJump {
         "moves the clocks of nodes forward or back; the host's clock is not changed";
     const COLOUR: &'static str = "#a0e9e3";
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(_: &Options) -> Result<(), OptionError> {
         Ok(())

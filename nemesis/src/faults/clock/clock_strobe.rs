@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
 
 use super::ClockFault;
 use crate::context::clocks::{ClockOffsetRange, Skew, signed};
@@ -15,7 +16,7 @@ use crate::context::clocks::{ClockOffsetRange, Skew, signed};
 pub struct ClockStrobe;
 
 /// Options besides `nodes` and `clocks`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The offset, sampled for each node.
@@ -43,6 +44,10 @@ impl ClockFault for ClockStrobe {
         "makes the clocks of nodes jump back and forth; the host's clock is not changed";
     const COLOUR: &'static str = "#3fa39c";
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.period.from.0.is_zero() {

@@ -7,10 +7,11 @@ pub mod clock_strobe;
 use std::collections::BTreeMap;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value as Json, json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_targets::Pending;
 
 use super::aim::{NodeSelector, running};
@@ -36,6 +37,12 @@ pub trait ClockFault: Send + Sync {
     /// See [`Fault::colour`].
     const COLOUR: &'static str;
 
+    /// Describes `Options`. Every built-in fault must do so.
+    #[doc(hidden)]
+    fn options_schema() -> Option<OptionsSchema> {
+        None
+    }
+
     /// Checks the options.
     ///
     /// # Errors
@@ -47,10 +54,13 @@ pub trait ClockFault: Send + Sync {
 }
 
 /// Selects the nodes, and which of their clocks to skew.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct ClockSelector {
+    /// The nodes whose clocks are changed.
+    #[schemars(extend("default" = "random"))]
     nodes: NodeSelector,
+    /// The clocks to change.
     #[serde(deserialize_with = "deserialize_clocks")]
     clocks: Vec<ClockKind>,
 }
@@ -106,6 +116,10 @@ impl<F: ClockFault> Fault for ClockFaultWrapper<F> {
 
     fn needs(&self) -> Option<FaultRequirement> {
         Some(FaultRequirement::Clocks)
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<ClockSelector>().merge(F::options_schema()?))
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

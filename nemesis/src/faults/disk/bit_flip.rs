@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use walkdir::WalkDir;
 use wildmatch::WildMatch;
 
@@ -29,7 +30,7 @@ const TIER: &str = "files in the data directory";
 pub struct BitFlip;
 
 /// Options besides `nodes`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Patterns of paths in the data directory: `*` stands for any characters, `?` for one.
@@ -56,6 +57,10 @@ impl ProcessFault for BitFlip {
     const PROFILE: FaultProfile = FaultProfile::DATA_DAMAGE;
     const NODES: NodeSelector = NodeSelector::One;
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.files.is_empty() {

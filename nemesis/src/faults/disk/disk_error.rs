@@ -1,8 +1,9 @@
 //! Fails reads, writes or fsync calls of some nodes.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::DiskFault;
 use crate::context::disk::{DiskCall, DiskCounters, DiskRules};
@@ -14,9 +15,10 @@ use crate::profile::FaultProfile;
 pub struct DiskError;
 
 /// Options besides `nodes`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
+    /// The calls that fail with `EIO`.
     calls: Vec<DiskCall>,
 }
 
@@ -34,6 +36,10 @@ impl DiskFault for DiskError {
     const COLOUR: &'static str = "#a0522d";
     const PROFILE: FaultProfile = FaultProfile::DISK_ERROR;
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.calls.is_empty() {

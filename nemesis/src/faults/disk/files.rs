@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use rand::{Rng, RngExt};
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
@@ -25,7 +26,7 @@ const FILES_MAX: usize = 10_000;
 pub const HOST_COPIES: &str = ".binds";
 
 /// The options of a fault that changes the end of a file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TailOptions {
     /// The maximum number of bytes to append or remove. The actual number is random.

@@ -1,6 +1,7 @@
 //! Kills nodes, and drops all their unsynced writes. The names of their files stay.
 
 use serde_json::{Value as Json, json};
+use tribunal_results::options::OptionsSchema;
 
 use super::{TIER, files};
 use crate::context::{FaultContext, NodeResults};
@@ -21,6 +22,10 @@ impl ProcessFault for LoseUnsynced {
     const PROFILE: FaultProfile = FaultProfile::POWER_LOSS.with_priority(FaultPriority::High);
     const NEEDS: Option<FaultRequirement> = Some(FaultRequirement::Disk);
     type Options = NoOptions;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         // Check for the FUSE layer before killing the node. Without that layer no writes can be

@@ -15,7 +15,7 @@ earlier_names!(faults::disk);
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::process::{AffectedNode, ProcessFault};
 use crate::context::disk::{DiskCounters, DiskRules};
@@ -40,6 +40,12 @@ pub trait DiskFault: Send + Sync + 'static {
     const ONLY_DELAYS: bool = false;
     /// The fault's options besides `nodes`.
     type Options: DeserializeOwned + Send + Sync + 'static;
+
+    /// Describes `Options`. Every built-in fault must do so.
+    #[doc(hidden)]
+    fn options_schema() -> Option<OptionsSchema> {
+        None
+    }
 
     /// Checks the values of the options.
     ///
@@ -75,6 +81,10 @@ impl<F: DiskFault> ProcessFault for F {
     const NEEDS: Option<FaultRequirement> = Some(FaultRequirement::Disk);
     const SHARES_NODES: bool = F::ONLY_DELAYS;
     type Options = F::Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        <F as DiskFault>::options_schema()
+    }
 
     fn check(options: &Self::Options) -> Result<(), OptionError> {
         F::check(options)

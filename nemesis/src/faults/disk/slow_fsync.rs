@@ -1,8 +1,9 @@
 //! Delays the fsync calls of some nodes.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{DurationRange, OptionError};
+use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
 
 use super::DiskFault;
 use crate::context::disk::{DiskCounters, DiskRules};
@@ -14,7 +15,7 @@ use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
 pub struct SlowFsync;
 
 /// Options besides `nodes`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Time added to each fsync.
@@ -38,6 +39,10 @@ impl DiskFault for SlowFsync {
         .with_parameters(&[("by", FaultParameter::LatencyRange)]);
     const ONLY_DELAYS: bool = true;
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.to.0.is_zero() {

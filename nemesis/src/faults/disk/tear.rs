@@ -7,7 +7,7 @@
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::files::{TailOptions, append, kill_and_change_tail};
 use crate::faults::process::{AffectedNode, ProcessFault};
@@ -23,6 +23,10 @@ impl ProcessFault for Tear {
     const COLOUR: &'static str = "#a8a05c";
     const PROFILE: FaultProfile = FaultProfile::DATA_DAMAGE;
     type Options = TailOptions;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &TailOptions) -> Result<(), OptionError> {
         options.validate()

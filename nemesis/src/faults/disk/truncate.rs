@@ -6,7 +6,7 @@
 
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Map, Value as Json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::files::{TailOptions, cut, kill_and_change_tail};
 use crate::faults::process::{AffectedNode, ProcessFault};
@@ -22,6 +22,10 @@ impl ProcessFault for Truncate {
     const COLOUR: &'static str = "#b98fa0";
     const PROFILE: FaultProfile = FaultProfile::DATA_DAMAGE;
     type Options = TailOptions;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &TailOptions) -> Result<(), OptionError> {
         options.validate()

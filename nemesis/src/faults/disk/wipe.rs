@@ -1,6 +1,7 @@
 //! Kills nodes and empties their directories. Healing restarts them, without their data.
 
 use serde_json::{Value as Json, json};
+use tribunal_results::options::OptionsSchema;
 
 use super::files;
 use crate::faults::NoOptions;
@@ -17,6 +18,10 @@ impl ProcessFault for Wipe {
     const COLOUR: &'static str = "#9c6b4f";
     const PROFILE: FaultProfile = FaultProfile::DATA_DAMAGE;
     type Options = NoOptions;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let data = node.data()?;

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 use tribunal_targets::custom::command::template::{TemplateVariables, specimen};
 
@@ -35,15 +36,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Command;
 
 /// The commands. Variables such as `{{node.host}}` refer to the affected node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Options {
     /// The fault's name in reports.
     #[serde(default)]
     name: Option<String>,
+    /// The nodes for which the commands run.
     #[serde(default = "default_nodes", skip_serializing)]
+    #[schemars(extend("default" = default_nodes().keyword()))]
     nodes: NodeSelector,
+    /// The command that injects the fault. Variables such as `{{node.host}}` refer to the affected
+    /// node.
     inject: Vec<String>,
+    /// The command that heals the fault. Without it, `inject` is an action that leaves nothing
+    /// broken, such as a leadership transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     heal: Option<Vec<String>>,
     /// An optional command that confirms the injection: it must succeed once the fault has taken
@@ -163,6 +170,10 @@ impl Fault for Command {
         } else {
             injection.nodes.clone()
         }
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

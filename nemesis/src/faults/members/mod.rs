@@ -6,11 +6,12 @@ earlier_names!(faults::members);
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, timeout};
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::{MemberChange, Pending};
 
 use super::aim::NodeSelector;
@@ -71,10 +72,11 @@ pub static REPLACE_NODE: MemberFault = MemberFault {
     removes: true,
 };
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
     /// The nodes to add or remove; for a replacement, those to remove.
+    #[schemars(extend("default" = Options::default().nodes.keyword()))]
     nodes: NodeSelector,
 }
 
@@ -187,6 +189,10 @@ impl Fault for MemberFault {
 
     fn requires(&self) -> Option<Requirement> {
         Some(Requirement::Members)
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

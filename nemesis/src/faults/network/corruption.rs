@@ -1,8 +1,9 @@
 //! Corrupts messages in transit, so that their sender appears Byzantine (L. Lamport, R. Shostak,
 //! M. Pease, "The Byzantine Generals Problem", TOPLAS 4, 1982).
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::{Direction, LinkFault, check_probability};
 pub use crate::fabric::CorruptionKind;
@@ -14,11 +15,12 @@ use crate::profile::{FaultClass, FaultProfile, FaultScope};
 pub struct Corruption;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Probability for each message.
+    /// The probability that a message is corrupted.
     probability: f64,
+    /// The kinds of corruption.
     lies: Vec<CorruptionKind>,
 }
 
@@ -48,6 +50,10 @@ impl LinkFault for Corruption {
     );
     const DIRECTION: Direction = Direction::Out;
     const IS_FRAMED: bool = true;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.lies.is_empty() {

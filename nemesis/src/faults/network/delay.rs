@@ -1,7 +1,8 @@
 //! Delays the bytes on some links.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{DurationRange, OptionError};
+use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
 
 use super::LinkFault;
 use crate::fabric::{self, Counters, DelayDistribution, FabricKind, LinkRule};
@@ -12,10 +13,12 @@ use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
 pub struct Delay;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
+    /// The added delay.
     by: DurationRange,
+    /// The distribution of delays within `by`.
     distribution: DelayDistribution,
     /// The correlation between successive delays, from 0 to 1.
     correlation: f64,
@@ -41,6 +44,10 @@ impl LinkFault for Delay {
         .with_priority(FaultPriority::High)
         .with_parameters(&[("by", FaultParameter::LatencyRange)]);
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.to.0.is_zero() {

@@ -1,7 +1,8 @@
 //! Delivers some messages twice.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionError};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::{LinkFault, check_probability};
 use crate::fabric::{Counters, LinkRule, MessageRule};
@@ -12,10 +13,10 @@ use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
 pub struct Duplication;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Probability for each message.
+    /// The probability that a message is duplicated.
     probability: f64,
     /// Longest delay of the second copy; other messages may overtake it.
     by: HumanDuration,
@@ -43,6 +44,10 @@ impl LinkFault for Duplication {
             ("by", FaultParameter::Latency),
         ]);
     const IS_FRAMED: bool = true;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         check_probability("probability", options.probability)

@@ -22,11 +22,12 @@ pub use partition::{
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_targets::Pending;
 
 use super::aim::NodeSelector;
@@ -63,6 +64,12 @@ pub trait LinkFault: Send + Sync {
     /// [`Fault::disables`].
     const ISOLATES: bool = false;
 
+    /// Describes `Options`. Every built-in fault must do so.
+    #[doc(hidden)]
+    fn options_schema() -> Option<OptionsSchema> {
+        None
+    }
+
     /// Checks the options.
     ///
     /// # Errors
@@ -84,18 +91,22 @@ pub trait LinkFault: Send + Sync {
 }
 
 /// Selects the links that a fault targets.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LinkSelector {
+    /// The nodes whose links are affected.
+    #[schemars(extend("default" = "random"))]
     nodes: NodeSelector,
+    /// The affected traffic, as seen from `nodes` or from the first of `between`.
     direction: Option<Direction>,
     /// Explicit directed links, such as `[[n1, n2]]`. If set, they are used instead of the links of
     /// `nodes`.
     links: Vec<(String, String)>,
     /// Two nodes or groups. If set, all links between them are used instead of the links of `nodes`.
     between: Option<(String, String)>,
+    /// Whether the links to clients are affected, too.
     clients: bool,
-    /// Whether faults of other types may affect the links meanwhile.
+    /// Whether the fault continues while faults of other types affect its links.
     shared: bool,
 }
 
@@ -177,6 +188,12 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
         } else {
             Vec::new()
         }
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        let selector =
+            OptionsSchema::of::<LinkSelector>().with_default("direction", json!(F::DIRECTION));
+        Some(selector.merge(F::options_schema()?))
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
@@ -268,16 +285,16 @@ pub type DirectedLink = (NodeId, NodeId);
 pub const CLIENTS: &str = "clients";
 
 /// The direction of a node's traffic that a fault affects.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
-    /// Outgoing bytes.
+    /// Outgoing traffic.
     Out,
-    /// Incoming bytes.
+    /// Incoming traffic.
     In,
-    /// All bytes.
+    /// All traffic.
     Both,
-    /// One of the above, at random.
+    /// One of the others, at random.
     #[default]
     Random,
 }
@@ -405,9 +422,10 @@ pub trait PacketFault: Send + Sync {
 }
 
 /// The options of a packet fault, besides those of [`LinkSelector`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PacketFaultOptions {
+    /// The probability that a packet is affected.
     probability: f64,
 }
 
@@ -425,6 +443,10 @@ impl<T: PacketFault> LinkFault for T {
     const COLOUR: &'static str = T::COLOUR;
     const PROFILE: FaultProfile = T::PROFILE;
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Switch];
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &PacketFaultOptions) -> Result<(), OptionError> {
         check_probability("probability", options.probability)

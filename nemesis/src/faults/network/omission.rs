@@ -1,7 +1,8 @@
 //! Drops single messages.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::{LinkFault, check_probability};
 use crate::fabric::{Counters, LinkRule, MessageRule};
@@ -12,10 +13,10 @@ use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
 pub struct Omission;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Probability for each message.
+    /// The probability that a message is dropped.
     probability: f64,
 }
 
@@ -35,6 +36,10 @@ impl LinkFault for Omission {
         .with_priority(FaultPriority::Medium)
         .with_parameters(&[("probability", FaultParameter::Probability)]);
     const IS_FRAMED: bool = true;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         check_probability("probability", options.probability)

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
-use serde::{Deserialize, Deserializer};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
 use super::{CLIENTS, DirectedLink, Direction, cut_off, heal_links, install};
@@ -52,9 +53,15 @@ fn extend_to_services(
     extended
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
+    /// How the nodes are divided. `one` isolates one node, and `primaries` each leader. `halves`
+    /// and `majority` form two sides. With `majorities-ring`, each node sees a different majority.
+    /// With `bridge`, two halves share one node. With `one-way`, one node sends or receives
+    /// nothing. `ring-cut` cuts one link. `random` chooses any of these except `ring-cut`. A list
+    /// such as `[[n1], [n2, n3]]` names the sides.
+    #[schemars(schema_with = "shape_schema", extend("default" = "random"))]
     shape: PartitionShape,
     /// Two nodes or groups: only the links between them are cut.
     between: Option<(String, String)>,
@@ -65,11 +72,12 @@ struct Options {
     services: bool,
     /// Which direction of the smaller side's traffic is cut.
     direction: Option<Direction>,
+    /// What happens to open connections when the partition is healed.
     connections: CutConnections,
 }
 
 /// What healing does to the connections across a partition.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum CutConnections {
     /// They deliver the blocked data.
@@ -139,6 +147,10 @@ impl Fault for Partition {
 
     fn cuts_links(&self) -> bool {
         true
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
@@ -489,6 +501,11 @@ fn harary_edges(degree: usize, n: usize) -> BTreeSet<(usize, usize)> {
         edges.extend((0..opposites).map(|i| (i, (i + n / 2) % n)));
     }
     edges
+}
+
+fn shape_schema(generator: &mut SchemaGenerator) -> Schema {
+    let names = NAMED.each_ref().map(|(name, _)| *name);
+    json_schema!({ "anyOf": [{ "enum": names }, generator.subschema_for::<Vec<Vec<String>>>()] })
 }
 
 impl<'de> Deserialize<'de> for PartitionShape {

@@ -1,7 +1,8 @@
 //! Holds some messages back, so that later ones overtake them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionError};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::{LinkFault, check_probability};
 use crate::fabric::{Counters, LinkRule, MessageRule};
@@ -12,7 +13,7 @@ use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
 pub struct Reordering;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Probability that a message is held back, so that later ones overtake it.
@@ -43,6 +44,10 @@ impl LinkFault for Reordering {
             ("by", FaultParameter::Latency),
         ]);
     const IS_FRAMED: bool = true;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.0.is_zero() {

@@ -1,8 +1,9 @@
 //! Resets connections. Existing connections are reset immediately, and new connections after they
 //! have been open for a given time.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::HumanDuration;
+use tribunal_results::options::{HumanDuration, OptionsSchema};
 
 use super::{Direction, LinkFault};
 use crate::fabric::{Counters, FabricKind, LinkRule};
@@ -13,7 +14,7 @@ use crate::profile::{FaultProfile, FaultScope};
 pub struct Reset;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The age at which connections opened during the fault are reset.
@@ -39,6 +40,10 @@ impl LinkFault for Reset {
     const DIRECTION: Direction = Direction::Both;
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
     const CUTS_LINKS: bool = true;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn what(_: &Options) -> String {
         "reset connections".into()

@@ -4,8 +4,9 @@
 //! During that delay, the receiver keeps a connection whose peer may already have opened a new one.
 //! A FIN or RST that a node itself sends is delayed in the same way.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionError};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::LinkFault;
 use crate::fabric::{Counters, LinkRule};
@@ -16,7 +17,7 @@ use crate::profile::{FaultProfile, FaultScope};
 pub struct SlowClose;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The delay until the receiver sees the close.
@@ -39,6 +40,10 @@ impl LinkFault for SlowClose {
         "closes connections at one end; the other end sees the close after a delay";
     const COLOUR: &'static str = "#a58fd0";
     const PROFILE: FaultProfile = FaultProfile::outage(FaultScope::Links, "reset");
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.0.is_zero() {

@@ -1,7 +1,8 @@
 //! Pauses messages halfway through their delivery.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionError};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::{LinkFault, check_probability};
 use crate::fabric::{self, Counters, LinkRule};
@@ -12,12 +13,12 @@ use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
 pub struct Stall;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Probability for each message.
+    /// The probability that a message is interrupted.
     probability: f64,
-    /// Length of the pause.
+    /// How long the rest of the message is delayed.
     time: HumanDuration,
 }
 
@@ -42,6 +43,10 @@ impl LinkFault for Stall {
             ("probability", FaultParameter::Probability),
             ("time", FaultParameter::Latency),
         ]);
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         check_probability("probability", options.probability)?;

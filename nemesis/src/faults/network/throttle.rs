@@ -1,7 +1,8 @@
 //! Limits the bandwidth of links.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{ByteRate, OptionError};
+use tribunal_results::options::{ByteRate, OptionError, OptionsSchema};
 
 use super::LinkFault;
 use crate::fabric::{Bandwidth, Counters, FabricKind, LinkRule};
@@ -12,9 +13,10 @@ use crate::profile::{FaultParameter, FaultProfile, FaultScope};
 pub struct Throttle;
 
 /// Options besides those that select the links.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
+    /// The bandwidth of each affected link.
     rate: ByteRate,
     /// The number of bytes that may pass without delay after an idle period.
     burst: u64,
@@ -38,6 +40,10 @@ impl LinkFault for Throttle {
     const PROFILE: FaultProfile = FaultProfile::slowdown(FaultScope::Links, "delay")
         .with_parameters(&[("rate", FaultParameter::Bandwidth)]);
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.rate.0 == 0 {

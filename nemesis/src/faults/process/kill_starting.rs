@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::time::{Instant, sleep, timeout};
 use tribunal_results::NodeState;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
 
 use super::{AffectedNode, ProcessFault};
 use crate::profile::FaultProfile;
@@ -23,13 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct KillStarting;
 
 /// Options besides `nodes`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// How long after its start a node is killed.
+    /// How long after its start a node is killed. By default, a random time within `startup`.
     after: Option<DurationRange>,
-    /// Without `after`: how long the first start took. The baseline measures it.
+    /// How long a node takes to start, if `after` is not set. The baseline run measures it.
     startup: HumanDuration,
+    /// How many times in a row the node is killed.
     times: usize,
 }
 
@@ -49,6 +51,10 @@ impl ProcessFault for KillStarting {
     const COLOUR: &'static str = "#b5545c";
     const PROFILE: FaultProfile = FaultProfile::CRASH;
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if (1..=TIMES_MAX).contains(&options.times) {

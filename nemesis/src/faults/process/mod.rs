@@ -18,10 +18,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
@@ -35,9 +36,10 @@ use crate::fault::{
 };
 use crate::profile::FaultProfile;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct ProcessSelector {
+    /// The affected nodes.
     nodes: Option<NodeSelector>,
 }
 
@@ -190,6 +192,12 @@ pub trait ProcessFault: Send + Sync + 'static {
     /// The fault's options besides `nodes`.
     type Options: DeserializeOwned + Send + Sync + 'static;
 
+    /// Describes `Options`. Every built-in fault must do so.
+    #[doc(hidden)]
+    fn options_schema() -> Option<OptionsSchema> {
+        None
+    }
+
     /// Checks the values of the options.
     ///
     /// # Errors
@@ -277,6 +285,12 @@ impl<F: ProcessFault> Fault for F {
 
     fn requires(&self) -> Option<Requirement> {
         F::REQUIRES
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        let selector =
+            OptionsSchema::of::<ProcessSelector>().with_default("nodes", json!(F::NODES.keyword()));
+        Some(selector.merge(<F as ProcessFault>::options_schema()?))
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tokio::time::{sleep, timeout};
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
 
 use super::{AffectedNode, ProcessFault};
 use crate::fault::Injection;
@@ -23,7 +24,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Restart;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum RestartSignal {
     #[default]
@@ -31,9 +32,10 @@ enum RestartSignal {
     Kill,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum RestartOrder {
+    /// All at once.
     #[default]
     Together,
     /// One after another, each after the previous one is ready again.
@@ -41,11 +43,14 @@ enum RestartOrder {
 }
 
 /// Options besides `nodes`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
+    /// The signal that stops the nodes: SIGTERM or SIGKILL.
     signal: RestartSignal,
+    /// How long a node stays down. By default, it restarts at once.
     down: Option<DurationRange>,
+    /// The order in which the nodes restart.
     order: RestartOrder,
 }
 
@@ -56,6 +61,10 @@ impl ProcessFault for Restart {
     const COLOUR: &'static str = "#7f7a55";
     const PROFILE: FaultProfile = FaultProfile::CRASH;
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         match options.down {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::time::{Instant, sleep};
-use tribunal_results::options::{HumanDuration, OptionError};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::{AffectedNode, ProcessFault};
 use crate::context::{FaultContext, NodeResults};
@@ -24,7 +25,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(1);
 pub struct SlowCpu;
 
 /// Options besides `nodes`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The fraction of time in which the nodes run.
@@ -48,6 +49,10 @@ impl ProcessFault for SlowCpu {
     const COLOUR: &'static str = "#5566c0";
     const PROFILE: FaultProfile = FaultProfile::slowdown(FaultScope::Nodes, "pause");
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if !(0.01..=0.99).contains(&options.share) {

@@ -8,10 +8,12 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 use rand_pcg::Pcg64Mcg;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::time::timeout;
 use tribunal_results::NodeId;
+use tribunal_results::options::OptionsSchema;
 
 use super::{AffectedNode, ProcessFault, choose_running_nodes};
 use crate::context::FaultContext;
@@ -30,7 +32,7 @@ const DOWNGRADE_ONE_IN: u32 = 4;
 pub struct Upgrade;
 
 /// Options besides `nodes`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Whether nodes are also downgraded.
@@ -60,6 +62,10 @@ impl ProcessFault for Upgrade {
     const REQUIRES: Option<Requirement> = Some(Requirement::Versions);
     const NODES: NodeSelector = NodeSelector::One;
     type Options = Options;
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self::Options>())
+    }
 
     fn choose(
         options: &Options,

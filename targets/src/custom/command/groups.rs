@@ -4,17 +4,19 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
 pub use super::node_name::group_of;
-use super::options::{Options, reject_variables};
+use super::options::{CommandOptions, reject_variables};
 use super::template::dummy_node_spec;
 use crate::node::service::Service;
-use crate::node::service::lifecycle::RestartPolicy;
 use crate::target::dependency::{DependencyServer, ServerSettings};
+
+earlier_names!(custom::command::groups);
 
 /// The option in which the target `compose` passes the resolved project.
 pub(crate) const COMPOSE_PROJECT: &str = "compose_project";
@@ -26,65 +28,44 @@ const GROUP_OPTIONS: [&str; 6] = ["count", "needs", "nodes", "once", "settings",
 pub(crate) const NODES_MAX: usize = 50;
 
 /// Nodes that run the same command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeGroup {
+#[derive(Clone, Debug, Default)]
+pub(super) struct CommandGroup {
     /// The group's name; `None` if the system has only one kind of node.
-    pub name: Option<String>,
+    pub(super) name: Option<String>,
     /// The number of nodes in the group; 0 means that the group has as many nodes as the run
     /// specifies.
-    pub count: usize,
+    pub(super) count: usize,
     /// The names of the groups whose nodes must be ready before this group's nodes start.
-    pub needs: Vec<String>,
+    pub(super) needs: Vec<String>,
     /// The options of the group's nodes. Options that the group does not set are inherited from the
     /// target.
-    pub options: Options,
+    pub(super) options: CommandOptions,
     /// The names of the options that the group sets itself.
-    own: Vec<String>,
+    pub(super) own: Vec<String>,
     /// The settings of the Compose service that the group stands for.
     pub(super) service: Arc<Service>,
     /// Whether the group's command runs to completion, as a migration does.
     pub(super) runs_once: bool,
     /// The name of the ready-made server that runs instead of a command.
-    system: Option<String>,
+    pub(super) system: Option<String>,
     pub(super) settings: ServerSettings,
-    pub(super) lifecycle: LifecycleOptions,
-}
-
-/// The options of nodes that the cluster applies, and not the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LifecycleOptions {
-    pub(super) restart: Option<RestartPolicy>,
-    pub(super) has_durable_setup: bool,
-}
-
-fn parse_node_options(mut options: Json) -> Result<(Options, LifecycleOptions), OptionError> {
-    let mut take = |key: &str| options.as_object_mut()?.remove(key);
-    let restart = take("restart").map(|value| match value {
-        Json::Array(_) | Json::Object(_) => {
-            Err("expected no, always, unless-stopped or on-failure".into())
-        }
-        _ => RestartPolicy::parse(&value),
-    });
-    let is_durable = take("durable_setup").map_or(Some(false), |value| value.as_bool());
-    let lifecycle = LifecycleOptions {
-        restart: restart
-            .transpose()
-            .map_err(|message| OptionError::new("restart", message))?,
-        has_durable_setup: is_durable
-            .ok_or_else(|| OptionError::new("durable_setup", "expected true or false"))?,
-    };
-    Ok((Options::read(&options)?, lifecycle))
 }
 
 /// The options that describe a group itself, not its individual nodes.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(default)]
 struct GroupOptions {
+    /// The number of nodes in the group.
     #[serde(alias = "nodes")]
     count: usize,
+    /// The groups that must be ready before this group's nodes start.
     needs: Vec<String>,
+    /// Whether the command runs to completion, as a migration does.
     once: bool,
+    /// A ready-made server to run instead of a command.
+    #[schemars(extend("enum" = Json::from_iter(crate::DEPENDENCIES.iter().map(|server| Some(server.name)).chain([None]))))]
     system: Option<String>,
+    /// The settings of the ready-made server, by the names that it uses.
     settings: ServerSettings,
 }
 
@@ -153,25 +134,30 @@ impl GroupOptions {
     }
 }
 
-impl NodeGroup {
+/// Describes the options of the target `command`, as [`CommandGroup::read_all`] parses them.
+pub(crate) fn options_schema() -> OptionsSchema {
+    let options = OptionsSchema::of::<CommandOptions>();
+    let group = OptionsSchema::of::<GroupOptions>().with_alias("count", "nodes");
+    let group = group.merge(options.clone().without(&COMMON).without(&["members"]));
+    let description = format!(
+        "Groups of nodes that run different programs, by name. A group may also override the other \
+         options of the target, except `{}` and `members`.",
+        COMMON.join("`, `")
+    );
+    options.with_entries("groups", &description, group)
+}
+
+impl CommandGroup {
     /// Parses the groups of a target, and sorts them so that each follows its dependencies.
     ///
     /// # Errors
     /// The first invalid option, with its path.
-    pub fn read_all(options: &Json) -> Result<Vec<Self>, OptionError> {
+    pub(super) fn read_all(options: &Json) -> Result<Vec<Self>, OptionError> {
         let Some(groups) = options.get("groups") else {
-            let (options, lifecycle) = parse_node_options(options.clone())?;
+            let options = CommandOptions::read(options)?;
             return Ok(vec![Self {
-                name: None,
-                count: 0,
-                needs: Vec::new(),
                 options,
-                lifecycle,
-                own: Vec::new(),
-                service: Arc::default(),
-                runs_once: false,
-                system: None,
-                settings: ServerSettings::new(),
+                ..Self::default()
             }]);
         };
         let groups = groups.as_object().filter(|groups| !groups.is_empty());
@@ -245,13 +231,12 @@ impl NodeGroup {
         // A group's option replaces the shared one entirely; mappings are not merged.
         merged.extend(node_options);
         let locate = |error| prefix_group_path(name, &own, error);
-        let (options, lifecycle) = parse_node_options(merged.into()).map_err(locate)?;
+        let options = CommandOptions::read(&merged.into()).map_err(locate)?;
         Ok(Self {
             name: Some(name.to_owned()),
             count: group.count,
             needs: group.needs,
             options,
-            lifecycle,
             own,
             service: Arc::default(),
             runs_once: group.once,
@@ -266,13 +251,13 @@ impl NodeGroup {
     }
 
     /// The names of its nodes.
-    pub fn nodes(&self) -> impl Iterator<Item = String> + '_ {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = String> + '_ {
         let group = self.name.as_deref().unwrap_or_default();
         (1..=self.count).map(move |n| format!("{group}.n{n}"))
     }
 
     /// Whether the node belongs to this group.
-    pub fn has(&self, node: &str) -> bool {
+    pub(super) fn has(&self, node: &str) -> bool {
         self.name.as_deref() == group_of(node) || self.name.is_none()
     }
 
@@ -280,7 +265,7 @@ impl NodeGroup {
     ///
     /// # Errors
     /// The first invalid option, with its path.
-    pub fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
+    pub(super) fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
         let Some(node) = nodes.iter().find(|node| self.has(node)) else {
             return self.options.check(nodes);
         };
@@ -295,7 +280,7 @@ impl NodeGroup {
 
 /// Tells programs that a ready-made PostgreSQL has no TLS, which Go's lib/pq requires by default. The
 /// URL cannot say so, since suites append their own parameters to it.
-fn disable_postgres_tls(groups: &mut [NodeGroup]) {
+fn disable_postgres_tls(groups: &mut [CommandGroup]) {
     let mut servers = groups
         .iter()
         .filter(|group| group.system.as_deref() == Some("postgres"))
@@ -304,7 +289,7 @@ fn disable_postgres_tls(groups: &mut [NodeGroup]) {
         return;
     }
     for group in groups {
-        let Options { env, client, .. } = &mut group.options;
+        let CommandOptions { env, client, .. } = &mut group.options;
         let program = group.system.is_none().then_some(env);
         let adapter = client.adapter.is_some().then_some(&mut client.env);
         for env in program.into_iter().chain(adapter) {
@@ -336,14 +321,17 @@ fn check_group_name(name: &str) -> Result<(), String> {
 }
 
 /// Sorts the groups topologically, so that each follows the groups that it needs.
-fn sort_by_dependencies(mut remaining: Vec<NodeGroup>) -> Result<Vec<NodeGroup>, OptionError> {
+fn sort_by_dependencies(
+    mut remaining: Vec<CommandGroup>,
+) -> Result<Vec<CommandGroup>, OptionError> {
     let names: Vec<String> = remaining
         .iter()
         .filter_map(|group| group.name.clone())
         .collect();
-    let needs_path =
-        |group: &NodeGroup| format!("groups.{}.needs", group.name.as_deref().unwrap_or_default());
-    let mut sorted: Vec<NodeGroup> = Vec::new();
+    let needs_path = |group: &CommandGroup| {
+        format!("groups.{}.needs", group.name.as_deref().unwrap_or_default())
+    };
+    let mut sorted: Vec<CommandGroup> = Vec::new();
     while !remaining.is_empty() {
         let is_sorted =
             |name: &String| sorted.iter().any(|group| group.name.as_ref() == Some(name));
@@ -382,13 +370,13 @@ mod tests {
     use super::*;
     use crate::node::table_rows;
 
-    fn read(groups: &Json) -> Result<Vec<NodeGroup>, OptionError> {
-        let groups = NodeGroup::read_all(&json!({
+    fn read(groups: &Json) -> Result<Vec<CommandGroup>, OptionError> {
+        let groups = CommandGroup::read_all(&json!({
             "groups": groups,
             "env": { "ZONE": "a" },
             "client": { "adapter": ["sh"] },
         }))?;
-        let nodes = groups.iter().flat_map(NodeGroup::nodes);
+        let nodes = groups.iter().flat_map(CommandGroup::nodes);
         let nodes: Vec<NodeId> = nodes.map(|name| name.as_str().into()).collect();
         groups.iter().try_for_each(|group| group.check(&nodes))?;
         Ok(groups)
@@ -402,7 +390,7 @@ mod tests {
             "store": { "command": ["sh", "{{peers}}"], "nodes": 3, "needs": ["cache"] },
         }));
         let groups = groups.unwrap();
-        let nodes: Vec<String> = groups.iter().flat_map(NodeGroup::nodes).collect();
+        let nodes: Vec<String> = groups.iter().flat_map(CommandGroup::nodes).collect();
         let expected = "cache.n1 store.n1 store.n2 store.n3 api.n1 api.n2";
         assert_eq!(nodes.join(" "), expected);
         let zones = groups.iter().map(|group| group.options.env.len());

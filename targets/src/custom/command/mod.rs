@@ -9,7 +9,9 @@
 //! | [`image`] | container images |
 //! | [`short_command`] | runs commands that query or change a node |
 //! | `system` | the target: launches nodes, probes them, and opens clients |
+//! | `compat` | the public types of earlier releases |
 
+mod compat;
 pub mod groups;
 pub mod image;
 mod node_name;

@@ -2,32 +2,38 @@
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
+use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{NodeId, OperationKind};
 
 use super::template::{TemplateVariables, specimen, stray_variable, with_version};
-use crate::custom::http::{HttpApi, HttpTls, NO_HTTP, check_json_pointer};
+use crate::custom::http::config::HttpConfig;
+use crate::custom::http::{HttpTls, NO_HTTP, check_json_pointer};
 use crate::node::NodeSpec;
+use crate::node::service::lifecycle::RestartPolicy;
 use crate::target::program;
 
+earlier_names!(custom::command::options);
+
 /// How a node is stopped at the end of the run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub enum StopOption {
-    /// By SIGTERM, followed by SIGKILL if the node has not exited within three seconds.
+    /// SIGTERM, followed by SIGKILL if the node has not exited within three seconds.
     #[default]
     Terminate,
-    /// By another signal, such as `INT`.
+    /// The signal to send instead of SIGTERM.
     Signal(StopSignal),
-    /// By a command.
+    /// The command that stops the node.
     Command(Vec<String>),
 }
 
 /// The signals that can request a node to stop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 #[allow(
     missing_docs,
@@ -44,7 +50,7 @@ pub enum StopSignal {
 }
 
 /// How to detect that a node is ready.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReadinessProbe {
     /// The node is ready when it accepts a TCP connection at this address.
@@ -69,7 +75,7 @@ impl Default for ReadinessProbe {
 }
 
 /// How to interpret the lines of a node's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CrashPatterns {
     /// A log line that contains one of these strings is reported as a crash, in addition to lines
@@ -80,7 +86,7 @@ pub struct CrashPatterns {
 }
 
 /// A GET request to a node.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HttpQuery {
     /// The `http://` or `https://` URL.
@@ -105,39 +111,39 @@ impl HttpQuery {
 /// Commands that add and remove cluster members. In these commands, `{{member.id}}` and
 /// `{{member.addr}}` refer to the member that is added or removed, and the `node` variables refer
 /// to the node that receives the request.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberCommands {
-    /// Adds a member.
+    /// The command that adds the member `{{member.id}}` with the address `{{member.addr}}`.
     pub add: Vec<String>,
-    /// Removes a member.
+    /// The command that removes the member `{{member.id}}`.
     pub remove: Vec<String>,
 }
 
 /// How clients access the system: through an adapter, over HTTP, or by running commands from the
 /// tested project's own test suite.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct ClientOptions {
+pub(crate) struct ClientConfig {
     /// A program that speaks JSON lines, with its arguments.
-    pub adapter: Option<Vec<String>>,
+    pub(crate) adapter: Option<Vec<String>>,
     /// Variables to add to the adapter's environment.
-    pub env: BTreeMap<String, String>,
+    pub(crate) env: BTreeMap<String, String>,
     /// The operations that clients support; all if absent. Names that are not built in stand for
     /// custom operations.
     #[serde(deserialize_with = "deserialize_operations")]
-    pub operations: Option<Vec<OperationKind>>,
-    /// Requests over HTTP.
-    #[serde(deserialize_with = "HttpApi::deserialize_subset")]
-    pub http: Option<HttpApi>,
+    #[schemars(with = "Option<Vec<String>>")]
+    pub(crate) operations: Option<Vec<OperationKind>>,
+    /// The HTTP request for each operation, instead of an adapter.
+    pub(crate) http: Option<Arc<HttpConfig>>,
     /// The directory that contains the tested project's own test commands. If the node runs in a
     /// container, this is a path inside the container.
-    pub test_template: Option<String>,
+    pub(crate) test_template: Option<String>,
     /// The group of nodes that clients access, if there are several.
-    pub group: Option<String>,
+    pub(crate) group: Option<String>,
 }
 
-fn deserialize_operations<'de, D: serde::Deserializer<'de>>(
+pub(super) fn deserialize_operations<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<OperationKind>>, D::Error> {
     let names = Option::<Vec<String>>::deserialize(deserializer)?;
@@ -146,80 +152,85 @@ fn deserialize_operations<'de, D: serde::Deserializer<'de>>(
 }
 
 /// The description of a system in a suite.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub(crate) struct CommandOptions {
     /// The program of a node, and its arguments. In a container, this overrides the image's default
     /// command.
     #[serde(default)]
-    pub command: Vec<String>,
+    pub(crate) command: Vec<String>,
     /// The container image in which nodes run, or a directory with its files.
-    pub image: Option<String>,
+    pub(crate) image: Option<String>,
     /// Overrides the image's entry point.
-    pub entrypoint: Option<Vec<String>>,
+    pub(crate) entrypoint: Option<Vec<String>>,
     /// The user in the container, instead of the image's.
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// The working directory in the container, instead of the image's.
-    pub working_dir: Option<String>,
+    pub(crate) working_dir: Option<String>,
     /// Mounts of the container: `PATH`, `NAME:PATH` or `DIRECTORY:PATH`, optionally with `:ro`.
     #[serde(default)]
-    pub volumes: Vec<String>,
+    pub(crate) volumes: Vec<String>,
     /// Additional host names by which other containers reach these nodes.
     #[serde(default)]
-    pub aliases: Vec<String>,
+    pub(crate) aliases: Vec<String>,
     /// The port of a node that always listens on a fixed port, instead of being told its address.
     /// If this is set, each node gets its own IP address.
-    pub port: Option<u16>,
+    pub(crate) port: Option<u16>,
     /// A command that prints the system's name and version, and fails if it is not installed.
-    pub version: Option<Vec<String>>,
+    pub(crate) version: Option<Vec<String>>,
     /// Installation instructions, which the error message shows if the system is not installed.
-    pub install: Option<String>,
+    pub(crate) install: Option<String>,
     /// Variables to add to the environment of the nodes.
     #[serde(default)]
-    pub env: BTreeMap<String, String>,
+    pub(crate) env: BTreeMap<String, String>,
     /// Files to write before each start, by their paths within the data directory.
     #[serde(default)]
-    pub files: BTreeMap<String, String>,
+    pub(crate) files: BTreeMap<String, String>,
     /// A command that removes the data of earlier runs. It is run once for each node, before any
     /// node is started.
-    pub reset: Option<Vec<String>>,
-    /// When a node is ready.
+    pub(crate) reset: Option<Vec<String>>,
+    /// How to detect that a node is ready. By default, it must accept a TCP connection.
     #[serde(default)]
-    pub ready: ReadinessProbe,
+    pub(crate) ready: ReadinessProbe,
     /// How a node is stopped at the end of the run.
     #[serde(default)]
-    pub stop: StopOption,
-    /// How to interpret the lines of a node's log.
+    #[schemars(extend("default" = "terminate"))]
+    pub(crate) stop: StopOption,
+    /// Which log lines indicate a crash.
     #[serde(default)]
-    pub crash: CrashPatterns,
+    pub(crate) crash: CrashPatterns,
     /// A command that prints the node's status: its role as one word, or a JSON object with `role`,
     /// `leader`, `detail`, `members`, `applied`, `hash`.
-    pub status: Option<Vec<String>>,
+    pub(crate) status: Option<Vec<String>>,
     /// A GET request for the status, instead of the command.
-    pub status_http: Option<HttpQuery>,
+    pub(crate) status_http: Option<HttpQuery>,
     /// A command that prints the name of the leader.
-    pub leader: Option<Vec<String>>,
+    pub(crate) leader: Option<Vec<String>>,
     /// A GET request for the name of the leader, instead of the command.
-    pub leader_http: Option<HttpQuery>,
+    pub(crate) leader_http: Option<HttpQuery>,
     /// How members are added and removed.
-    pub members: Option<MemberCommands>,
+    pub(crate) members: Option<MemberCommands>,
     /// Whether each node advertises a single address, which all other nodes dial.
     #[serde(default)]
-    pub advertises: bool,
-    /// The addresses of nodes that are already running. If any are given, `command` only starts a
-    /// placeholder process for each node.
+    pub(crate) advertises: bool,
+    /// The addresses of nodes that are already running. The target `running` sets this option.
     #[serde(default)]
-    pub running: Vec<String>,
+    pub(crate) running: Vec<String>,
     /// How clients access the system.
-    pub client: ClientOptions,
+    pub(crate) client: ClientConfig,
+    /// Whether a node is restarted when it exits by itself, as in Compose: `no` (the default),
+    /// `always`, `unless-stopped`, `on-failure` or `on-failure:N`.
+    #[serde(default, deserialize_with = "RestartPolicy::deserialize_option")]
+    #[schemars(with = "String", extend("type" = ["string", "boolean", "null"]))]
+    pub(crate) restart: Option<RestartPolicy>,
+    /// Whether all files count as synced when a node is first ready. Set this if the system need not
+    /// survive a crash during its installation.
+    #[serde(default)]
+    pub(crate) durable_setup: bool,
 }
 
-impl Options {
-    /// Parses the options.
-    ///
-    /// # Errors
-    /// The first invalid option, with its path.
-    pub fn read(options: &Json) -> Result<Self, OptionError> {
+impl CommandOptions {
+    pub(super) fn read(options: &Json) -> Result<Self, OptionError> {
         let read: Self = decode(options)?;
         if options.get("command").is_none() && read.image.is_none() {
             return Err(OptionError::new("", "missing field `command`"));
@@ -269,7 +280,7 @@ impl Options {
     ///
     /// # Errors
     /// The first invalid option, with its path.
-    pub fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
+    pub(super) fn check(&self, nodes: &[NodeId]) -> Result<(), OptionError> {
         self.check_for_node(&specimen(nodes))
     }
 
@@ -421,7 +432,7 @@ impl Options {
     }
 }
 
-impl ClientOptions {
+impl ClientConfig {
     /// Returns the TLS settings of the HTTP client. Readiness and status probes use the same
     /// settings.
     pub(super) fn tls(&self) -> Option<&HttpTls> {
@@ -438,8 +449,6 @@ impl ClientOptions {
     fn check(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         let adapter = match (&self.adapter, &self.http, &self.test_template) {
             (Some(adapter), None, None) => adapter,
-            // The client may have a `resource` instead, which only the target knows.
-            (None, Some(api), None) if api.operations.is_empty() => return Ok(()),
             (None, Some(api), None) => {
                 return api
                     .check()
@@ -472,7 +481,7 @@ impl ClientOptions {
     }
 
     /// The operations that clients support.
-    pub fn operations(&self) -> Vec<OperationKind> {
+    pub(super) fn operations(&self) -> Vec<OperationKind> {
         match (&self.operations, &self.http) {
             (Some(operations), _) => operations.clone(),
             (None, _) if self.test_template.is_some() => vec![OperationKind::Custom],
@@ -482,7 +491,7 @@ impl ClientOptions {
     }
 }
 
-pub(super) fn prefix_error_path(prefix: &str, error: &OptionError) -> OptionError {
+fn prefix_error_path(prefix: &str, error: &OptionError) -> OptionError {
     let path = match error.path.as_str() {
         "" => prefix.to_owned(),
         path => format!("{prefix}.{path}"),
@@ -578,7 +587,7 @@ mod tests {
     use serde_json::json;
 
     fn check(options: Json) -> Result<(), OptionError> {
-        Options::read(&options)?.check(&["n1".into(), "n2".into()])
+        CommandOptions::read(&options)?.check(&["n1".into(), "n2".into()])
     }
 
     /// Valid options with one field replaced.
@@ -592,7 +601,7 @@ mod tests {
     #[test]
     fn a_failed_version_command_is_reported_by_its_error_line() {
         let script = "echo 'Error: no module x'; echo '  at main'; echo Node.js v20; exit 1";
-        let options = Options::read(&options_with("version", json!(["sh", "-c", script])));
+        let options = CommandOptions::read(&options_with("version", json!(["sh", "-c", script])));
         let error = options.unwrap().installed_version().unwrap_err();
         assert!(error.ends_with("Error: no module x"), "{error}");
     }
@@ -648,7 +657,9 @@ mod tests {
     fn a_command_and_an_http_query_exclude_each_other() {
         let mut options = options_with("leader", json!(["echo", "n1"]));
         options["leader_http"] = json!({ "url": "http://{{node.addr}}/" });
-        let result = Options::read(&options).unwrap().check(&["n1".into()]);
+        let result = CommandOptions::read(&options)
+            .unwrap()
+            .check(&["n1".into()]);
         assert_eq!(result.unwrap_err().path, "leader_http");
     }
 

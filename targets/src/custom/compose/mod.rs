@@ -28,6 +28,7 @@ use super::translated::TranslatedTarget;
 
 pub use client::client_candidates;
 pub use project::FILES;
+pub(super) use translate::options_schema;
 pub use translate::{as_options, describe, resolved_project};
 
 /// The target `compose`.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
 use super::fallback;
 use super::keys::KeyReview;
@@ -17,7 +18,7 @@ use crate::custom::command::image::Image;
 use crate::custom::command::template::escape_foreign_templates;
 use crate::node::service::Service;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(
     untagged,
     expecting = "expected the path of a Compose file, or a list of paths"
@@ -27,18 +28,28 @@ enum FileOption {
     Several(Vec<PathBuf>),
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct ComposeOptions {
+    /// The Compose file, or a list of files to merge.
     file: FileOption,
     /// The active profiles, instead of those in `COMPOSE_PROFILES`.
     #[serde(default)]
     profiles: Vec<String>,
     /// Additional options for the group of each service.
     #[serde(default)]
+    #[schemars(skip)]
     groups: BTreeMap<String, Map<String, Json>>,
     /// Options of the target `command`.
     #[serde(flatten)]
     others: Map<String, Json>,
+}
+
+pub(crate) fn options_schema() -> OptionsSchema {
+    let description = "Options for the nodes of each service, as for a group of the target `command`. \
+                       They override the Compose file. `count: 0` leaves a service out.";
+    let inherited =
+        crate::custom::command::groups::options_schema().with_description("groups", description);
+    inherited.merge(OptionsSchema::of::<ComposeOptions>())
 }
 
 fn file_error(reason: String) -> OptionError {

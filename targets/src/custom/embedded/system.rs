@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::client::ScriptClient;
 use crate::custom::command::CommandSystem;
+use crate::custom::command::options::ClientConfig;
 use crate::node::service::Service;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::{Client, ClientSpec, Configured, Facts};
@@ -49,6 +50,21 @@ impl Configured for EmbeddedStore {
         operations: &OperationKind::ALL,
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        let mut client = OptionsSchema::of::<ClientConfig>();
+        client.properties.retain(|name, _| name == "operations");
+        let mut schema = CommandSystem::options_schema()?
+            .without(&["client"])
+            .merge(client);
+        schema
+            .properties
+            .retain(|name, _| OPTIONS.contains(&name.as_str()));
+        Some(schema.with_description(
+            "command",
+            "The script that opens the store, and its arguments.",
+        ))
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let mut options: Map<String, Json> = decode::<Option<_>>(options)?.unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -27,7 +28,7 @@ pub(crate) fn check_json_pointer(pointer: &str) -> Result<(), String> {
 pub(super) type HeaderTemplates = BTreeMap<String, String>;
 
 /// Any method, such as `PROPFIND`.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
 pub(super) struct MethodName(pub(super) String);
 
@@ -47,12 +48,16 @@ impl TryFrom<String> for MethodName {
 }
 
 /// One request of a login.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LoginRequest {
+    /// The HTTP method, such as `GET` or `POST`.
     pub(super) method: MethodName,
+    /// The path and query. They may contain variables.
     pub(super) path: String,
+    /// The request body. It may contain variables.
     pub(super) body: Option<String>,
+    /// Headers of this request.
     #[serde(default)]
     pub(super) headers: HeaderTemplates,
     /// Statuses that mean success; by default 200 to 399, unless a redirect asks to repeat the request.
@@ -60,14 +65,14 @@ pub(super) struct LoginRequest {
 }
 
 /// The request for one kind of operation, and how to interpret the answer.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RequestConfig {
-    /// The method.
+    /// The HTTP method, such as `GET` or `POST`.
     pub(super) method: MethodName,
-    /// Path and query, with variables.
+    /// The path and query. They may contain variables.
     pub(super) path: String,
-    /// The body, with variables; none if absent.
+    /// The request body. It may contain variables.
     pub(super) body: Option<String>,
     /// Statuses that mean success.
     #[serde(default = "default_ok_statuses")]
@@ -97,7 +102,7 @@ pub(super) fn default_ok_statuses() -> Vec<u16> {
 }
 
 /// The description of a system's HTTP interface in a suite.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct HttpConfig {
     /// Headers of every request, with variables.
@@ -108,9 +113,10 @@ pub(crate) struct HttpConfig {
     pub(super) resource: Option<ResourceConfig>,
     /// If present, requests use HTTPS.
     #[serde(deserialize_with = "deserialize_tls")]
-    pub(super) tls: Option<HttpTls>,
+    pub(crate) tls: Option<HttpTls>,
     /// The requests before a client's first operation. Without this option, clients keep no cookies.
     #[serde(deserialize_with = "deserialize_login")]
+    #[schemars(schema_with = "login_schema")]
     pub(super) login: Option<Vec<LoginRequest>>,
 }
 
@@ -149,7 +155,19 @@ fn deserialize_login<'de, D: Deserializer<'de>>(
     deserializer.deserialize_any(LoginVisitor).map(Some)
 }
 
+fn login_schema(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "anyOf": [generator.subschema_for::<LoginRequest>(), generator.subschema_for::<Vec<LoginRequest>>()] })
+}
+
 impl HttpConfig {
+    /// The kinds of operations for which a request is defined.
+    pub(crate) fn kinds(&self) -> Vec<OperationKind> {
+        let names = self.operations.keys();
+        names
+            .filter_map(|name| OperationKind::from_name(name))
+            .collect()
+    }
+
     /// The path and text of each template that is filled in after the login.
     pub(super) fn operation_templates(&self) -> Vec<(String, &str)> {
         let mut templates = Vec::from_iter(header_templates("", &self.headers));

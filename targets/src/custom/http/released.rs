@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::OperationKind;
 use tribunal_results::options::OptionError;
@@ -86,10 +86,7 @@ pub struct HttpApi {
 impl HttpApi {
     /// The kinds of operations for which a request is defined.
     pub fn kinds(&self) -> Vec<OperationKind> {
-        let names = self.operations.keys();
-        names
-            .filter_map(|name| OperationKind::from_name(name))
-            .collect()
+        HttpConfig::from(self.clone()).kinds()
     }
 
     /// Validates this HTTP interface description, and checks that this build includes an HTTP client.
@@ -98,13 +95,6 @@ impl HttpApi {
     /// The first invalid option, with its path.
     pub fn check(&self) -> Result<(), OptionError> {
         HttpConfig::from(self.clone()).check_requests()
-    }
-
-    /// Parses all options of `client.http`, and keeps those that this type can hold.
-    pub(crate) fn deserialize_subset<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<Self>, D::Error> {
-        Ok(Option::<HttpConfig>::deserialize(deserializer)?.map(Self::from))
     }
 }
 

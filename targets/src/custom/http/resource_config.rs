@@ -1,5 +1,6 @@
 //! The options of `client.http.resource`.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::operation::resource::ResourceOperation;
@@ -12,7 +13,7 @@ pub(super) const ID: &str = "{{args.id}}";
 pub(super) const VALUE: &str = "{{args.value}}";
 
 /// Text with the variables `{{id}}` and `{{value}}`. A mapping or list stands for its JSON.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(try_from = "Json")]
 pub(super) struct ResourceTemplate(pub(super) String);
 
@@ -36,18 +37,21 @@ impl TryFrom<Json> for ResourceTemplate {
 }
 
 /// One kind of resource of a web application.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ResourceConfig {
     /// Where a resource is created: with PUT if the path has `{{id}}`, and otherwise with POST.
+    #[schemars(with = "String")]
     pub(super) path: ResourceTemplate,
     /// A valid body, with `{{value}}` in one field that can hold a number of nine digits.
     pub(super) body: ResourceTemplate,
     /// The body of an update, if it differs.
     pub(super) update_body: Option<ResourceTemplate>,
     /// The path of one resource, with `{{id}}`. The default is the `Location` of a POST, or the id below `path`.
+    #[schemars(with = "Option<String>")]
     pub(super) item: Option<ResourceTemplate>,
     /// The path of the list. The default is `path` without the id.
+    #[schemars(with = "Option<String>")]
     pub(super) list: Option<ResourceTemplate>,
     /// Whether a POST that is repeated with the same `Idempotency-Key` must create only one resource.
     #[serde(default)]

@@ -3,6 +3,7 @@
 //! Keys are sent as small integers, because third-party nodes expect that type: the key `k3` is
 //! sent as the number 3.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value as Json, json};
@@ -13,7 +14,7 @@ use crate::node::wire::MessageBody;
 use crate::target::{error_reply_to_outcome, unknown};
 
 /// One of Maelstrom's workloads, under its Maelstrom name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MaelstromWorkload {
     /// Nodes return what they receive.

@@ -12,7 +12,7 @@ use tribunal_results::OperationKind::{
     self, Add, Cas, Count, Custom, Generate, Increment, Members, Read, Txn, Write,
 };
 use tribunal_results::history::assumptions::ProtocolErrorPolicy;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
 use super::board::{EndpointIndex, Switchboard};
@@ -206,6 +206,10 @@ impl Configured for Maelstrom {
         carries_lines: Some(&service::NAMES),
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::read(options).map(Self::new)

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
 use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, decode};
 
@@ -12,12 +13,12 @@ use super::envelope::WireLogFilter;
 use crate::target::program;
 
 /// The options of the target.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
     /// The program of a node.
     pub bin: String,
-    /// Its arguments.
+    /// The arguments of the program.
     #[serde(default)]
     pub args: Vec<String>,
     /// The Maelstrom workload that the nodes implement.
@@ -101,8 +102,9 @@ impl Options {
 
 /// The neighbours of each node in the `topology` message, for nodes that speak `broadcast`. They
 /// are only advice: any two nodes can exchange messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(transform = add_tree_alias)]
 pub enum BroadcastTopology {
     /// A grid, as square as possible.
     #[default]
@@ -118,6 +120,13 @@ pub enum BroadcastTopology {
     Tree3,
     /// A tree with up to four children per node.
     Tree4,
+}
+
+/// schemars ignores `#[serde(alias)]`.
+fn add_tree_alias(schema: &mut Schema) {
+    if let Some(Json::Array(variants)) = schema.get_mut("oneOf") {
+        variants.push(json!({ "const": "tree", "description": "Another name for `tree2`." }));
+    }
 }
 
 impl BroadcastTopology {
@@ -157,8 +166,6 @@ impl BroadcastTopology {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::node::table_rows;
 

@@ -34,10 +34,11 @@
 mod entries;
 mod machine;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::Assumptions;
 use tribunal_results::OperationKind::{Custom, Read, Write};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use self::machine::CacheNode;
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
@@ -57,7 +58,7 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     change_members: None,
 };
 
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
     /// How long an entry is kept, in milliseconds.
@@ -116,6 +117,10 @@ planted_bugs! {
 impl NodeOptions for Options {
     fn assume(&self, assume: &mut Assumptions) {
         assume.staleness_ms = Some(self.ttl_ms);
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
     }
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {

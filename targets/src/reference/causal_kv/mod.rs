@@ -25,10 +25,11 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribunal_results::history::message::HybridTimestamp;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Answer, NodeId, Operation, OperationKind, Scalar};
 
 use crate::node::wire::{Message, MessageBody, WireError, operation};
@@ -54,7 +55,7 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     change_members: None,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Options {}
 
@@ -82,6 +83,10 @@ planted_bugs! {
 }
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, peers) = (spec.id.clone(), spec.others());
         Ok(Box::new(CausalKvNode::new(id, peers, Bug::from_spec(spec))))

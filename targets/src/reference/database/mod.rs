@@ -49,10 +49,11 @@ mod front;
 mod machine;
 mod primary;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tribunal_results::OperationKind::{Balances, Cas, Custom, Read, Transfer, Txn, Write};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, Operation};
 
 use self::front::DatabaseIsolation;
@@ -85,17 +86,20 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     }),
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
+    /// The isolation level that the database provides.
     level: DatabaseIsolation,
     /// How long each step of a transaction takes, in milliseconds.
     #[serde(deserialize_with = "int_in_range::<0, 1_000, _, _>")]
     step_ms: u64,
     /// The number of nodes, counted from the end of the list, that start as non-members.
     spares: usize,
+    /// The number of accounts, for the workload `bank`.
     #[serde(deserialize_with = "int_in_range::<1, ACCOUNTS_MAX, _, _>")]
     accounts: i64,
+    /// The initial balance of each account.
     #[serde(deserialize_with = "int_in_range::<0, UNLIMITED, _, _>")]
     balance: i64,
 }
@@ -151,6 +155,10 @@ impl NodeOptions for Options {
     fn assume(&self, assume: &mut Assumptions) {
         self.bank().assume(assume);
         assume.isolation = json!(self.level).as_str().map(str::to_owned);
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
     }
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {

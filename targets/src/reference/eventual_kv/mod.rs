@@ -33,13 +33,14 @@ mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribunal_results::OperationKind::{
     Add, Contains, Count, Generate, Increment, Members, Read, Remove, Write,
 };
 use tribunal_results::history::message::HybridTimestamp;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Answer, NodeId, Operation, Scalar};
 
 use self::store::{Delta, Dot, EventualStore, ObjectChange, Update};
@@ -70,7 +71,7 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     change_members: None,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Options {}
 
@@ -89,6 +90,10 @@ planted_bugs! {
 }
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (id, peers) = (spec.id.clone(), spec.others());
         let node = EventualKvNode::new(id, peers, Bug::from_spec(spec));

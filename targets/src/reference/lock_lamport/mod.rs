@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribunal_results::OperationKind::{Acquire, Release, Renew, Request};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, Scalar};
 
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
@@ -88,6 +88,10 @@ planted_bugs! {
 struct Options(LeaseOptions);
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<LeaseOptions>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (lease, bug) = (self.0.lease(), Bug::from_spec(spec));
         let node = LockLamportNode::new(&spec.id, &spec.nodes, lease, bug);

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::OperationKind::{Acquire, GuardedWrite, Release, Renew, Request, TryAcquire};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, Scalar};
 
 use crate::node::wire::{MessageBody, WireError};
@@ -45,6 +45,10 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 struct Options(LeaseOptions);
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<LeaseOptions>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let rules = LockRules {
             lease: self.0.lease(),

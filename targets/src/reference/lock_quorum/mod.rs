@@ -25,10 +25,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribunal_results::OperationKind::{Acquire, Release, Renew, Request};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, Scalar};
 
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
@@ -61,7 +62,7 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     change_members: None,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
     /// How long an instance's lease lasts unless it is extended, in milliseconds. Messages must be
@@ -84,6 +85,10 @@ impl Default for Options {
 }
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let options = LockQuorumOptions {
             ttl: self.ttl_ms * MILLISECOND,

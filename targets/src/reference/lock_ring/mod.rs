@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::OperationKind::{Acquire, Release, Renew, Request};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, Scalar};
 
 use crate::node::heartbeat::{HEARTBEAT_TIMER, Heartbeat};
@@ -65,6 +65,10 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
 struct Options(LeaseOptions);
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<LeaseOptions>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let (lease, two_tokens) = (self.0.lease(), spec.bug.is_some());
         let node = LockRingNode::new(&spec.id, &spec.nodes, lease, two_tokens);

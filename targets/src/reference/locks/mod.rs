@@ -11,6 +11,7 @@ mod lock;
 pub(crate) mod stage;
 mod table;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::{NodeId, Scalar};
 
@@ -198,10 +199,10 @@ impl Machine for RelayNode {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct LeaseOptions {
-    /// How long a hold lasts unless it is renewed, in milliseconds.
+    /// How long a lock is held unless it is renewed, in milliseconds.
     #[serde(deserialize_with = "int_in_range::<1, DAY_MS, _, _>")]
     lease_ms: u64,
 }

@@ -57,10 +57,11 @@ mod message;
 mod replica;
 mod role;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::NodeId;
 use tribunal_results::OperationKind::{Cas, Read, Write};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use self::replica::PaxosReplica;
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
@@ -117,7 +118,7 @@ planted_bugs! {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
     /// The initial members. Defaults to all nodes.
@@ -142,6 +143,14 @@ impl Default for Options {
 }
 
 impl NodeOptions for Options {
+    fn has_replica_report(&self) -> bool {
+        true
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         Ok(Box::new(PaxosReplica::new(spec, self)?))
     }

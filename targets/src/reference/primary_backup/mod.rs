@@ -30,9 +30,10 @@
 
 mod machine;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::OperationKind;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use self::machine::PrimaryBackupNode;
 use crate::node::{
@@ -54,7 +55,7 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     change_members: None,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
     /// The failover timeout in milliseconds: if the primary is silent for this long, the next node
@@ -79,6 +80,10 @@ planted_bugs! {
 }
 
 impl NodeOptions for Options {
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         let silence = self.silence_ms * MILLISECOND;
         let (id, nodes) = (spec.id.clone(), spec.nodes.clone());

@@ -49,10 +49,11 @@ mod log;
 mod node;
 mod volatile;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::NodeId;
 use tribunal_results::OperationKind::{Cas, Read, Write};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use self::node::{RaftNode, ReadConfirmation};
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
@@ -152,7 +153,7 @@ planted_bugs! {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
     /// The initial members. Defaults to all nodes.
@@ -164,7 +165,7 @@ struct Options {
     /// The number of entries between snapshots.
     #[serde(deserialize_with = "int_in_range::<2, 1_000_000, _, _>")]
     snapshot_every: u64,
-    /// How a leader confirms its leadership before a read: `index` or `lease`.
+    /// How a leader confirms its leadership before a read.
     reads: ReadConfirmation,
 }
 
@@ -180,6 +181,14 @@ impl Default for Options {
 }
 
 impl NodeOptions for Options {
+    fn has_replica_report(&self) -> bool {
+        true
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
+    }
+
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {
         Ok(Box::new(RaftNode::new(spec, self)?))
     }

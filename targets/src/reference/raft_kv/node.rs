@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_results::NodeId;
 use tribunal_results::options::OptionError;
@@ -25,7 +26,7 @@ const FLUSH: u64 = 1;
 const TICKS_PER_ELECTION: u64 = 5;
 
 /// How a leader confirms that it still leads before it serves a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ReadConfirmation {
     /// A majority must answer a message that is sent after the request.

@@ -15,8 +15,9 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Answer, Assumptions, LockGrant, NodeId, Operation, OperationKind, Scalar};
 
 use crate::node::wire::{ErrorCode, MessageBody, WireError, operation};
@@ -59,9 +60,10 @@ planted_bugs! {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
+    /// The number of permits of each semaphore.
     #[serde(deserialize_with = "int_in_range::<1, 1_000_000, _, _>")]
     permits: u32,
     /// How long permits are held at most, in milliseconds.
@@ -86,6 +88,10 @@ impl NodeOptions for Options {
     fn assume(&self, assume: &mut Assumptions) {
         assume.permits = self.permits;
         assume.wait_ms = Some(self.wait_ms);
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
     }
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {

@@ -36,9 +36,10 @@
 mod machine;
 mod participant;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::Assumptions;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 
 use self::machine::TwoPhaseNode;
 use crate::node::{Machine, NodeOptions, NodeSpec, ReferenceTarget, TopologyShape, configure};
@@ -58,11 +59,13 @@ pub static TARGET: ReferenceTarget = ReferenceTarget {
     change_members: None,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct Options {
+    /// The number of accounts, for the workload `bank`.
     #[serde(deserialize_with = "int_in_range::<1, ACCOUNTS_MAX, _, _>")]
     accounts: i64,
+    /// The initial balance of each account.
     #[serde(deserialize_with = "int_in_range::<0, UNLIMITED, _, _>")]
     balance: i64,
 }
@@ -109,6 +112,10 @@ planted_bugs! {
 impl NodeOptions for Options {
     fn assume(&self, assume: &mut Assumptions) {
         self.bank().assume(assume);
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Self>())
     }
 
     fn machine(&self, spec: &NodeSpec) -> Result<Box<dyn Machine>, OptionError> {

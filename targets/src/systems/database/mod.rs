@@ -19,10 +19,11 @@ mod tables;
 use std::io;
 use std::net::SocketAddr;
 
+use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{TableTxn, Txn};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, Operation, Outcome, Reason};
 
 pub use address::{SqlDatabase, SqlLevel};
@@ -36,10 +37,10 @@ use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 /// The target `sql`.
 pub static TARGET: Typed<RunningDatabase> = Typed::unconfigured();
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Options {
-    /// An address, a file or a command.
+    /// The database: a URL, a file or a command.
     database: String,
     /// The isolation level; the strongest if none is given.
     isolation: Option<String>,
@@ -49,6 +50,7 @@ struct Options {
     /// The prefix for the names of the tables that the run creates. The default is different in
     /// each run.
     #[serde(default = "default_prefix")]
+    #[schemars(transform = |schema: &mut Schema| drop(schema.remove("default")))]
     tables: String,
 }
 
@@ -121,6 +123,10 @@ impl Configured for RunningDatabase {
         operations: &[Txn, TableTxn],
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let Options {

@@ -10,7 +10,7 @@ use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
 use super::gateway::{EtcdLock, Gateway, encode_base64};
 use super::watch::{self, WatchStream};
-use super::{EtcdReadMode, Options, SetUpdateMode};
+use super::{EtcdOptions, EtcdReadMode, SetUpdateMode};
 use crate::custom::http::events::receive_notices;
 use crate::systems::to_json_bytes;
 use crate::target::{Client, ClientSpec, Failure, Pending};
@@ -22,13 +22,13 @@ static NEXT_TICKET: AtomicU64 = AtomicU64::new(1);
 pub(super) struct EtcdClient {
     gateway: Gateway,
     address: SocketAddr,
-    options: Options,
+    options: EtcdOptions,
     timeout: Duration,
     watch: Option<WatchStream>,
 }
 
 pub(super) async fn open_client(
-    options: Options,
+    options: EtcdOptions,
     spec: &ClientSpec,
 ) -> Result<Box<dyn Client>, Reason> {
     let (node, address) = (&spec.node, spec.address);

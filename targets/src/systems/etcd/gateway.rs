@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout};
 use tribunal_results::{LockGrant, Reason};
 
-use super::{LockProof, Options};
+use super::{EtcdOptions, LockProof};
 use crate::custom::http::connection::{HttpConnection, HttpResponse};
 use crate::target::Failure;
 use crate::target::quote_start;
@@ -206,7 +206,7 @@ impl Gateway {
     pub(super) async fn request_lock(
         &mut self,
         lock: &str,
-        options: &Options,
+        options: &EtcdOptions,
         limit: Duration,
     ) -> Result<EtcdLock, (u64, Failure)> {
         let requested_at = Instant::now();

@@ -16,8 +16,10 @@
 //! | `client` | operations |
 //! | `replica` | the revision and hash of a member |
 //! | `watch` | writes to a feed, and watches |
+//! | `compat` | the public options of earlier releases |
 
 mod client;
+mod compat;
 mod gateway;
 mod replica;
 mod watch;
@@ -28,15 +30,17 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::OperationKind::{
     Acquire, Add, Cas, Custom, Members, Read, Release, Renew, Request, Write,
 };
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::{HumanDuration, OptionError, decode};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_results::{NodeId, Reason};
 
+pub use self::compat::Options;
 use self::gateway::{Gateway, parse_integer};
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
 use crate::systems::setting_flags;
@@ -52,9 +56,7 @@ pub static TARGET: Typed<Etcd> = Typed::unconfigured();
 /// The target `etcd` with its options.
 #[derive(Clone, Debug)]
 pub struct Etcd {
-    options: Options,
-    /// Further arguments of the server.
-    flags: Vec<String>,
+    options: EtcdOptions,
     /// The server's version line. It is cached so that asking for it does not delay restarts.
     version: OnceLock<String>,
 }
@@ -120,8 +122,10 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     ];
     flags.extend(setting_flags(settings));
     let server = Etcd {
-        options: Options::default(),
-        flags,
+        options: EtcdOptions {
+            flags,
+            ..EtcdOptions::default()
+        },
         version: OnceLock::new(),
     };
     server.launch(spec)
@@ -142,16 +146,13 @@ impl Configured for Etcd {
         ..Facts::DEFAULT
     };
 
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<EtcdOptions>())
+    }
+
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        let mut options = options.clone();
-        let flags = options
-            .as_object_mut()
-            .and_then(|it| it.remove("flags"))
-            .unwrap_or(json!([]));
-        let flags = decode(&flags).map_err(|e| OptionError::new("flags", e.message))?;
-        Options::read(&options).map(|options| Self {
+        EtcdOptions::parse(options).map(|options| Self {
             options,
-            flags,
             version: OnceLock::new(),
         })
     }
@@ -192,7 +193,12 @@ impl Configured for Etcd {
             args: flags
                 .into_iter()
                 .flat_map(|(k, v)| [k.into(), v])
-                .chain(self.flags.iter().map(|flag| self.flag_for_release(flag)))
+                .chain(
+                    self.options
+                        .flags
+                        .iter()
+                        .map(|flag| self.flag_for_release(flag)),
+                )
                 .collect(),
             // On SIGTERM, etcd first spends seconds trying to transfer its leadership.
             stop: StopMethod::Signal(Signal::SIGKILL as i32),
@@ -272,7 +278,7 @@ const TTL_RANGE: std::ops::RangeInclusive<u64> = 2..=3_600;
 const THINK_MAX: Duration = Duration::from_secs(60);
 
 /// How registers are read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EtcdReadMode {
     /// Through a quorum, which is etcd's default.
@@ -283,7 +289,7 @@ pub enum EtcdReadMode {
 }
 
 /// What a client accepts as proof that it holds a lock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LockProof {
     /// The response to the Lock RPC, as etcd's documentation promises.
@@ -294,7 +300,7 @@ pub enum LockProof {
 }
 
 /// How an element is added to a set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SetUpdateMode {
     /// Lock, read, write, unlock.
@@ -306,29 +312,27 @@ pub enum SetUpdateMode {
 }
 
 /// The options of the target.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Options {
+struct EtcdOptions {
     /// The path of the server; searched in `PATH` if absent.
-    pub binary: Option<String>,
+    binary: Option<String>,
     /// How registers are read.
-    pub reads: EtcdReadMode,
+    reads: EtcdReadMode,
     /// How long a lease lasts unless it is extended, in seconds.
-    pub lease_ttl: u64,
+    lease_ttl: u64,
     /// What clients accept as proof that they hold a lock.
-    pub trust: LockProof,
+    trust: LockProof,
     /// How elements are added to sets.
-    pub guard: SetUpdateMode,
+    guard: SetUpdateMode,
     /// How long a client waits between reading a set and writing it.
-    pub think: HumanDuration,
+    think: HumanDuration,
+    /// Additional command-line arguments of the server.
+    flags: Vec<String>,
 }
 
-impl Options {
-    /// Parses and checks the options.
-    ///
-    /// # Errors
-    /// The first invalid option, with its path.
-    pub fn read(options: &Json) -> Result<Self, OptionError> {
+impl EtcdOptions {
+    fn parse(options: &Json) -> Result<Self, OptionError> {
         let options: Self = decode(options)?;
         if !TTL_RANGE.contains(&options.lease_ttl) {
             let text = format!(
@@ -348,7 +352,7 @@ impl Options {
     }
 }
 
-impl Default for Options {
+impl Default for EtcdOptions {
     fn default() -> Self {
         Self {
             binary: None,
@@ -357,6 +361,7 @@ impl Default for Options {
             trust: LockProof::Answer,
             guard: SetUpdateMode::Lock,
             think: HumanDuration(Duration::ZERO),
+            flags: Vec::new(),
         }
     }
 }
@@ -378,8 +383,7 @@ mod tests {
             ("unknown", [old, new]),
         ] {
             let etcd = Etcd {
-                options: Options::default(),
-                flags: Vec::new(),
+                options: EtcdOptions::default(),
                 version: OnceLock::from(format!("etcd Version: {version}")),
             };
             let spelled = [old, new].map(|flag| etcd.flag_for_release(flag));

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_results::options::OptionError;
 
@@ -30,7 +31,7 @@ static RSYNC: Program = Program {
     install: "apt-get install rsync",
 };
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Galera {
     /// The statements before which a server waits until it has applied the others' commits

@@ -16,10 +16,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sys::signal::Signal;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{self, Balances, TableTxn, Transfer, Txn};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
 use self::galera::Galera;
@@ -44,7 +45,7 @@ pub struct MariaDb {
 }
 
 /// The isolation level against which histories are checked, named as in the literature (Adya 1999).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum MariaDbIsolation {
     ReadUncommitted,
@@ -54,9 +55,10 @@ enum MariaDbIsolation {
     Serializable,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
+    /// The isolation level of transactions.
     isolation: MariaDbIsolation,
     /// Whether a transaction is aborted if it writes a row that has changed since its snapshot
     /// (`innodb_snapshot_isolation`); the server's default if absent.
@@ -147,6 +149,10 @@ impl Configured for MariaDb {
         binary: Some("binary"),
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let options = Options::from_json(options)?;

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
@@ -172,7 +173,7 @@ impl Client for NatsClient {
 const STREAM: &str = "KV_registers";
 
 /// Which node answers reads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NatsReadMode {
     /// The leader of the stream.

@@ -28,11 +28,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 use tribunal_results::OperationKind::{self, Add, Cas, Members, Read, Write};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
 use self::client::NatsReadMode;
@@ -122,6 +123,10 @@ impl Configured for Nats {
         binary: Some("binary"),
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::read(options).map(|options| Self {
@@ -324,7 +329,7 @@ fn render_config(options: &Options, spec: &NodeSpec) -> String {
 const REPLICAS_MAX: usize = 5;
 
 /// The options of the target.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The path of the server; searched in `PATH` if absent.
@@ -334,7 +339,7 @@ pub struct Options {
     /// How long after a write the server syncs it to disk: a duration such as `10s`, or `always`.
     /// Requires NATS 2.10 or later. If absent, the server's default applies.
     pub sync_interval: Option<String>,
-    /// Which node answers reads of registers: the `leader`, or with `direct` any replica.
+    /// Which node answers reads of registers.
     pub reads: NatsReadMode,
 }
 

@@ -25,10 +25,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{self, Add, Balances, Members, TableTxn, Transfer, Txn};
-use tribunal_results::options::{HumanDuration, OptionError, decode};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
 pub(crate) use login::PostgresLogin;
@@ -112,6 +113,10 @@ impl Configured for Postgres {
         ..Facts::DEFAULT
     };
 
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
+
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::from_json(options).map(|options| Self { options })
     }
@@ -192,7 +197,7 @@ const FAILOVER_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(3_600);
 
 /// The isolation level against which histories are checked, named as in the literature (Adya 1999).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum PostgresIsolation {
     ReadCommitted,
@@ -202,7 +207,7 @@ enum PostgresIsolation {
 }
 
 /// What a commit waits for: the values of the setting `synchronous_commit`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum SynchronousCommit {
     RemoteApply,
@@ -213,7 +218,7 @@ enum SynchronousCommit {
 }
 
 /// Where read-only transactions are sent: to the client's own node, or to the primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum PostgresReadMode {
     Local,
@@ -221,10 +226,12 @@ enum PostgresReadMode {
     Primary,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
+    /// The isolation level of transactions.
     isolation: PostgresIsolation,
+    /// Where read-only transactions run: on the client's own node, or on the primary.
     reads: PostgresReadMode,
     /// The setting `synchronous_standby_names`: the standbys for which commits wait.
     synchronous_standby_names: String,

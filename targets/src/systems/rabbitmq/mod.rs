@@ -28,10 +28,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::Full;
 use nix::sys::signal::Signal;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::text::unquoted;
 use tribunal_results::{NodeId, OperationKind, Reason};
 
@@ -135,6 +136,10 @@ impl Configured for RabbitMq {
         binary: Some("binary"),
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let options = Options::read(options)?;
@@ -393,7 +398,7 @@ fn render_definitions(queues: QueueKind) -> String {
 }
 
 /// The type of the queues.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum QueueKind {
     /// Replicated by majority consensus.
@@ -414,7 +419,7 @@ impl QueueKind {
 }
 
 /// What nodes do after they have detected a network partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PartitionHandling {
     /// Nothing, which is RabbitMQ's default.
@@ -428,7 +433,7 @@ pub enum PartitionHandling {
 }
 
 /// The options of the target.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The path of the script that starts the server. If absent, the usual installation paths are

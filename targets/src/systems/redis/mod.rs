@@ -29,12 +29,13 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use redis::Value;
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_results::OperationKind::{
     self, Acquire, Add, Cas, Members, Read, Release, Renew, Request, Write,
 };
-use tribunal_results::options::{HumanDuration, OptionError, decode};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_results::text::unquoted;
 use tribunal_results::{NodeId, Reason};
 
@@ -222,6 +223,10 @@ impl Configured for Redis {
         binary: Some("binary"),
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let options = Options::read(options)?;
@@ -416,7 +421,7 @@ const LOCK_TTL: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(3_600);
 
 /// How the Redis nodes are deployed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RedisDeployment {
     /// One Redis.
@@ -429,18 +434,18 @@ pub enum RedisDeployment {
 }
 
 /// When a client asks its Sentinel for the master.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MasterLookup {
     /// Before each operation.
     #[default]
     Resolve,
-    /// Only when it needs a new connection.
+    /// Only when they need a new connection.
     Sticky,
 }
 
 /// When a node syncs its log to disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AppendFsync {
     /// Before each answer.
@@ -464,7 +469,7 @@ impl AppendFsync {
 }
 
 /// The options of the target.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// The path of the server; searched in `PATH` if absent.

@@ -11,12 +11,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tribunal_results::OperationKind::{Cas, Read, Write};
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, Reason};
 
 use crate::node::{Launch, NodeSpec, Status};
@@ -46,7 +47,7 @@ const JARS: [&str; 2] = [
 ];
 const INSTALL: &str = "apt-get install zookeeper libslf4j-java";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum ZooKeeperReadMode {
     /// From the client's own server, which may be stale.
@@ -55,9 +56,10 @@ enum ZooKeeperReadMode {
     Sync,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Options {
+    /// How clients read.
     reads: ZooKeeperReadMode,
     /// ZooKeeper's unit of time (`tickTime`), in milliseconds.
     tick_ms: u32,
@@ -183,6 +185,10 @@ impl Configured for ZooKeeper {
         binary: Some("binary"),
         ..Facts::DEFAULT
     };
+
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(OptionsSchema::of::<Options>())
+    }
 
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::from_json(options).map(|options| Self { options })

@@ -20,7 +20,8 @@ mod writers;
 
 use std::sync::Arc;
 
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::operation::watch::{Delivery, EventOrder};
 use tribunal_results::options::OptionError;
@@ -46,7 +47,7 @@ const SUBSCRIBERS_SHARE: f64 = 0.5;
 const RETRY_PAUSE: Nanos = 50_000_000;
 
 /// Where a new subscription starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Start {
     Past,
@@ -54,21 +55,29 @@ enum Start {
     Future,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    /// The events that a subscriber must receive.
     delivery: Delivery,
+    /// The events that must arrive in order.
     order: EventOrder,
+    /// The positions at which new subscriptions start. Add `future` if the system waits for a
+    /// position that does not exist yet.
     from: Vec<Start>,
     /// Whether a subscriber continues after its last position when it has lost its subscription.
     resume: bool,
+    /// The number of clients that subscribe, by default half of them. The others write.
     subscribers: Option<usize>,
+    /// The number of keys.
     keys: usize,
+    /// Makes some keys busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
+    /// The fraction of writes that are deletes.
     delete_share: f64,
-    /// The mean time between compactions. 0 means none.
+    /// The mean time between compactions, in milliseconds. 0 disables them.
     compact_ms: u64,
-    /// How long a subscriber may stay silent, without faults, while it is owed an event.
+    /// How long a subscriber may wait for an event while no fault is active, in milliseconds.
     catch_up_ms: u64,
 }
 

@@ -14,7 +14,6 @@ use tribunal_targets::node::service::lifecycle::StartCondition;
 
 use super::candidates::{FaultCandidate, HOLD_FILE_CALL};
 use crate::suite::catalogue::WorkloadEntry;
-use crate::suite::liveness::Liveness;
 use crate::suite::overrides::LoadSettings;
 use crate::suite::plan::{Plan, node_names, nodes_of_group};
 use crate::suite::resolve::faults::check_sharing;
@@ -87,7 +86,7 @@ impl<'a> FaultSupport<'a> {
         if !fault.works_on(plan.fabric) {
             return Err(format!("`fabric: {}` does not support it", plan.fabric));
         }
-        let liveness = Liveness::parse(&plan.workload.options).unwrap_or_default();
+        let liveness = plan.workload.common_options().liveness;
         if liveness.calls_return && name == "half-open" {
             return Err("it swallows replies, and the workload has `calls_return`".into());
         }

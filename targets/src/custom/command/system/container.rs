@@ -8,7 +8,7 @@ use tribunal_results::NodeId;
 
 use super::{CommandSystem, PID_FILE};
 use crate::custom::command::image::Image;
-use crate::custom::command::options::Options;
+use crate::custom::command::options::CommandOptions;
 use crate::custom::command::template::TemplateVariables;
 use crate::node::service::Service;
 use crate::node::{Container, ContainerMount, Launch};
@@ -21,7 +21,7 @@ use crate::target::lock_mutex;
 /// The image cannot be found.
 pub(super) fn containerize(
     launch: Launch,
-    options: &Options,
+    options: &CommandOptions,
     variables: &TemplateVariables<'_>,
     service: &Service,
     hosts: String,

@@ -30,20 +30,19 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use self::container::containerize;
 use self::probe::LogSearch;
 use self::status::{parse_replica_report, parse_version};
 use self::test_template::ClientFiles;
-use super::groups::{NodeGroup, group_of};
+use super::groups::{CommandGroup, group_of};
 use super::image::Image;
-use super::options::{HttpQuery, Options, StopOption, prefix_error_path};
+use super::options::{CommandOptions, HttpQuery, StopOption};
 use super::short_command;
 use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
-use crate::custom::http::config::HttpConfig;
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
@@ -72,8 +71,8 @@ struct StartedNode {
 #[derive(Debug)]
 pub struct CommandSystem {
     /// The groups of nodes. There is always at least one.
-    groups: Vec<NodeGroup>,
-    common: Options,
+    groups: Vec<CommandGroup>,
+    common: CommandOptions,
     nodes: Mutex<BTreeMap<NodeId, StartedNode>>,
     /// For each Compose node that has listened, the index of the best port at which it did.
     port_ranks: Mutex<BTreeMap<NodeId, usize>>,
@@ -87,7 +86,6 @@ pub struct CommandSystem {
     running: OnceLock<Vec<SocketAddr>>,
     #[cfg(feature = "http")]
     http_state: Arc<crate::custom::http::client::HttpRunState>,
-    api: Option<Arc<HttpConfig>>,
 }
 
 fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result<Vec<String>> {
@@ -96,13 +94,12 @@ fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result
 }
 
 impl CommandSystem {
-    fn new(groups: Vec<NodeGroup>, common: Options, api: Option<Arc<HttpConfig>>) -> Self {
+    fn new(groups: Vec<CommandGroup>, common: CommandOptions) -> Self {
         let adapter = common.client.adapter.clone().unwrap_or_default();
         let env = common.client.env.clone().into_iter().collect();
         Self {
             #[cfg(feature = "http")]
             http_state: Arc::default(),
-            api,
             groups,
             common,
             nodes: Mutex::default(),
@@ -115,7 +112,7 @@ impl CommandSystem {
         }
     }
 
-    fn node_options(&self, node: &NodeId) -> &Options {
+    fn node_options(&self, node: &NodeId) -> &CommandOptions {
         let group = self.groups.iter().find(|group| group.has(node));
         group.map_or(&self.common, |group| &group.options)
     }
@@ -303,13 +300,16 @@ impl Configured for CommandSystem {
         ..Facts::DEFAULT
     };
 
+    fn options_schema() -> Option<OptionsSchema> {
+        Some(super::groups::options_schema())
+    }
+
     fn configure(options: &Json) -> Result<Self, OptionError> {
-        let groups = NodeGroup::read_all(options)?;
-        let http = Some(&options["client"]["http"]).filter(|http| !http.is_null());
+        let groups = CommandGroup::read_all(options)?;
         let first = groups.first().map(|group| group.options.clone());
         let common =
             first.ok_or_else(|| OptionError::new("groups", "there must be at least one group"))?;
-        Ok(Self::new(groups, common, http.map(decode).transpose()?))
+        Ok(Self::new(groups, common))
     }
 
     fn needs_own_address(&self) -> bool {
@@ -318,7 +318,7 @@ impl Configured for CommandSystem {
             || self
                 .groups
                 .iter()
-                .filter_map(NodeGroup::server)
+                .filter_map(CommandGroup::server)
                 .any(|server| server.needs_own_address)
     }
 
@@ -363,10 +363,6 @@ impl Configured for CommandSystem {
             .try_for_each(|group| group.check(nodes))?;
         self.check_client_group()?;
         self.check_test_template()?;
-        if let Some(api) = &self.api {
-            api.check()
-                .map_err(|error| prefix_error_path("client.http", &error))?;
-        }
         Ok(self.common.client.operations())
     }
 
@@ -383,11 +379,11 @@ impl Configured for CommandSystem {
 
     fn node_names(&self, count: usize) -> Vec<String> {
         match self.groups.as_slice() {
-            [NodeGroup { name: None, .. }] if !self.common.running.is_empty() => {
+            [CommandGroup { name: None, .. }] if !self.common.running.is_empty() => {
                 numbered_node_names(1, self.common.running.len())
             }
-            [NodeGroup { name: None, .. }] => numbered_node_names(1, count),
-            groups => groups.iter().flat_map(NodeGroup::nodes).collect(),
+            [CommandGroup { name: None, .. }] => numbered_node_names(1, count),
+            groups => groups.iter().flat_map(CommandGroup::nodes).collect(),
         }
     }
 
@@ -460,7 +456,7 @@ impl Configured for CommandSystem {
     }
 
     fn names_leader(&self) -> bool {
-        self.groups.iter().any(|NodeGroup { options, .. }| {
+        self.groups.iter().any(|CommandGroup { options, .. }| {
             let by_command = options.status.is_some() || options.leader.is_some();
             by_command || options.status_http.is_some() || options.leader_http.is_some()
         })
@@ -514,7 +510,7 @@ impl Configured for CommandSystem {
             ..spec.clone()
         };
         #[cfg(feature = "http")]
-        if let Some(api) = &self.api {
+        if let Some(api) = &self.common.client.http {
             let endpoint = crate::custom::http::sender::HttpEndpoint {
                 api: Arc::clone(api),
 

@@ -25,8 +25,8 @@ impl CommandSystem {
         let declared = group.map(|group| group.service.lifecycle.clone());
         let mut lifecycle = declared.unwrap_or_default();
         if let Some(group) = group {
-            lifecycle.restart = group.lifecycle.restart.unwrap_or(lifecycle.restart);
-            lifecycle.has_durable_setup = group.lifecycle.has_durable_setup;
+            lifecycle.restart = group.options.restart.unwrap_or(lifecycle.restart);
+            lifecycle.has_durable_setup = group.options.durable_setup;
         }
         if group.is_some_and(|group| group.runs_once) {
             lifecycle.require_completion();

@@ -1,5 +1,6 @@
 //! Restart policies.
 
+use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
 
 use super::scalar_text;
@@ -22,6 +23,19 @@ impl RestartPolicy {
         let text = scalar_text(restart).unwrap_or_else(|| "no".into());
         let (condition, attempts) = text.split_once(':').unwrap_or((text.as_str(), "0"));
         Self::from_parts(condition, attempts)
+    }
+
+    /// Parses the option `restart` of a suite, in which `null` means `no`.
+    pub(crate) fn deserialize_option<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Self>, D::Error> {
+        let policy = match Json::deserialize(deserializer)? {
+            Json::Array(_) | Json::Object(_) => {
+                Err("expected no, always, unless-stopped or on-failure".into())
+            }
+            scalar => Self::parse(&scalar),
+        };
+        policy.map(Some).map_err(serde::de::Error::custom)
     }
 
     /// Parses `deploy.restart_policy`. Like Compose, ignores `delay` and `window`, which only Swarm

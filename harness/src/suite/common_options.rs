@@ -1,0 +1,87 @@
+//! The options that every workload has. The harness applies them; a workload never sees them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use tribunal_results::options::forms::{As, PositiveDurationFormat};
+use tribunal_results::options::{HumanDuration, OptionError, decode};
+use tribunal_results::verdict::gap::GapKind;
+
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct CommonOptions {
+    /// What an error counts as if it occurs while no fault is active. For `custom` without a model
+    /// or rules, the default is `violation`.
+    pub(crate) errors: ErrorPolicy,
+    /// The kinds of gaps with which a run must not pass.
+    pub(crate) forbid_gaps: Vec<GapKind>,
+    /// How much longer than `time` the workload may last while evidence is missing.
+    pub(crate) overtime: Option<HumanDuration>,
+    /// Makes clients alternate between busy and idle periods.
+    pub(crate) bursts: Option<Bursts>,
+    /// The liveness properties to check.
+    pub(crate) liveness: Liveness,
+    /// The names of the options that a search has chosen. `tribunal search` writes this option.
+    #[serde(rename = "drawn")]
+    _drawn: Json,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ErrorPolicy {
+    #[default]
+    Gap,
+    Violation,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "a mapping with `busy` and `idle`")]
+pub(crate) struct Bursts {
+    /// How long clients work at the run's `rate`.
+    #[serde(with = "As::<PositiveDurationFormat>")]
+    pub(crate) busy: HumanDuration,
+    /// How long clients invoke nothing.
+    #[serde(with = "As::<PositiveDurationFormat>")]
+    pub(crate) idle: HumanDuration,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "a mapping with `progress` or `calls_return`"
+)]
+pub(crate) struct Liveness {
+    /// Whether everything that worked before a fault must work again after it.
+    pub(crate) progress: bool,
+    /// Whether every call must return.
+    pub(crate) calls_return: bool,
+}
+
+impl Default for Liveness {
+    fn default() -> Self {
+        Self {
+            progress: true,
+            calls_return: false,
+        }
+    }
+}
+
+impl CommonOptions {
+    /// Finds the options among those of a workload.
+    pub(crate) fn parse(options: &Json) -> Result<Self, OptionError> {
+        let parsed: Self = decode(options)?;
+        let Some(index) = parsed
+            .forbid_gaps
+            .iter()
+            .position(|kind| *kind == GapKind::Other)
+        else {
+            return Ok(parsed);
+        };
+        let message = format!(
+            "unknown kind of gap {}; `tribunal schema verdict` lists the kinds",
+            options["forbid_gaps"][index]
+        );
+        Err(OptionError::new(format!("forbid_gaps[{index}]"), message))
+    }
+}
