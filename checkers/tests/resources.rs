@@ -1,4 +1,4 @@
-//! `http-resource` on histories with known verdicts, and on those of a simulated server.
+//! `http-resource` and `retention` on histories with known verdicts, and on those of a simulated server.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use serde_json::{Value as Json, json};
 use tribunal_checkers::Budget;
-use tribunal_checkers::custom::check_resources;
-use tribunal_results::{Validity, Verdict, journal};
+use tribunal_checkers::custom::{CustomSpec, ResourceReads, check_resources, check_retention};
+use tribunal_results::{History, Validity, Verdict, journal};
 
-/// Judges calls that run one after another. A result is a status for a refusal, and null if unknown.
-fn judge(calls: &[(&str, Json, Json)]) -> Verdict {
+/// The calls run one after another. A result is a status for a refusal, and null if unknown.
+fn to_history(calls: &[(&str, Json, Json)]) -> History {
     let mut lines = vec![json!({ "format": "tribunal-history", "version": 1 }).to_string()];
     for (process, (name, arguments, result)) in calls.iter().enumerate() {
         let end = match result {
@@ -30,10 +30,11 @@ fn judge(calls: &[(&str, Json, Json)]) -> Verdict {
         }
     }
     let text = lines.join("\n") + "\n";
-    check_resources(
-        &journal::read(text.as_bytes()).unwrap().history,
-        Budget::default(),
-    )
+    journal::read(text.as_bytes()).unwrap().history
+}
+
+fn judge(calls: &[(&str, Json, Json)]) -> Verdict {
+    check_resources(&to_history(calls), Budget::default())
 }
 
 #[test]
@@ -161,4 +162,55 @@ fn a_correct_server_passes_until_a_read_is_changed() {
         Ok(())
     };
     TestRunner::deterministic().run(&steps, property).unwrap();
+}
+
+#[test]
+fn only_an_unanswered_post_at_the_same_time_excuses_a_resource_that_returns() {
+    for (position, expected) in [(2, Validity::Valid), (4, Validity::Invalid)] {
+        let mut calls = vec![
+            ("create", json!({ "value": 1 }), json!({ "id": "7" })),
+            ("delete", json!({ "id": "7" }), json!({})),
+            ("update", json!({ "id": "7", "value": 2 }), json!({})),
+            ("read", json!({ "id": "7" }), json!({ "value": 2 })),
+        ];
+        calls.insert(position, ("create", json!({ "value": 3 }), Json::Null));
+        assert_eq!(judge(&calls).validity, expected);
+    }
+}
+
+#[test]
+fn without_a_model_an_object_is_lost_only_if_nothing_may_have_removed_it() {
+    for (name, arguments, status, expected) in [
+        ("read", json!({ "id": 0 }), 404, Validity::Invalid),
+        ("read", json!({ "id": 0 }), 403, Validity::Valid),
+        ("remove", json!({ "id": 0 }), 404, Validity::Valid),
+        ("remove", json!({ "id": 1 }), 404, Validity::Invalid),
+        (
+            "remove-parent",
+            json!({ "parent": "p" }),
+            404,
+            Validity::Valid,
+        ),
+        ("edit", json!({ "id": 0 }), 404, Validity::Unknown),
+    ] {
+        let mut calls = Vec::new();
+        for id in 0..9 {
+            calls.push(("add", json!({ "parent": "p" }), json!({ "id": id })));
+            let later = &["read", "edit", "read"][..if id == 0 { 1 } else { 3 }];
+            calls.extend(
+                later
+                    .iter()
+                    .map(|name| (*name, json!({ "id": id }), json!({}))),
+            );
+        }
+        calls.extend([
+            (name, arguments, json!({})),
+            ("read", json!({ "id": 0 }), json!(status)),
+        ]);
+        let mut spec = CustomSpec::default();
+        spec.declared = calls.iter().map(|call| call.0.into()).collect();
+        (spec.creators, spec.read_only) = (["add".into()].into(), ["read".into()].into());
+        let verdict = check_retention(&to_history(&calls), &spec, Some(&ResourceReads));
+        assert_eq!(verdict.validity, expected, "{name}: {verdict:?}");
+    }
 }

@@ -150,9 +150,12 @@ curl h/d --json '{"a": [{"clientSecret": "hunter8"}], "db": "postgres://u:hunter
 curl h/e -d '<password>hunter10</password>'
 curl h/f --json '{"query": "mutation { set(password: \"hunter11\") }"}'
 TOKEN=hunter12; curl h/g -H "X-Thing: $TOKEN"
-curl h/h --proxy-user=me:hunter13"#;
+curl h/h --proxy-user=me:hunter13
+curl h/i --json '{"password": {"first": "hunter14"}}' -H 'X-Session-Id: hunter15'
+curl 'h/j;jsessionid=hunter16?PHPSESSID=hunter17' -H 'X-Who: Bearer hunter18'
+curl -G h/k --data-urlencode 'data={"password": "hunter19"}'"#;
     let (output, suite) = draft(&Run::new(), script);
-    assert_output(&output, 0, &["line 5, 6: left out"]);
+    assert_output(&output, 0, &["line 5, 6, 11: left out"]);
     let all = text_of(&output) + &suite;
     assert!(!all.contains("hunter"), "{all}");
 }

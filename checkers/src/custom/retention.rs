@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use serde_json::{Map, Value as Json};
 use tribunal_results::text::join;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -24,6 +25,26 @@ const OBSERVATIONS_MIN: usize = 5;
 
 fn is_found(read: &Call) -> bool {
     matches!(Ending::of(read), Ending::Ok(result) if !result.is_null())
+}
+
+/// Whether a read says that its object exists, or that it does not. Status 403 says neither.
+fn shows_existence(read: &Call) -> bool {
+    match Ending::of(read) {
+        // The list of an object's children may outlive it.
+        Ending::Ok(result) => !result.as_array().is_some_and(Vec::is_empty),
+        Ending::Refused(answer) => matches!(answer["status"].as_u64(), None | Some(404 | 410)),
+        Ending::Failed | Ending::Unknown => false,
+    }
+}
+
+fn argument_values(call: &Call) -> Vec<Json> {
+    Vec::from_iter(
+        arguments_of(&call.operation)
+            .as_object()
+            .into_iter()
+            .flat_map(Map::values)
+            .cloned(),
+    )
 }
 
 fn end_of(call: &Call) -> u64 {
@@ -90,8 +111,8 @@ fn group_by_object<'h>(
         }
     }
     for call in history.calls() {
-        if let (Some(object), Ending::Ok(_) | Ending::Refused(_)) =
-            (objects.get_mut(&call.operation), Ending::of(call))
+        if let Some(object) = objects.get_mut(&call.operation)
+            && shows_existence(call)
         {
             object.reads.push(call);
         }
@@ -109,6 +130,12 @@ struct WriteEffect {
     has_reappeared: bool,
 }
 
+impl WriteEffect {
+    const fn always_keeps(&self) -> bool {
+        self.found >= OBSERVATIONS_MIN && self.missing == 0
+    }
+}
+
 struct FaultPeriods(Vec<(Nanos, Nanos)>);
 
 impl FaultPeriods {
@@ -120,12 +147,11 @@ impl FaultPeriods {
     }
 }
 
-/// The pairs of a write and a read, by their names, in which the write keeps the object readable.
-fn find_keepers<'a>(
+/// The effects, by the names of the write and the read.
+fn observe_effects<'a>(
     objects: &'a FxHashMap<Operation, ObjectCalls<'_>>,
-    spec: &CustomSpec,
     faults: &FaultPeriods,
-) -> BTreeSet<(&'a str, &'a str)> {
+) -> BTreeMap<(&'a str, &'a str), WriteEffect> {
     let mut effects: BTreeMap<(&str, &str), WriteEffect> = BTreeMap::new();
     for (name, object) in objects {
         for write in &object.writes {
@@ -151,22 +177,76 @@ fn find_keepers<'a>(
             }
         }
     }
-    let always_keeps =
-        |effect: &WriteEffect| effect.found >= OBSERVATIONS_MIN && effect.missing == 0;
-    // An operation that does not name an object may still remove it, as when its parent is deleted.
-    let has_indirect_removal = |read: &str| {
-        spec.declared.difference(&spec.read_only).any(|write| {
-            let keeps_others = effects
-                .iter()
-                .any(|((name, _), effect)| name == write && always_keeps(effect));
-            !effects.contains_key(&(write, read)) && !spec.creators.contains(write) && !keeps_others
-        })
-    };
-    let keepers = effects.iter().filter(|((write, read), effect)| {
-        let creates = spec.creators.contains(*write) && effect.found > 0 && !effect.has_reappeared;
-        always_keeps(effect) || (creates && !has_indirect_removal(read))
-    });
-    keepers.map(|(names, _)| *names).collect()
+    effects
+}
+
+/// What the run has shown about the operations that remove objects.
+struct RemovalEvidence<'a> {
+    spec: &'a CustomSpec,
+    effects: BTreeMap<(&'a str, &'a str), WriteEffect>,
+    /// The values of all arguments of each operation.
+    arguments: BTreeMap<&'a str, FxHashSet<Json>>,
+}
+
+impl<'a> RemovalEvidence<'a> {
+    /// The operations that may remove the objects of a read without naming them, as by deleting a parent.
+    fn indirect_removers(&self, read: &str) -> Vec<&'a str> {
+        let may_remove = |write: &&str| {
+            let own = || self.effects.iter().filter(|((name, _), _)| name == write);
+            let keeps_its_own =
+                own().any(|(_, it)| it.always_keeps()) && own().all(|(_, it)| it.missing == 0);
+            !self.effects.contains_key(&(write, read))
+                && !self.spec.creators.contains(*write)
+                && !keeps_its_own
+        };
+        self.spec
+            .declared
+            .difference(&self.spec.read_only)
+            .map(String::as_str)
+            .filter(may_remove)
+            .collect()
+    }
+
+    /// An operation that may have removed an object before this read.
+    fn find_remover(&self, object: &ObjectCalls<'a>, read: &Call) -> Option<&'a str> {
+        let indirect = self.indirect_removers(read.operation.name());
+        let keeps = |write: &str| {
+            self.effects
+                .get(&(write, read.operation.name()))
+                .is_some_and(|effect| {
+                    let creates = self.spec.creators.contains(write)
+                        && effect.found > 0
+                        && !effect.has_reappeared;
+                    effect.always_keeps() || (creates && indirect.is_empty())
+                })
+        };
+        let parents = argument_values(object.writes.first()?);
+        let is_related = |name: &&str| {
+            self.arguments.get(name).is_some_and(|used| {
+                used.is_empty() || parents.iter().any(|value| used.contains(value))
+            })
+        };
+        let mut direct = object
+            .last_writes(read)
+            .into_iter()
+            .map(|write| write.operation.name());
+        direct
+            .find(|write| !keeps(write))
+            .or_else(|| indirect.iter().copied().find(is_related))
+    }
+
+    /// Describes a write after which a few objects are missing. It either removes or loses them.
+    fn describe_rare_removal(&self) -> Option<String> {
+        let ((write, read), effect) = self.effects.iter().find(|((_, read), effect)| {
+            (1..=effect.found / OBSERVATIONS_MIN).contains(&effect.missing)
+                && !effect.has_reappeared
+                && self.indirect_removers(read).is_empty()
+        })?;
+        let (missing, total) = (effect.missing, effect.missing + effect.found);
+        Some(format!(
+            "{missing} of {total} calls of {read} after {write} found no object; only a model can tell whether {write} may remove it"
+        ))
+    }
 }
 
 fn describe_loss(write: &Call, read: &Call) -> Anomaly {
@@ -228,22 +308,29 @@ pub fn check_retention(
     let objects = reads
         .map(|reads| group_by_object(history, reads))
         .unwrap_or_default();
-    let keepers = find_keepers(&objects, spec, &faults);
+    let mut evidence = RemovalEvidence {
+        spec,
+        effects: observe_effects(&objects, &faults),
+        arguments: BTreeMap::new(),
+    };
+    for call in history.calls().iter().filter(|call| !call.is_fail()) {
+        evidence
+            .arguments
+            .entry(call.operation.name())
+            .or_default()
+            .extend(argument_values(call));
+    }
     let (mut lost, mut kept, mut removers) = (Vec::new(), FxHashSet::default(), BTreeSet::new());
-    let conclusive = objects.iter().flat_map(|(name, object)| {
-        object
-            .conclusive_reads()
-            .map(move |read| (name, read, object.last_writes(read)))
-    });
-    for (name, read, writes) in conclusive {
-        let remover = writes
-            .iter()
-            .map(|write| write.operation.name())
-            .find(|write| !keepers.contains(&(write, name.name())));
-        match (writes.first(), remover) {
-            (Some(_), None) if is_found(read) => drop(kept.insert(name)),
-            (Some(write), None) => lost.push((*write, read)),
-            _ => removers.extend(remover.filter(|_| !is_found(read))),
+    for (name, object) in &objects {
+        for read in object.conclusive_reads() {
+            match (
+                object.last_writes(read).first(),
+                evidence.find_remover(object, read),
+            ) {
+                (Some(_), None) if is_found(read) => kept.extend([name]),
+                (Some(write), None) => lost.push((*write, read)),
+                (_, remover) => removers.extend(remover.filter(|_| !is_found(read))),
+            }
         }
     }
     lost.sort_by_key(|(write, read)| (write.event(), read.event()));
@@ -259,26 +346,32 @@ pub fn check_retention(
         Verdict::invalid(RETENTION, anomalies.collect(), lost.len() as u64)
     } else if let Some(text) = describe_insufficiency(history, spec) {
         Verdict::unknown(RETENTION, "insufficient", text)
-    } else if let Some(text) = describe_lasting_refusal(history, spec, &faults) {
+    } else if let Some(text) = describe_lasting_refusal(history, spec, &faults)
+        .or_else(|| evidence.describe_rare_removal())
+    {
         Verdict::unknown(RETENTION, "ambiguous", text)
     } else {
         Verdict::valid(RETENTION, &summary)
     };
-    let unjudged = (!removers.is_empty()).then(|| {
-        let text = format!(
-            "objects that are missing after {} do not count as lost",
-            join(&removers, ", ")
-        );
-        Gap::new(GapKind::Unchecked, text).with_subject("removed objects")
-    });
-    let unread = (kept.is_empty() && lost.is_empty()).then(|| {
-        Gap::new(GapKind::Unchecked, "no object was shown to be kept")
-            .with_remedy("add a `read_only` operation for one object")
-    });
     let scope = format!(
         "without a model, this shows only that the system keeps serving, and that {summary}"
     );
     verdict
         .figure(SCOPE, scope)
-        .with_gaps(unjudged.into_iter().chain(unread))
+        .with_gaps(find_gaps(&removers, kept.len() + lost.len()))
+}
+
+fn find_gaps(removers: &BTreeSet<&str>, judged: usize) -> impl Iterator<Item = Gap> {
+    let unjudged = (!removers.is_empty()).then(|| {
+        let text = format!(
+            "objects that are missing after {} do not count as lost",
+            join(removers, ", ")
+        );
+        Gap::new(GapKind::Unchecked, text).with_subject("removed objects")
+    });
+    let unread = (judged == 0).then(|| {
+        Gap::new(GapKind::Unchecked, "no object was shown to be kept")
+            .with_remedy("add a `read_only` operation for one object")
+    });
+    unjudged.into_iter().chain(unread)
 }

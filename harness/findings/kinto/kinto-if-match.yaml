@@ -20,25 +20,10 @@ defaults:
       client:
         group: app
         http:
-          headers: { Content-Type: application/json }
-          operations:
-            create: &write
-              method: PUT
-              path: &path "/v1/buckets/b/collections/c/records/{{args.id}}"
-              headers: { If-None-Match: "*" }
-              body: '{"data": {"value": {{json:args.value}} }}'
-              answer: { etag: "{{header.ETag}}" }
-              fail: [409]   # Kinto has rolled back, and asks for a retry
-            update: { <<: *write, headers: { If-Match: "{{args.if_match}}" } }
-            get: { method: GET, path: *path, answer: { etag: "{{header.ETag}}", value: "{{body.data.value}}" } }
-  workload:
-    type: custom
-    model: [env, "PYTHONPATH={{suite.dir}}/../../../docs/models", python3, "{{suite.dir}}/model.py"]
-    key: id
-    operations:
-      create: { args: { id: $key, value: $unique } }
-      update: { args: { if_match: { from: [create, update, get], value: /etag }, value: $unique }, weight: 3 }
-      get: { args: { id: $key }, read_only: true, weight: 2 }
+          resource:
+            path: "/v1/buckets/b/collections/c/records/{{id}}"
+            body: { data: { value: "{{value}}" } }
+  workload: resource
   clients: 4
   rate: 100
   time: 5s

@@ -76,18 +76,7 @@ pub(super) async fn probe_resource_support(
             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     };
-    let read = perform_unrecorded(
-        open(1),
-        &ResourceOperation::Read.to_string(),
-        support.sample_id.into(),
-    )
-    .await;
-    ensure!(
-        read.as_ref()
-            .is_ok_and(|result| result["value"].is_number()),
-        "set-up error: a second client cannot read the resource of the first ({}); all clients must be the same user",
-        read.map_or_else(|reason| reason.to_string(), |result| result.to_string())
-    );
+    check_shared_access(open(1), support.sample_id).await?;
     for (operation, reason) in support.missing {
         run.status
             .remark(&format!("{operation} is not tested: {reason}"));
@@ -108,4 +97,15 @@ async fn perform_unrecorded(mut session: Session, name: &str, id: Json) -> Resul
         Outcome::Ok(_) => Ok(Json::Null),
         Outcome::Fail(reason) | Outcome::Info(reason) => Err(reason),
     }
+}
+
+async fn check_shared_access(second: Session, id: String) -> anyhow::Result<()> {
+    let read = perform_unrecorded(second, &ResourceOperation::Read.to_string(), id.into()).await;
+    ensure!(
+        read.as_ref()
+            .is_ok_and(|result| result["value"].is_number()),
+        "set-up error: a second client cannot read the resource of the first ({}); all clients must be the same user",
+        read.map_or_else(|reason| reason.to_string(), |result| result.to_string())
+    );
+    Ok(())
 }

@@ -16,6 +16,8 @@ type VersionName = (Json, Json);
 pub(super) struct ResourceFacts {
     /// The values of indeterminate POSTs.
     pub(super) uncertain_creations: FxHashSet<Json>,
+    /// The ids that were being written while an indeterminate POST may have taken effect.
+    pub(super) contested_ids: FxHashSet<Json>,
     /// For a value and the id that a POST of it returned: the id that another POST of it returned.
     pub(super) copies: FxHashMap<(Json, Json), Json>,
     /// A shorter list is complete, and not the first of several pages.
@@ -93,6 +95,7 @@ impl ResourceFacts {
         }
         conditions.retain(|(end, name, _)| versions.get(name).is_some_and(|(_, read)| read > end));
         facts.current_conditions = conditions.into_iter().map(|(.., value)| value).collect();
+        facts.contested_ids = find_contested_ids(history);
         facts.copies = find_copies(creations, &first_deletes);
         facts
     }
@@ -116,4 +119,36 @@ fn find_copies(
         }
     }
     copies
+}
+
+fn find_contested_ids(history: &History) -> FxHashSet<Json> {
+    let (mut periods, mut posts) = (FxHashMap::default(), Vec::new());
+    for call in history.calls().iter().filter(|call| !call.is_fail()) {
+        let is_pending = call
+            .outcome
+            .reason()
+            .is_some_and(|reason| reason.code == "timeout");
+        let end = call
+            .completed
+            .filter(|_| !is_pending)
+            .map_or(u64::MAX, |stamp| stamp.index);
+        match ResourceOperation::from_name(call.operation.name()) {
+            Some(Create | RetryCreate) => {
+                posts.extend(call.is_info().then_some((call.invoked.index, end)))
+            }
+            Some(kind) if !kind.is_read_only() => {
+                let period = periods
+                    .entry(arguments_of(&call.operation)["id"].take())
+                    .or_insert((call.invoked.index, end));
+                period.1 = period.1.max(end);
+            }
+            _ => {}
+        }
+    }
+    periods.retain(|_, (first, last)| {
+        posts
+            .iter()
+            .any(|(start, end)| start < last && *first < *end)
+    });
+    periods.into_keys().collect()
 }

@@ -68,6 +68,12 @@ fn find_gaps(checked: &BTreeSet<ResourceOperation>, facts: &ResourceFacts) -> Ve
             &format!("did not check {}", join(unchecked, ", ")),
         ));
     }
+    if checked.contains(&List) && !facts.has_listed_values {
+        gaps.push(gap(
+            "listed values",
+            "the list did not show current values, so only its ids were checked",
+        ));
+    }
     if facts.may_have_pages {
         gaps.push(
             gap(

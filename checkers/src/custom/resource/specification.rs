@@ -86,7 +86,11 @@ impl ResourceModel<'_> {
         let mut outcomes = self.apply_step(&step);
         // An indeterminate POST may have taken the id of a deleted resource.
         let uncertain = &self.0.uncertain_creations;
-        if step.state.value.is_null() && !uncertain.is_empty() && is_reusable(&step.args["id"]) {
+        let may_be_taken = match step.name.is_read_only() {
+            true => !uncertain.is_empty(),
+            false => self.0.contested_ids.contains(&step.args["id"]),
+        };
+        if step.state.value.is_null() && may_be_taken && is_reusable(&step.args["id"]) {
             let seen = if step.name.is_read_only() {
                 &step.result["value"]
             } else {
@@ -169,7 +173,8 @@ impl ResourceModel<'_> {
         }
         if state.value.is_null() {
             outcomes.push(state.accept_value(value));
-        } else if is_reusable(id) && self.0.uncertain_creations.contains(value) {
+        }
+        if is_reusable(id) && self.0.uncertain_creations.contains(value) {
             outcomes.push(state.accept_unchanged());
         }
         outcomes
@@ -194,6 +199,7 @@ impl ResourceModel<'_> {
             }
             Some(false) => "the list lacks a resource that exists",
             Some(true) if expected.is_null() => ABSENT,
+            Some(true) if result["copy"] == args["id"] => "the list has the resource twice",
             Some(true) if !result["copy"].is_null() => "one write has created two resources",
             Some(true) if found.is_null() => return None,
             _ if found == expected => return None,

@@ -12,8 +12,7 @@ const LOGIN_WORDS: &str = "login signin authenticate authwithpassword";
 /// These name a login only if the request has a secret.
 const SESSION_WORDS: &str = "auth jwt oauth session sessions token tokens";
 /// The last words of further names of secrets. In a body, `key` and `code` are usually data.
-const SECRET_WORDS: &str =
-    "csrf xsrf otp totp pin cvv cvc sid session sessionid sig signature ticket";
+const SECRET_WORDS: &str = "csrf xsrf otp totp pin cvv cvc sid session sig signature ticket";
 const TOKEN_FIELDS: &str = "token access_token accessToken access jwt key";
 /// A shorter value may be equal to a token by chance.
 const TOKEN_LENGTH_MIN: usize = 8;
@@ -21,14 +20,19 @@ const TOKEN_LENGTH_MIN: usize = 8;
 fn is_secret(name: &str, value: &str) -> bool {
     let last = name.rsplit(['-', '_']).next().unwrap_or_default();
     let is_long_key = is_one_of("key code", last) && value.len() >= 2 * TOKEN_LENGTH_MIN;
-    let is_jwt = value.starts_with("eyJ");
+    let joined = name.to_lowercase().replace(['-', '_'], "");
+    let is_token = value.starts_with("eyJ")
+        || value.starts_with("Bearer ")
+        || ["sessid", "sessionid", "otpcode", "authentication"]
+            .iter()
+            .any(|end| joined.ends_with(end));
     let has_password = name.to_lowercase().contains("password")
         || (value.contains('@') && mask_source(value) != value);
     !value.is_empty()
         && (is_secret_name(name)
             || is_one_of(SECRET_WORDS, last)
             || is_long_key
-            || is_jwt
+            || is_token
             || has_password)
 }
 
@@ -42,18 +46,26 @@ fn has_password(request: &RecordedRequest) -> bool {
 }
 
 fn find_login(requests: &[RecordedRequest]) -> Option<usize> {
-    requests.iter().position(|request| {
-        let returns_token = || {
-            TOKEN_FIELDS
-                .split(' ')
-                .any(|name| request.response.body[name].is_string())
-        };
-        request.method == "POST"
-            && !request.has_path_word("register signup")
-            && (request.has_path_word(LOGIN_WORDS)
-                || (has_password(request)
-                    && (request.has_path_word(SESSION_WORDS) || returns_token())))
-    })
+    let rank = |request: &RecordedRequest| {
+        let returns_token = TOKEN_FIELDS
+            .split(' ')
+            .any(|name| request.response.body[name].is_string());
+        // The strongest sign comes first.
+        let signs = [
+            request.has_path_word(LOGIN_WORDS),
+            has_password(request)
+                && request.has_path_word(SESSION_WORDS)
+                && !request.has_path_word("users"),
+            has_password(request) && (request.has_path_word(SESSION_WORDS) || returns_token),
+        ];
+        let is_possible = request.method == "POST" && !request.has_path_word("register signup");
+        signs.iter().position(|holds| *holds && is_possible)
+    };
+    let ranked = requests
+        .iter()
+        .enumerate()
+        .filter_map(|(index, request)| Some((rank(request)?, index)));
+    ranked.min().map(|(_, index)| index)
 }
 
 /// The variable for each secret value.
@@ -155,11 +167,13 @@ fn has_opaque_secret(request: &RecordedRequest) -> bool {
         text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
             .any(is_secret_name)
     };
-    let has_fields = request.clone().edit_body(&mut |_, value| {
+    let has_fields = request.clone().edit_body(&mut |_, _| None);
+    request.clone().edit_fields(&mut |_, value| {
         // A GraphQL query, or JSON within a string.
         is_found |= value
             .as_str()
-            .is_some_and(|text| text.contains('"') && mentions_secret(text));
+            .map(decode_percent)
+            .is_some_and(|text| text.contains('"') && mentions_secret(&text));
         None
     });
     is_found || (!has_fields && request.body.as_deref().is_some_and(mentions_secret))
@@ -175,7 +189,7 @@ pub(super) fn extract_login(recording: &mut RequestRecording) -> Vec<RecordedReq
         if has_opaque_secret(&request) {
             recording.leave_out(
                 position,
-                "its body may hold a secret that cannot be moved to a variable",
+                "it may hold a secret that cannot be moved to a variable",
             );
             continue;
         }

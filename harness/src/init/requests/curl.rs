@@ -91,6 +91,12 @@ fn parse_curl(line: usize, words: &[String]) -> Result<RecordedRequest, String> 
         Some(_) if !is_get => "POST",
         _ => "GET",
     };
+    // Chrome escapes the brackets that curl would expand.
+    let url = &url
+        .replace("\\[", "[")
+        .replace("\\]", "]")
+        .replace("\\{", "%7B")
+        .replace("\\}", "%7D");
     let mut request = RecordedRequest::new(line, last("request").unwrap_or(implied), url);
     match data {
         Some(data) if is_get => {

@@ -6,6 +6,8 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 use tribunal_results::text::join;
 
+use crate::program::secrets::is_secret_name;
+
 /// Headers that belong to a browser, a connection or one particular request.
 const DROPPED_HEADERS: &str = "accept-encoding accept-language baggage cache-control connection content-length dnt \
     expect host origin pragma priority referer sentry-trace te traceparent transfer-encoding \
@@ -69,9 +71,13 @@ const BARE: &str = "{{bare}}";
 
 fn edit_json(name: &str, value: &mut Json, edit: &mut FieldEditor<'_>) {
     match value {
-        Json::Object(fields) => fields
-            .iter_mut()
-            .for_each(|(name, field)| edit_json(name, field, edit)),
+        Json::Object(fields) => fields.iter_mut().for_each(|(own, field)| {
+            // All parts of a secret are secret.
+            let is_inherited = is_secret_name(name)
+                && !is_secret_name(own)
+                && !is_one_of("type username email", own);
+            edit_json(if is_inherited { name } else { own }, field, edit);
+        }),
         Json::Array(items) => items
             .iter_mut()
             .for_each(|item| edit_json(name, item, edit)),
@@ -117,6 +123,7 @@ impl RecordedRequest {
     pub(super) fn new(position: usize, method: &str, url: &str) -> Self {
         let url = url.split('#').next().unwrap_or_default();
         let (url, query) = url.split_once('?').unwrap_or((url, ""));
+        let url = url.split(";jsessionid=").next().unwrap_or(url);
         let url = url.split_once("://").map_or(url, |(_, rest)| rest);
         let (authority, path) = url.split_once('/').unwrap_or((url, ""));
         let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));

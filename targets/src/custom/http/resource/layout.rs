@@ -49,8 +49,10 @@ pub(in crate::custom::http) struct ResourceLayout {
     pub(super) update_method: &'static str,
     /// Whether the ETag in the response to a write is that of the resource.
     pub(super) has_write_etags: bool,
-    /// The status of a GET for a missing resource.
-    pub(super) absent_status: u16,
+    /// The [pattern](super::requests::ResourceExchange::error_pattern) of a GET for a missing resource.
+    pub(super) absence: (u16, String),
+    /// The draft standard has `Idempotency-Key` in quotes, but most servers expect none.
+    pub(super) quotes_key: bool,
     pub(super) list: ListLayout,
 }
 
@@ -124,7 +126,8 @@ impl ResourceLayout {
             value: ValueField::default(),
             update_method: "PUT",
             has_write_etags: false,
-            absent_status: 404,
+            absence: (404, String::new()),
+            quotes_key: false,
             list: ListLayout::default(),
         }
     }
@@ -175,6 +178,15 @@ impl ResourceLayout {
             return Some(json!({ "listed": false, "length": items.len() }));
         };
         let mut result = json!({ "listed": true, "length": items.len() });
+        if items
+            .iter()
+            .filter_map(id_of)
+            .filter(|other| other == id)
+            .count()
+            > 1
+        {
+            result["copy"] = id.into();
+        }
         if let Some(field) = &self.list.value {
             result["value"] = self.read_value(field, item);
             let alike = items

@@ -104,7 +104,13 @@ impl ResourceSender<'_> {
         let (method, path, body) = self.config.request_parts(layout, kind);
         let (mut headers, mut shown) = (HeaderTemplates::new(), format!("{method} {path}"));
         if let Some((name, text)) = self.config.condition_header(kind) {
-            headers.insert(name.into(), text.into());
+            let quote = if layout.quotes_key && method == "POST" {
+                "\""
+            } else {
+                ""
+            };
+            let text = format!("{quote}{text}{quote}");
+            headers.insert(name.into(), text.clone());
             shown += &format!(" ({name}: {text})");
         }
         if let Some(body) = body {
@@ -162,6 +168,24 @@ impl ResourceExchange {
         }
     }
 
+    /// Tells errors with the same status apart, since some servers report a missing resource with 400 or 403.
+    pub(super) fn error_pattern(&self, id: &str) -> (u16, String) {
+        let text = self.excerpt().replace(id, "0");
+        let words = text.split(|c: char| !c.is_alphanumeric() && c != '-');
+        (
+            self.status,
+            words
+                .filter(|word| !word.contains(char::is_numeric))
+                .collect(),
+        )
+    }
+
+    /// The response to a write may show a later write, and then has the ETag of that.
+    fn has_own_etag(&self, layout: &ResourceLayout, written: u64) -> bool {
+        let shown = layout.read_value(&layout.value, &self.body).as_u64();
+        layout.has_write_etags && shown.is_none_or(|shown| shown == written)
+    }
+
     pub(super) fn created_id(&self, source: &IdSource) -> Option<String> {
         match source {
             IdSource::Location => Some(split_location(self.location.as_ref()?)?.1),
@@ -180,7 +204,8 @@ impl ResourceExchange {
         };
         let mut result = match (kind, self.status) {
             (Read | ReadIfChanged, status)
-                if [404, 410, layout.absent_status].contains(&status) =>
+                if matches!(status, 404 | 410)
+                    || (status >= 400 && self.error_pattern(&arguments.id) == layout.absence) =>
             {
                 return Ok(json!({ "value": null }));
             }
@@ -199,7 +224,9 @@ impl ResourceExchange {
                     json!({ "id": self.created_id(&layout.id).ok_or_else(|| lacks("id"))? }),
                 );
             }
-            (Put | PutIfAbsent | Update | UpdateIfMatch, _) if layout.has_write_etags => {
+            (Put | PutIfAbsent | Update | UpdateIfMatch, _)
+                if self.has_own_etag(layout, arguments.value) =>
+            {
                 json!({ "value": arguments.value })
             }
             _ => return Ok(json!({})),

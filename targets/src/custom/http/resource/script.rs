@@ -125,9 +125,10 @@ impl<'a> ProbeScript<'a> {
         &mut self,
         resource: &ResourceArguments,
     ) -> Result<(), Failure> {
-        match self.send_step(Read, resource).await?.status {
-            status @ (400 | 403 | 404 | 410) => {
-                self.layout.absent_status = status;
+        let read = self.send_step(Read, resource).await?;
+        match read.status {
+            400 | 403 | 404 | 410 => {
+                self.layout.absence = read.error_pattern(&resource.id);
                 Ok(())
             }
             _ => Err(self.disagreement("GET does not report a deleted resource as missing")),
@@ -172,7 +173,13 @@ impl<'a> ProbeScript<'a> {
 
     /// Finds the path of a new resource, and its value in the response to a GET.
     pub(super) async fn locate_resources(&mut self) -> Result<(), Failure> {
-        let first = self.send_creation().await?;
+        let first = match self.send_creation().await {
+            Err(Failure::Refused(_)) if self.sender.config.idempotency_key => {
+                self.layout.quotes_key = true;
+                self.send_creation().await?
+            }
+            result => result?,
+        };
         if self.sender.config.creation() == Put {
             self.locate_value(&first.0).await?;
             return self.expect_value(&first.0).await.map(drop);
