@@ -16,6 +16,8 @@ const DATA_NAMES_MIN: usize = 64;
 const FIXED_NAME_FACTOR: u64 = 8;
 /// The number of templates of a directory, and of recent names from which they are inferred.
 const TEMPLATES_MAX: usize = 16;
+/// With this many files that are named by a letter, as a workload's locks are, the letter is data.
+const LETTERS_MIN: usize = 3;
 /// The number of directories whose names are remembered.
 const DIRECTORIES_MAX: usize = 1000;
 
@@ -25,11 +27,29 @@ struct DirectoryNames {
     uses: HashMap<String, u64>,
     surplus: HashSet<String>,
     has_data: bool,
+    letters: HashSet<char>,
     templates: VecDeque<NameTemplate>,
     random_names: VecDeque<String>,
 }
 
+/// Splits `a.lock` after its letter.
+fn split_letter(name: &str) -> Option<(char, &str)> {
+    let rest = name.strip_prefix(|first: char| first.is_ascii_lowercase())?;
+    (rest.is_empty() || rest.starts_with(['.', '*'])).then_some((name.chars().next()?, rest))
+}
+
 impl DirectoryNames {
+    /// Replaces a file's letter by a digit. Passes the patterns that had letters to `retire`.
+    fn replace_letter(&mut self, name: &str, mut retire: impl FnMut(&str)) -> Option<String> {
+        let (letter, rest) = split_letter(name)?;
+        if self.letters.insert(letter) && self.letters.len() == LETTERS_MIN {
+            self.uses
+                .extract_if(|name, _| split_letter(name).is_some())
+                .for_each(|(name, _)| retire(&name));
+        }
+        (self.letters.len() >= LETTERS_MIN).then(|| format!("0{rest}"))
+    }
+
     fn replace_random_part(&mut self, name: &str) -> Option<String> {
         if self.uses.contains_key(name) {
             return None;
@@ -135,10 +155,14 @@ impl PathPatterns {
             return true;
         };
         let start = pattern.len();
+        let is_file = !pattern.starts_with(['/', ':']);
+        let retire = |data: &str| self.retired.push([pattern.as_str(), data].concat());
+        let numbered = is_file
+            .then(|| names.replace_letter(name, retire))
+            .flatten();
+        let name = numbered.as_deref().unwrap_or(name);
         match names.replace_random_part(name) {
-            None if pattern.starts_with(['/', ':']) && is_fixed_name(pattern, name) => {
-                pattern.push_str(name)
-            }
+            None if !is_file && is_fixed_name(pattern, name) => pattern.push_str(name),
             replaced => push_name_pattern(pattern, replaced.as_deref().unwrap_or(name)),
         }
         let (directory, name) = pattern.split_at(start);
@@ -187,6 +211,18 @@ mod tests {
     use rand_pcg::Pcg64Mcg;
 
     use super::*;
+
+    #[test]
+    fn files_of_many_locks_are_one_point_but_routes_are_not() {
+        let mut patterns = PathPatterns::default();
+        let paths = ["a.lock", "b.lock", "c.lock", "a.lock", "/a", "/b", "/c"];
+        let found = paths.map(|path| patterns.pattern_of(path).0);
+        assert_eq!(
+            found,
+            ["a.lock", "b.lock", "*.lock", "*.lock", "/a", "/b", "/c"]
+        );
+        assert_eq!(patterns.retired.len(), 2);
+    }
 
     #[test]
     fn generated_parts_become_stars() {
