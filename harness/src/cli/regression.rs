@@ -14,6 +14,7 @@ use crate::campaign::problem::Problem;
 use crate::campaign::regression::{
     FailureStore, SavedFailure, TRIALS_MAX, TrialPool, verify_fix, write_source,
 };
+use crate::campaign::replay::ReplayCase;
 use crate::program::clock::RunClock;
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
@@ -165,9 +166,12 @@ fn format_verdict(verdict: &FixVerdict) -> String {
 /// Saves the `shrunk` plan, or else the `recorded` one, if it fails often enough. Prints the result.
 pub(super) async fn save_failure(
     (store, problem): (&FailureStore, &Problem),
-    plans: (Option<&Plan>, &Plan),
+    (shrunk, case): (Option<&Plan>, &ReplayCase),
     trials: (TrialPool<'_>, Duration),
 ) -> Option<PathBuf> {
+    // A run that failed before its first fault does not need the random faults of its plan.
+    let without_faults = case.executed.is_empty().then(|| case.again());
+    let plans = (shrunk.or(without_faults.as_ref()), &case.plan);
     let saved = measure_and_save((store, problem), plans, trials).await;
     saved
         .inspect_err(|error| note!("the failure was not saved: {error:#}"))

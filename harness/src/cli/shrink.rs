@@ -174,7 +174,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
                 .within
                 .0
                 .saturating_sub(Duration::from_nanos(clock.now()));
-            let plans = (result.iter().flatten().next(), &case.plan);
+            let plans = (result.iter().flatten().next(), &case);
             regression::save_failure((store, &problem), plans, (pool, left)).await;
         }
     })?;

@@ -268,8 +268,7 @@ impl<'a> SearchSession<'a> {
                 limit.saturating_sub(self.elapsed() - start),
             );
             problem.saved_as =
-                regression::save_failure((store, problem), (shrunk.as_ref(), &case.plan), trials)
-                    .await;
+                regression::save_failure((store, problem), (shrunk.as_ref(), &case), trials).await;
         }
     }
 
